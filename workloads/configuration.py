@@ -58,6 +58,7 @@ class Configuration(Workload):
     """A workload that checks that agents apply valid configurations, and refuse broken ones as a whole."""
 
     name = "configuration"
+    sweep_weight = 3
     rate = float(_OPERATIONS_PER_SECOND)
     features = frozenset({"acl", "overlay", "tls"})
 

@@ -38,6 +38,7 @@ class Security(Workload):
     """A workload that checks that agents refuse removed gossip keys, plaintext and invalid certificates."""
 
     name = "security"
+    sweep_weight = 2
     rate = 20.0
     features = frozenset({"encrypt", "tls"})
 

@@ -43,6 +43,7 @@ class Snapshot(Workload):
     """A workload that checks that snapshots are saved and restored atomically."""
 
     name = "snapshot"
+    sweep_weight = 2
     rate = 30.0
 
     def generator(self, test: Test) -> Source:

@@ -137,8 +137,8 @@ class Operator:
 
     async def _remove_failed_member(self, call: _Call, operation: str, count: int) -> None:
         """Remove a member that the agent sees as failed. It is added again when it returns."""
-        for _ in range(8):  # another fault's victim needs some time to be noticed
-            members = await _fetch_json(call, "/v1/agent/members")
+        for _ in range(20):  # another fault's victim needs some time to be noticed
+            members = await _fetch_json(partial(call, token=RECOVERY_TOKEN), "/v1/agent/members")
             if failed := [one for one in members if one["Status"] == _FAILED]:
                 break
             await asyncio.sleep(0.25)

@@ -43,7 +43,7 @@ def draw_config_files(config: Mapping[str, Any], home: str, seed: str) -> tuple[
     Each key's place depends only on `seed` and the key, so a reload finds its files where the start did.
     """
     random = Random(seed)
-    directory = random.choice(("", ""))
+    directory = random.choice(("", "conf.d/"))
     names = [f"{directory}config-{number}.{random.choice(('hcl', 'json'))}" for number in range(3)]
     parts: list[dict[str, Any]] = [dict(_OVERRIDDEN), {}, {}]
     arguments = (

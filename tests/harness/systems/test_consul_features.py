@@ -1,0 +1,133 @@
+"""The features, configuration styles and operator actions of the proconsul adapter, seen from outside."""
+
+import asyncio
+import json
+from dataclasses import replace
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain.harness.simulation.seeds import SweepPlan
+from splitbrain.harness.systems import Options
+from splitbrain.harness.systems import consul_probes as probes
+from splitbrain.harness.systems.certificates import make_client_context
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.consul_dns import query_dns
+from splitbrain.harness.systems.consul_http import call_agent
+from splitbrain.harness.systems.consul_syntax import (
+    draw_address_template,
+    draw_config_files,
+    format_interfaces,
+)
+from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.trust.settings import is_harmless_setting
+from splitbrain.harness.worlds.sim import Sim
+from splitbrain.impl.net.address_templates import expand_templates
+from splitbrain.impl.settings.load import load_agent_config
+
+OPTIONS = Options(("n1", "n2", "n3"), 3, extra={"features": "acl,dns,encrypt,tls", "config_style": "3"})
+
+
+def run_on_cluster(directory, work):
+    world, system = Sim(), Proconsul()
+
+    async def main():
+        cluster = await world.open(OPTIONS.nodes, directory, 1)
+
+        async def perform(operation):
+            await system.perform_maintenance_operation(cluster, OPTIONS, "n1", operation)
+
+        try:
+            for node in OPTIONS.nodes:
+                await system.start(cluster, OPTIONS, node)
+            await system.await_ready(cluster, OPTIONS, 30)
+            await work(system, cluster, perform)
+        finally:
+            await cluster.close()
+
+    world.run(main())
+
+
+async def fetch(cluster, path, **options):
+    return json.loads((await call_agent(cluster, OPTIONS, "n1", "GET", path, **options)).body)
+
+
+def test_features_and_operations_take_effect(tmp_path):
+    async def work(system, cluster, perform):
+        with pytest.raises(Refused, match="403"):
+            await fetch(cluster, "/v1/kv/x", token="anonymous")
+        assert (await query_dns(cluster, "n2", "n1.node.consul", "A")).answer[0][0].address == "10.0.0.1"
+        server = make_client_context("server.dc1.consul")
+        contexts = server, make_client_context("client.dc1.consul"), make_client_context(None), None
+        access = [await probes.probe_rpc_access(cluster, "n1", one) for one in contexts]
+        assert access == ["server", "agent", "none", "none"]
+        access = [await probes.probe_https_access(cluster, "n1", one) for one in contexts]
+        assert access == ["agent", "agent", "none", "none"]
+        for operation in ("reload", "autopilot", "agent-token", "snapshot"):
+            await perform(operation)
+        assert await probes.fetch_certificate_serial(cluster, "n1", 8300, server) == 2
+        assert (await fetch(cluster, "/v1/operator/autopilot/configuration"))["MaxTrailingLogs"] == 50
+        assert "updated the agent's token: agent" in cluster.get_log_path("n1").read_text()
+
+    run_on_cluster(tmp_path, work)
+
+
+@pytest.mark.parametrize("removal", ["remove-peer", "force-leave"])
+def test_a_dead_server_is_removed_and_delays_the_key_rotation_until_it_returns(tmp_path, removal):
+    async def work(system, cluster, perform):
+        await cluster.kill("n3")
+        await asyncio.sleep(6)
+        await perform(removal)
+        with pytest.raises((Refused, Indeterminate)):
+            await perform("key-rotation")
+        assert await probes.ping_gossip(cluster, "n2", 1, (0, 1)) == (True, 0)
+        assert len(await fetch(cluster, "/v1/status/peers")) == 2
+        await system.start(cluster, OPTIONS, "n3")
+        await system.await_ready(cluster, OPTIONS, 30)
+        await perform("key-rotation")
+        pings = [await probes.ping_gossip(cluster, "n3", key, (0, 1)) for key in (None, 0, 1)]
+        assert pings == [(False, 1), (False, 1), (True, 1)]
+
+    run_on_cluster(tmp_path, work)
+
+
+def test_all_styles_mean_the_same_configuration(tmp_path, monkeypatch):
+    cluster = SimpleNamespace(address=lambda node: f"10.0.0.{node[1]}", get_home_directory=str)
+    config = Proconsul()._build_config(cluster, OPTIONS, "n1")
+    expected, _ = load_agent_config(["-hcl", json.dumps(config)])
+    monkeypatch.setenv("PROCONSUL_INTERFACES", format_interfaces("10.0.0.1"))
+    for seed in range(50):
+        home = tmp_path / str(seed)
+        (home / "conf.d").mkdir(parents=True)
+        template = draw_address_template("10.0.0.1", Random(seed))
+        files, arguments = draw_config_files(config | {"bind_addr": template}, str(home), str(seed))
+        for name, data in files.items():
+            (home / name).write_bytes(data)
+        assert load_agent_config(arguments)[0] == expected
+
+
+def test_wrong_interfaces_are_named(monkeypatch):
+    monkeypatch.setenv("PROCONSUL_INTERFACES", "eth0")
+    with pytest.raises(ValueError, match="PROCONSUL_INTERFACES: 'eth0' is not like"):
+        expand_templates("{{ GetPrivateIP }}")
+
+
+@pytest.mark.parametrize(
+    ("change", "error"),
+    [
+        ({"extra": {"features": "acls"}}, "no feature 'acls'"),
+        ({"extra": {"config_style": "hcl"}}, "give a whole number"),
+        ({"adopted": True}, "need agents that the harness configures"),
+        ({"upgrade_to": ["features=acl"]}, "cannot change the features"),
+    ],
+)
+def test_wrong_settings_are_refused(change, error):
+    assert error in Proconsul().find_setup_problem(replace(OPTIONS, **change))
+
+
+def test_workloads_and_named_operations_add_their_features():
+    plan = SweepPlan(workloads=(), nemesis="maintenance:agent-token", extra={"features": "dns"})
+    features = plan.build_test_record("security", 1).extra["features"]
+    assert features == "acl,dns,encrypt,tls"
+    assert is_harmless_setting(Proconsul(), "features", features)
