@@ -184,14 +184,12 @@ def _build_sweep_plan(options: argparse.Namespace) -> SweepPlan:
     from splitbrain import workloads
     from splitbrain.harness.assembly import build_test, explain_missing_promise
     from splitbrain.harness.simulation.sweep import SweepPlan
-    from splitbrain.harness.simulation.topologies import list_drawable_fields
 
     validate.validate_options(options)
     if (unused := validate.explain_ignored_timing_option(options)) is not None:
         raise WrongOption(unused)
     plan = SweepPlan.from_options(options, workloads.named(get_option_value(options, "workload")))
-    given_flags = [argument.partition("=")[0] for argument in options.given]
-    plan = msgspec.structs.replace(plan, drawn_fields=list_drawable_fields(given_flags))
+    plan = _add_topologies(plan, options)
     refusals = {
         name: why
         for name in plan.workloads
@@ -204,6 +202,26 @@ def _build_sweep_plan(options: argparse.Namespace) -> SweepPlan:
     if refusals:
         _print_line(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
     return msgspec.structs.replace(plan, workloads=promised)
+
+
+def _add_topologies(plan: SweepPlan, options: argparse.Namespace) -> SweepPlan:
+    """Give the plan the system's topologies that suit the nemesis, unless the options fix the size."""
+    from msgspec.structs import replace
+
+    from splitbrain.harness.assembly import build_test
+    from splitbrain.harness.simulation.topologies import list_topologies
+    from splitbrain.nemesis import NemesisError
+
+    given = {argument.partition("=")[0].removeprefix("--").replace("-", "_") for argument in options.given}
+    if given & {"nodes", "servers"}:
+        return plan
+    record, suitable = plan.build_test_record(plan.workloads[0], 0), []
+    for topology in list_topologies(plan.system):
+        with suppress(NemesisError):  # if none suits it, the plan's own topology reports the error
+            build_test(replace(record, **topology.build_spec_fields()))
+            suitable.append(topology)
+    drawn = tuple(name for name in plan.drawn_fields if name not in given)
+    return replace(plan, topologies=tuple(suitable), drawn_fields=drawn)
 
 
 def _print_line(line: str) -> None:
@@ -302,7 +320,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
         _print_line("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:
             return INTERRUPTED
-    if not tally.seeds:
+    if options.budget is not None and not tally.seeds:
         return _report_error("splitbrain sweep: --budget: it ended before the first run", USAGE_ERROR)
     return EXIT_CODES[pick_most_severe_outcome(tally.outcomes)] or (0 if is_reported else USAGE_ERROR)
 

@@ -13,16 +13,15 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.harness import registry
-from splitbrain.harness.assembly import build_test, new_test_record
 from splitbrain.harness.assembly import find_workload as workload_of
+from splitbrain.harness.assembly import new_test_record
 from splitbrain.harness.faults.timeline import hits, is_fault_start
 from splitbrain.harness.options import SIMULATED_WORLD, Options, list_command_options, resolve
 from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
-from splitbrain.harness.simulation.topologies import draw_candidates
+from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS, Topology, draw_candidates
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
 from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
 from splitbrain.harness.worlds.sim.coverage import LineCoverage, measure_coverage
-from splitbrain.nemesis import NemesisError
 
 RATES = (10.0, 20.0, 20.0, 60.0, 200.0)
 """The rates that a seed chooses from, in operations per second. Low rates are cheap to simulate, and high
@@ -44,8 +43,10 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
     fault_duration: float | None = None
     coverage: bool = False
     """Whether each run records the statements that it executes."""
-    drawn_fields: tuple[str, ...] = ()
-    """The fields that each seed draws from the system's `topologies`, instead of using their values here."""
+    topologies: tuple[Topology, ...] = ()
+    """The cluster shapes that each seed draws from."""
+    drawn_fields: tuple[str, ...] = DRAWABLE_FIELDS
+    """The fields whose values here are replaced by that draw, if there are `topologies`."""
 
     @classmethod
     def from_options(cls, options: Options, workloads: Iterable[str]) -> SweepPlan:
@@ -59,16 +60,19 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
         """Build the `TestRecord` that describes the run of one workload with one seed.
 
         If the plan does not specify the request rate or a system setting, a random value is derived from the
-        seed. So are `drawn_fields`, among the values that suit the workload and the nemesis.
+        seed. So are `drawn_fields`, among the values for which the system promises the workload.
         """
-        if self.drawn_fields:
-            for fields in draw_candidates(self.system, Random(f"{seed}/topology/{workload}")):
-                plan = msgspec.structs.replace(self, **{name: fields[name] for name in self.drawn_fields})
-                if plan.datacenters == fields["datacenters"]:
-                    record = plan._build_record_with_fixed_topology(workload, seed)
-                    if _is_runnable(record):
-                        return record
-        return self._build_record_with_fixed_topology(workload, seed)
+        record = self._build_record_with_fixed_topology(workload, seed)
+        if not self.topologies:
+            return record
+        system, name = registry.create_system(self.system), workload_of(workload).name
+        for fields in draw_candidates(self.topologies, Random(f"{seed}/topology/{workload}")):
+            drawn = msgspec.structs.replace(record, **{field: fields[field] for field in self.drawn_fields})
+            if drawn.datacenters == fields["datacenters"] and name in system.promises(
+                drawn.build_system_options(drawn.nodes)
+            ):
+                return drawn
+        return record
 
     def _build_record_with_fixed_topology(self, workload: str, seed: int) -> TestRecord:
         random = Random(f"{seed}/knobs")
@@ -82,21 +86,9 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
             "time_limit": self.time_limit or workload_of(workload).time_limit,
             "extra": {**knobs, **self.extra},
         }
-        del fields["workloads"], fields["coverage"], fields["drawn_fields"]
+        del fields["workloads"], fields["coverage"], fields["topologies"], fields["drawn_fields"]
         drawn = [name for name in knobs if name not in self.extra]
         return msgspec.structs.replace(new_test_record(Spec(**fields)), drawn=drawn)
-
-
-def _is_runnable(record: TestRecord) -> bool:
-    """Return whether the system promises the record's workload, and the nemesis suits its cluster."""
-    promises = registry.create_system(record.system).promises(record.build_system_options(record.nodes))
-    if workload_of(record.workload).name not in promises:
-        return False
-    try:
-        build_test(record)
-    except NemesisError:
-        return False
-    return True
 
 
 class SeedResult(msgspec.Struct, frozen=True):
@@ -183,5 +175,6 @@ def count_faults(run: SimulatedRun) -> dict[str, int]:
     counts = Counter(fault.kind for fault in faults if hits(fault.value))
     counts.update(departed.kind for departed in run.scenario.departures)
     counts.update({"core": bool(run.scenario.left_out)})
+    counts.update({"start-up": bool(run.scenario.startup)})
     counts.update({"trap sprung": run.traps_sprung})
     return {what: count for what, count in counts.items() if count}

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any, NamedTuple
 
 from splitbrain.harness import registry
+from splitbrain.harness.store.spec import generate_node_names
+
+DRAWABLE_FIELDS = ("datacenters", "nodes", "servers", "wan_latency", "reads")
 
 
 class Topology(NamedTuple):
@@ -15,6 +18,11 @@ class Topology(NamedTuple):
     datacenters: int
     servers: int
     clients: int
+
+    def build_spec_fields(self) -> dict[str, Any]:
+        """Return the fields of a `Spec` that describe this shape."""
+        nodes = generate_node_names(self.datacenters * (self.servers + self.clients), self.datacenters)
+        return {"datacenters": self.datacenters, "servers": self.servers, "nodes": nodes}
 
 
 _BUILT_IN: Mapping[str, Sequence[Topology]] = {
@@ -39,26 +47,12 @@ def list_topologies(system: str) -> list[Topology]:
     return [Topology(*one) for one in declared]
 
 
-def list_drawable_fields(given_flags: Collection[str]) -> tuple[str, ...]:
-    """Return the fields of a plan that seeds may draw, if the user has given flags such as "--nodes"."""
-    fixed = {flag.removeprefix("--").replace("-", "_") for flag in given_flags}
-    has_fixed_size = not fixed.isdisjoint({"nodes", "servers"})
-    fields = () if has_fixed_size else ("datacenters", "nodes", "servers", "wan_latency", "reads")
-    return tuple(name for name in fields if name not in fixed)
-
-
-def draw_candidates(system: str, random: Random) -> list[dict[str, Any]]:
-    """Return the plan's fields for each combination of a topology and a read mode, in random order."""
+def draw_candidates(topologies: Sequence[Topology], random: Random) -> list[dict[str, Any]]:
+    """Return the `DRAWABLE_FIELDS` of each combination of a topology and a read mode, in random order."""
     latency = random.choice(WAN_LATENCIES_MS)
     candidates = [
-        {
-            "datacenters": datacenters,
-            "nodes": datacenters * (servers + clients),
-            "servers": servers,
-            "wan_latency": latency if datacenters > 1 else 0.0,
-            "reads": reads,
-        }
-        for datacenters, servers, clients in list_topologies(system)
+        one.build_spec_fields() | {"wan_latency": latency if one.datacenters > 1 else 0.0, "reads": reads}
+        for one in topologies
         for reads in READ_MODES
     ]
     random.shuffle(candidates)
