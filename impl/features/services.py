@@ -429,10 +429,12 @@ async def _set_node_maintenance(exchange: HttpExchange) -> Response:
 async def _add_or_remove_maintenance_check(
     exchange: HttpExchange, check: CheckSpec, enable: bool
 ) -> Response:
+    local = exchange.agent.local
     if not enable:
-        await exchange.agent.local.remove_check(check.id)
-    elif check.id not in exchange.agent.local.checks:  # otherwise the first reason stays
-        await exchange.agent.local.add_check(check, exchange.client_supplied_token)
+        await local.remove_check(check.id)
+    # If maintenance is already on, its first reason stays.
+    elif check.id not in local.checks and not await local.add_check(check, exchange.client_supplied_token):
+        raise _make_unknown_id_error("service", check.service_id)
     return await _respond_after_catalog_sync(exchange)
 
 
@@ -463,7 +465,8 @@ async def _register_check(exchange: HttpExchange) -> Response:
     else:
         authority.require_access(WRITE, "node", exchange.agent.config.node_name)
     _authorize_check_write(exchange, authority, probe.id)
-    await known.add_check(probe, given.token or exchange.client_supplied_token)
+    if not await known.add_check(probe, given.token or exchange.client_supplied_token):
+        raise HttpError(404, f'ServiceID "{given.service_id}" does not exist')
     return await _respond_after_catalog_sync(exchange)
 
 

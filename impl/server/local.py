@@ -147,15 +147,21 @@ class LocalState:
         self._notify_state_changed()
         return True
 
-    async def add_check(self, probe: CheckSpec, token: str = "") -> None:
-        """Register a check and start it. Raises OSError if it cannot be persisted."""
+    async def add_check(self, probe: CheckSpec, token: str = "") -> bool:
+        """Register a check and start it. Raises OSError if it cannot be persisted.
+
+        Returns False if the check's service does not exist. It may be deregistered while this call waits.
+        """
         async with self._writing:
+            if probe.service_id and probe.service_id not in self.services:
+                return False
             probes = {**self._probes, probe.id: probe}
             await self._persist_registrations(
                 self.services, probes, registrars={make_service_or_check_key(probe): token}
             )
             self._install_check(probe)
         self._notify_state_changed()
+        return True
 
     async def remove_check(self, id_: str) -> bool:
         """Remove a check, and return whether it existed. Raises OSError."""
