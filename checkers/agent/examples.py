@@ -35,14 +35,12 @@ def is_match(pattern: Any, value: Any) -> bool:
     """Return whether a JSON value matches a pattern.
 
     An object matches if the pattern's fields do, and a list if its items do in order. The other patterns are
-    {"$has": an item}, {"$each": every item}, {"$not": pattern}, {"$all": patterns}, {"$size": length},
+    {"$has": an item}, {"$not": pattern}, {"$all": patterns}, {"$size": length},
     {"$text": regular expression} and {"$range": [least, most]}.
     """
     match pattern:
         case {"$has": item}:
             return isinstance(value, list) and any(is_match(item, one) for one in value)
-        case {"$each": item}:
-            return isinstance(value, list) and all(is_match(item, one) for one in value)
         case {"$not": other}:
             return not is_match(other, value)
         case {"$all": patterns}:

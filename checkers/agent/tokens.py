@@ -42,7 +42,9 @@ CLOCK_ERROR = 0.25
 
 
 def has_rights(granted: Mapping[str, str], needed: str) -> bool:
-    """Return whether `granted` covers all rights in `needed`, such as "node:read service:write"."""
+    """Return whether `granted` covers `needed`, such as "key:read node:read or acl:write"."""
+    if " or " in needed:
+        return any(has_rights(granted, one) for one in needed.split(" or "))
     pairs = (right.split(":") for right in needed.split())
     return all(granted.get(resource) in (level, "write") for resource, level in pairs)
 

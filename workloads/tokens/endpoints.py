@@ -92,7 +92,7 @@ _SERVER = {
     "POST query": Endpoint(
         "query:write", "^200|aliases", {"Name": "guarded", "Service": {"Service": "consul"}}
     ),
-    "GET query": Endpoint("query:read", _SHOWN, created_by="POST query"),
+    "GET query": Endpoint("query:read or acl:write", _SHOWN, created_by="POST query"),
     "PUT event/fire/guarded": Endpoint("event:write"),
     "PUT coordinate/update": Endpoint("node:write", body=_PLACE),
     "GET coordinate/nodes": Endpoint("node:read", _SHOWN, created_by="PUT coordinate/update"),

@@ -1,0 +1,59 @@
+"""The workloads `agent`, `tokens` and `leases` on a simulated proconsul, with and without bugs."""
+
+import pytest
+
+from splitbrain.harness.simulation.scenario import simulate_seed
+from splitbrain.harness.simulation.sweep import SweepPlan
+from splitbrain.impl.server.guard import AclGuard
+
+
+def run(workload, nodes=1, seed=1, **plan):
+    extra = {"features": "", "config_style": "0"}
+    plan = {"nemesis": "none", "nodes": nodes, "servers": 1, "rate": 60.0, "extra": extra, **plan}
+    return simulate_seed(SweepPlan(workloads=(workload,), **plan).build_test_record(workload, seed))
+
+
+def list_kinds(outcome):
+    return {one.kind for verdict in outcome.results.verdicts for one in verdict.evidence}
+
+
+@pytest.mark.parametrize(
+    ("workload", "plan"),
+    [
+        ("agent", {"time_limit": 2.0, "rate": 10.0}),
+        ("tokens", {"time_limit": 40.0, "rate": 4.0}),
+        *(
+            (name, {"nodes": 4, "servers": 3, "nemesis": "partition,kill"})
+            for name in ("agent", "tokens", "leases")
+        ),
+    ],
+)
+@pytest.mark.nightly(keep=2)
+def test_proconsul_passes_every_stage(workload, plan):
+    results = run(workload, **plan).results
+    assert results.outcome == "valid", results.summary
+    assert not [one.summary for one in results.verdicts if "untested" in one.details]
+
+
+@pytest.mark.parametrize(
+    ("bug", "kind"),
+    [
+        ("KeepsOlderRegistration", "wrong-service"),
+        ("NeverExpiresTtlChecks", "wrong-status"),
+        ("ResolvesCriticalInstances", "wrong-answer"),
+    ],
+)
+@pytest.mark.nightly
+def test_known_bugs_are_found(bug, kind):
+    assert kind in list_kinds(run("agent", bug=bug))
+
+
+@pytest.mark.nightly
+def test_a_token_that_stays_cached_is_found(monkeypatch):
+    fetch = AclGuard._fetch_and_cache_token
+
+    async def fetch_once(self, secret, cached):
+        return cached.identity if cached else await fetch(self, secret, cached)
+
+    monkeypatch.setattr(AclGuard, "_fetch_and_cache_token", fetch_once)
+    assert {"late-revocation", "expired-token"} <= list_kinds(run("tokens", nodes=2, time_limit=40.0))
