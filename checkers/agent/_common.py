@@ -116,6 +116,8 @@ class AnomalyChecker(ABC):
     """A checker that reports the first anomaly of each kind, and counts what it was able to check."""
 
     name: str
+    function: ClassVar[str]
+    """The function whose responses it checks. A shrunk history may have only those of another checker."""
     timed_kinds: ClassVar[tuple[str, ...]] = ()
     """The kinds of evidence that a crashed node or a saturated machine can explain."""
     expected_counts: ClassVar[tuple[str, ...]] = ()
@@ -139,6 +141,8 @@ class AnomalyChecker(ABC):
         summary = f"Checked {', '.join(f'{count} {what}' for what, count in sorted(counts.items()))}."
         if evidence:
             valid, summary = "invalid", evidence[0].summary
+        elif not counts and calls and self.function not in history.fs:
+            summary = f"The history has no {self.function}."
         elif not counts:
             valid, summary = "unknown", "There is nothing to check: no response could be judged."
         details: dict[str, Any] = {

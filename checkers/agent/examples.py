@@ -82,6 +82,7 @@ class Examples(AnomalyChecker):
     settle_seconds: float
 
     name = "examples"
+    function = "example"
     expected_counts = ("examples of watches",)
     timed_kinds = ("failed-example",)
 

@@ -15,7 +15,8 @@ Verifies
     that each service and check is shown as it was last registered, also after restarts and reloads; that a
     TTL lapses, and a critical service is reaped, neither early nor late; that an active check reports what it
     finds; that no check outlives its service. In a settled cluster the catalog lags by at most `SYNC_LAG`.
-    Tampering is undone by the node's next registration, or else by the periodic sync.
+    Tampering, and an old write that a fault has delayed, are undone by the node's next registration, or else
+    by the periodic sync.
 Does not verify
     the catalog during faults; a node's entries from before it lost its disk; timers during a clock fault.
 Crashed operations
@@ -93,6 +94,7 @@ class Registrations(AnomalyChecker):
     """How long after a fault every agent has synced with the catalog."""
 
     name = "registrations"
+    function = "read-agent"
     expected_counts = ("reads of the catalog",)
     timed_kinds = ("stale-catalog", "wrong-status")
 
@@ -107,11 +109,10 @@ class Registrations(AnomalyChecker):
                 if call.ended is None:
                     continue
                 span = get_span(call)
-                lagging = Span(span.begin - SYNC_LAG, span.end)
                 if call.begun.f == "read-agent":
                     counts["reads of an agent"] += 1
                     yield from agent.check_read(call, call.ended.value, span)
-                elif call.begun.f == "read-catalog" and agent.is_synced(lagging):
+                elif call.begun.f == "read-catalog" and (lagging := agent.find_catalog_span(span)):
                     counts["reads of the catalog"] += 1
                     for anomaly in agent.check_read(call, call.ended.value, lagging):
                         yield anomaly._replace(kind="stale catalog")
@@ -138,14 +139,9 @@ class _Agent:
         self._checks: dict[str, list[_Write]] = defaultdict(initial.copy)
         self._statuses: dict[str, list[_Write]] = defaultdict(resets.copy)
         self._registrations: list[Span] = []
-        # The leader removes the entries of a node that has left, possibly after the node has returned.
-        self._tamperings = [
-            Span(
-                one.span.begin,
-                compute_deadline(one.span.end, disturbances.settle_seconds, self._list_faults()),
-            )
-            for one in disturbances.faults
-            if one.kind.operator_action
+        self._tamperings: list[Span] = []
+        self._unsettled = [
+            Span(one.span.begin, one.span.end + disturbances.settle_seconds) for one in disturbances.faults
         ]
         self._removals: list[tuple[str, Mapping[str, Any], _Write]] = []
         """The removals of a service's checks: the service, the checks that stay, and the write."""
@@ -160,9 +156,6 @@ class _Agent:
             writes += [
                 one for service, kept, one in self._removals if service == owner and check_id not in kept
             ]
-
-    def _list_faults(self) -> list[Span]:
-        return [one.span for one in self._disturbances.faults]
 
     def _record_change(self, call: Call) -> None:
         key, value, span = str(call.begun.key), call.begun.value, get_span(call)
@@ -193,7 +186,7 @@ class _Agent:
             case "update":
                 self._statuses[key].append(removal._replace(value=value))
             case "tamper":
-                settled = compute_deadline(span.begin, self._disturbances.settle_seconds, self._list_faults())
+                settled = compute_deadline(span.begin, CHANGE_SECONDS_MAX, self._unsettled)
                 self._tamperings.append(span if call.ended else Span(span.begin, settled))
 
     def _remove_service(self, service_id: str, removal: _Write) -> None:
@@ -232,13 +225,21 @@ class _Agent:
         faults = (max(start, one.begin) for one in self._disturbances.clock_faults if one.end >= start)
         return min([start + seconds - TIMER_RESOLUTION, *faults])
 
-    def is_synced(self, span: Span) -> bool:
-        """Return whether the catalog must show a state that the agent had during `span`."""
-        return self._disturbances.is_settled(span) and all(
-            compute_deadline(tampering.end, SYNC_INTERVAL, self._stalls) < span.begin
-            or any(tampering.end < one.begin and one.end < span.begin for one in self._registrations)
-            for tampering in self._tamperings
-            if tampering.begin <= span.end
+    def find_catalog_span(self, read: Span) -> Span | None:
+        """Return when the agent must have had what a read of the catalog shows, or None if it need not."""
+        lagging = Span(read.begin - SYNC_LAG, read.end)
+        if not (self._disturbances.is_settled(lagging) and self._has_synced_since(self._tamperings, lagging)):
+            return None
+        # A fault can delay the write of an abandoned sync, or the leader's removal of a node that had left.
+        return lagging if self._has_synced_since(self._unsettled, lagging) else Span(0, read.end)
+
+    def _has_synced_since(self, damages: Sequence[Span], span: Span) -> bool:
+        """Return whether a sync must have begun between each of `damages` and `span`."""
+        return all(
+            compute_deadline(damage.end, SYNC_INTERVAL, self._stalls) < span.begin
+            or any(damage.end < one.begin and one.end < span.begin for one in self._registrations)
+            for damage in damages
+            if damage.begin <= span.end
         )
 
     def check_change(self, call: Call, is_found: bool) -> Iterator[Anomaly]:

@@ -78,6 +78,7 @@ class Tokens(AnomalyChecker):
     wan_round_trip: float = 0.0
 
     name = "tokens"
+    function = "use"
     expected_counts = ("decisions for late revocation", "decisions for expired token")
     timed_kinds = ("late-revocation", "wrongful-denial", "ignored-down-policy")
 

@@ -63,6 +63,7 @@ class Views(AnomalyChecker):
     """The TTL of each service's records."""
 
     name = "views"
+    function = "view"
 
     def find_anomalies(
         self, history: History, calls: Sequence[Call], counts: Counter[str]

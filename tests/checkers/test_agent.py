@@ -73,7 +73,7 @@ WARN = call(3, "update", "ttl:s", {"status": "warning", "output": ""})
         (register(1, ttl=3, reap=True) + read(67), "wrong-service"),
         (register(9) + read(10, None, f="read-catalog"), ""),
         (register(9) + read(12, None, f="read-catalog"), "stale-catalog"),
-        (register(9) + fault("partition", 8, 10, cut=[]) + read(12, None, f="read-catalog"), ""),
+        (register(9) + fault("partition", 8, 10, cut=[]) + read(30, None, f="read-catalog"), ""),
         (call(1, "tamper") + read(77, f="read-catalog"), ""),
         (call(1, "tamper") + read(79, f="read-catalog"), "stale-catalog"),
         (call(1, "tamper") + register(2, TAGGED) + read(9, f="read-catalog"), "stale-catalog"),
@@ -84,7 +84,7 @@ def test_registrations(find, rows, kind):
 
 
 def test_a_verdict_names_what_was_not_checked(recorded):
-    assert Registrations(SETTLE).check(recorded(*register(1))).valid == "unknown"
+    assert Registrations(SETTLE).check(recorded(*call(1, "read-agent", outcome="info"))).valid == "unknown"
     assert "No reads of the catalog" in Registrations(SETTLE).check(recorded(*read(1, None))).summary
 
 

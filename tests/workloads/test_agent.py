@@ -28,7 +28,7 @@ def list_kinds(outcome):
         ),
     ],
 )
-@pytest.mark.nightly(keep=2)
+@pytest.mark.nightly(keep=1)
 def test_proconsul_passes_every_stage(workload, plan):
     results = run(workload, **plan).results
     assert results.outcome == "valid", results.summary

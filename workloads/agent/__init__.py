@@ -3,7 +3,7 @@
 Clients change a few services and checks of their own agents without regard for each other, and let TTLs
 lapse. After the faults a run goes through these stages, because the slowest timers take over a minute:
 
-1. Clients only read until the cluster has settled, so agents must retry their failed syncs by themselves.
+1. Clients only read until the cluster has settled.
 2. Changes resume, and the catalog must follow each of them. The examples run.
 3. Clients read until critical services are reaped, watches have retried, and the periodic sync has repaired
    the catalog of the *quiet node*, on which nothing has changed since the faults.
@@ -115,7 +115,10 @@ def _build_stages(test: Test, healed: float) -> Generator:
         return isinstance(thread, int) and test.get_node_of_thread(thread) != quiet
 
     reads = _draw_operations(IDLE_RATE, operations.READS)
-    changes = gen.on_threads(is_busy, _draw_operations(BUSY_RATE, operations.CHANGES | operations.READS))
+    random = test.make_random_generator(f"changes {healed}")
+    one_of_each = [operations.draw_operation(random, {f: 1}) for f in operations.CHANGES]
+    drawn = _draw_operations(BUSY_RATE, operations.CHANGES | operations.READS)
+    changes = gen.on_threads(is_busy, gen.concat(one_of_each, drawn))
     tamperings = [Operation("tamper", how, "s0", time=recovered_ns) for how in ("add-service", "add-check")]
     examples = gen.any_of(
         _schedule_examples(test, "nothing", settled, BUSY_SECONDS),

@@ -54,7 +54,10 @@ class AgentClient:
                 return _summarize_node(node["Services"].values() if node else (), checks, ("Notes", "Status"))
             case "view":
                 first, instances = await self._list_instances(key)
-                shown = await (self._resolve if value["via"] == "dns" else self._fetch_list)(key, value)
+                is_dns = value["via"] == "dns"
+                shown = await (
+                    self._resolve(key, value) if is_dns else self._fetch_list(key, value, instances)
+                )
                 second, again = await self._list_instances(key)
                 return {
                     "instances": instances,
@@ -117,7 +120,7 @@ class AgentClient:
             raise Refused("SERVFAIL")
         return shown
 
-    async def _fetch_list(self, service: str, view: Mapping[str, Any]) -> list[str]:
+    async def _fetch_list(self, service: str, view: Mapping[str, Any], instances: Iterable[Any]) -> list[str]:
         parameters = {
             "tag": view.get("tags"),
             "passing": view.get("passing"),
@@ -139,9 +142,9 @@ class AgentClient:
                 rows = await self._api.call(f"GET health/checks/{service}{query}")
                 line = "{Node} {CheckID} {Status}"
             case _:
-                rows = await self._api.call(
-                    f"GET health/state/{view['state']}{query}&filter=ServiceName=={service}"
-                )
+                own = {(one["Node"], one["ID"]) for one in instances}
+                checks = await self._api.call(f"GET health/state/{view['state']}{query}")
+                rows = [one for one in checks if (one["Node"], one["ServiceID"]) in own]
                 line = "{Node} {CheckID} {Status}"
         return [line.format_map(row) for row in rows]
 

@@ -50,10 +50,12 @@ async def describe_servers(run: ExampleRun) -> None:
     addresses = [
         f"{run.cluster.address(node)}:{SERVER_PORT}" for node in run.test.nodes[: run.test.options.servers]
     ]
-    await run.expect("GET status/peers", {"$all": [has(*addresses), {"$size": len(addresses)}]})
     leader = await run.expect("GET status/leader", text(f"^({'|'.join(addresses)})$"))
     servers = has(*({"Address": one, "Leader": one == leader, "Voter": True} for one in addresses))
     peers = (await run.expect("GET operator/raft/configuration", {"Servers": servers}))["Servers"]
+    await run.expect("GET status/peers", {"$all": [has(*addresses), {"$size": len(peers)}]})
+    if len(peers) > len(addresses):  # autopilot may keep a server that was replaced
+        return
     healthy = {"Healthy": True, "FailureTolerance": (len(addresses) - 1) // 2}
     await run.expect("GET operator/autopilot/health", {**healthy, "Servers": servers}, poll=True)
     states = {one["ID"]: {"Status": "leader" if one["Leader"] else "voter"} for one in peers}

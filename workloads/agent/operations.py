@@ -81,7 +81,7 @@ def list_reaping_operations(time: int) -> list[Operation]:
     service = {name: values[0] for name, values in FIELDS.items()}
 
     def register(service_id: str, ttl: int) -> Operation:
-        checks = {f"ttl:{service_id}": {"notes": "reaped", "status": "passing", "ttl": ttl, "reap": True}}
+        checks = {f"ttl:{service_id}": {"notes": str(time), "status": "passing", "ttl": ttl, "reap": True}}
         return Operation(
             "register", {"service": service, "checks": checks, "replace": False}, service_id, time=time
         )
