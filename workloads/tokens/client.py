@@ -95,7 +95,7 @@ class TokensClient:
         endpoint = ENDPOINTS[request]
 
         def is_allowed(response: HttpResponse) -> bool:
-            return re.search(endpoint.allowed, f"{response.status} {response.text()}") is not None
+            return re.search(endpoint.allowed, f"{response.status} {response.text()}", re.DOTALL) is not None
 
         # An empty list is a denial only if the administrator sees more.
         if endpoint.created_by and not is_allowed(await self._api.send(request)):

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from splitbrain.harness.systems.consul_features import MANAGEMENT_TOKEN
+
 
 class Endpoint(NamedTuple):
     """What a request needs, and how to tell that it was allowed."""
@@ -79,7 +81,7 @@ _SERVER = {
     "GET catalog/services": Endpoint("service:read", _SHOWN, created_by=_REGISTER),
     **{
         f"GET {path}": Endpoint(
-            "node:read service:read", '^200 .*"Service(Name)?":"guarded"', created_by=_REGISTER
+            "node:read service:read", '^200 .*"Service(Name)?": ?"guarded"', created_by=_REGISTER
         )
         for path in (
             *("catalog/service/guarded", "catalog/node/guarded", "catalog/node-services/guarded"),
@@ -126,7 +128,7 @@ _PRIMARY = {
         f"GET acl/{path}": Endpoint("acl:read")
         for path in ("policies", "roles", "policy/name/global-management")
     },
-    "GET acl/tokens": Endpoint("acl:write", '"SecretID":"5b117b2a'),
+    "GET acl/tokens": Endpoint("acl:write", MANAGEMENT_TOKEN),
     **{
         f"PUT acl/{kind}": Endpoint("acl:write", body={"Name": "new"}, is_harmful=True)
         for kind in ("policy", "role")
