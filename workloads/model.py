@@ -44,6 +44,8 @@ class ModelWorkload(Workload):
     claim: str | None = "Every response matches the model, in an order that agrees with real time."
     operations_per_instance: int = 150
     """How many operations an instance gets before a new one takes its place."""
+    has_rare_functions = True
+    """A rule may be drawn only during faults. The verdict lists those that got no response."""
 
     def __init__(self) -> None:
         model = getattr(self, "model", None)
@@ -77,7 +79,6 @@ class ModelWorkload(Workload):
         return _RuleClient(client, run, self._list_final_reads()[0], _USED_KEYS.setdefault(cluster, {}))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        # `Stats` needs a success of every function, but a rare rule may only have been drawn during a fault.
         common = (one for one in build_common_checkers(test) if not isinstance(one, Stats))
         return MatchesModel(self.create_model(test)), *common
 

@@ -49,6 +49,7 @@ _HEADLINES: Mapping[str, str] = {
     "leases/early-expiry": "A lease expired although it was kept alive",
     "transactions": "Transactions are not isolated as promised",
     "counter": "The counter is wrong",
+    "model": "A response contradicts the model",
     "assertions": "An assertion inside the system failed",
     "script": "The scripted test failed",
     _UNLISTED: "",

@@ -187,7 +187,7 @@ class _TestRunner:
                 await self._run_on_cluster(recorder)
         finally:
             recorder.close()
-        if self.test.has_load:
+        if self.test.has_load and not getattr(self.test.workload, "has_rare_functions", False):
             self.problems.report_operations_that_never_succeeded(recorder.counts, self.errors)
         problems = (*self.problems, *list_speed_problems(self._reached_speed))
         return RunLoopResult(recorder.counts, problems, recorder.now() / 1e9)

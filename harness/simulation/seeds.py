@@ -25,7 +25,7 @@ from splitbrain.harness.worlds.sim.coverage import LineCoverage, measure_coverag
 
 RATES = (10.0, 20.0, 20.0, 60.0, 200.0)
 """The rates that a seed chooses from, in operations per second. Low rates are cheap to simulate, and high
-rates make operations overlap."""
+rates make operations overlap. A workload may have its own, as `sweep_rates`."""
 
 
 class SweepPlan(BaseSpec, frozen=True, kw_only=True):
@@ -82,7 +82,7 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
             "world": SIMULATED_WORLD,
             "workload": workload,
             "nodes": generate_node_names(self.nodes, self.datacenters),
-            "rate": self.rate or random.choice(RATES),
+            "rate": self.rate or random.choice(getattr(workload_of(workload), "sweep_rates", RATES)),
             "time_limit": self.time_limit or workload_of(workload).time_limit,
             "extra": {**knobs, **self.extra},
         }

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -50,6 +51,20 @@ def test_the_example_workload_runs(tmp_path):
     (tmp_path / "reads.py").write_text(read_page("how-to/extend.md").split("```python\n")[1].split("```")[0])
     output = run("test --workload=reads:Reads --world=sim --nodes=1 --time-limit=1 --seed=1", tmp_path)
     assert read_outcome(tmp_path) == "valid", output
+
+
+@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
+@pytest.mark.parametrize(
+    ("serializable", "outcome"),
+    [pytest.param(False, "valid", marks=REAL), pytest.param(True, "invalid", marks=REAL)],
+)
+def test_the_model_of_etcd_ends_as_the_page_says(serializable, outcome, tmp_path):
+    code = read_page("how-to/model.md").split("```python\n")[1].split("```")[0]
+    (tmp_path / "etcd_model.py").write_text(
+        code.replace("serializable=False", f"serializable={serializable}")
+    )
+    output = run(list_commands("how-to/model.md")[0], tmp_path)
+    assert read_outcome(tmp_path) == outcome, output
 
 
 @pytest.mark.nightly

@@ -32,6 +32,8 @@ class ConsulModel(ModelWorkload):
     models = frozenset({"consul", "proconsul"})
     features = frozenset({"acl", "dns"})
     operations_per_instance = 250
+    sweep_weight = 12
+    sweep_rates = (100.0, 200.0)
 
     def create_model(self, test: Test) -> ConsulApi:
         return ConsulApi(is_consul=test.promise is not None and test.promise.model == "consul")

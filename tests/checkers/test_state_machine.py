@@ -1,0 +1,207 @@
+"""The checker for `StateMachine` models agrees with brute force, and explains what it rejects."""
+
+import math
+from itertools import permutations
+from random import Random
+
+import pytest
+
+from splitbrain import ANY, History, Op, StateMachine, rule
+from splitbrain.checkers.state_machine import MatchesModel
+from tests.support import campaigns
+
+
+class Stack(StateMachine):
+    def __init__(self):
+        self.items = []
+
+    @rule(value=[1, 2])
+    def push(self, value):
+        self.items.append(value)
+        return len(self.items)
+
+    @rule()
+    def pop_any(self):
+        return self.items.pop(self.choose(*range(len(self.items)))) if self.items else None
+
+    @rule(final=True)
+    def read(self):
+        return self.items
+
+    @rule(read_only=True)
+    def read_stale(self):
+        return self.items
+
+    @rule(read_only=True)
+    def describe(self):
+        return {"values": set(self.items), "uptime": ANY}
+
+    def may_be_stale(self, call):
+        return call.f == "read_stale"
+
+
+class Revisions(StateMachine):
+    version = None
+
+    @rule()
+    def write(self):
+        self.version = self.call.version
+
+    @rule(final=True)
+    def read(self):
+        return self.version
+
+    @rule(number=[1], read_only=True)
+    def compare(self, number):
+        return self.is_version(self.version, number)
+
+
+def make_history(calls):
+    """Build a history from (began, ended, f, arguments, response, outcome, version) tuples."""
+    events = []
+    for process, (began, ended, f, arguments, response, outcome, version) in enumerate(calls):
+        events.append((began, "invoke", process, f, 0, arguments))
+        events.append((ended, outcome, process, f, 0, response, None, None, version))
+    return History([Op(at, at, *one[1:]) for at, one in enumerate(sorted(events, key=lambda one: one[0]))])
+
+
+def call(f, response=None, outcome="ok", version=None, **arguments):
+    return f, arguments, response, outcome, version
+
+
+def check(*calls, model=Stack, **options):
+    history = make_history((at, at + 0.5, *one) for at, one in enumerate(calls))
+    return MatchesModel(model(), **options).check(history)
+
+
+PUSH = call("push", 1, value=7)
+
+
+@pytest.mark.parametrize(
+    ("calls", "valid"),
+    [
+        ([call("read", [7])], "valid"),
+        ([call("read", [])], "invalid"),
+        ([call("read_stale", [])], "valid"),
+        ([call("read_stale", [7, 8]), call("push", 2, value=8)], "invalid"),
+        ([call("push", None, "info", value=8), call("read", [7]), call("read", [7, 8])], "valid"),
+        ([call("push", None, "info", value=8), call("read", [7, 8]), call("read", [7])], "invalid"),
+        ([call("push", None, "fail", value=8), call("read", [7, 8])], "invalid"),
+        ([call("push", 2, value=8), call("describe", {"values": [8, 7], "uptime": 5})], "valid"),
+        ([call("push", 2, value=8), call("describe", {"values": [8, 8], "uptime": 5})], "invalid"),
+        ([call("describe", {"values": [7]})], "invalid"),
+        ([call("read", [7], version=3), call("pop_any", 7), call("read", [], version=4)], "valid"),
+        ([call("read", [7], version=3), call("pop_any", 7), call("read", [], version=3)], "invalid"),
+    ],
+)
+def test_responses_after_a_push(calls, valid):
+    assert check(PUSH, *calls).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("calls", "valid"),
+    [
+        ([call("read", 5), call("write"), call("read", 9)], "valid"),
+        ([call("read", 6)], "invalid"),
+        ([call("write"), call("read", 5)], "invalid"),
+        ([call("write"), call("read", 4)], "invalid"),
+        ([call("compare", False, number=5)], "invalid"),
+        ([call("write"), call("compare", True, number=5)], "invalid"),
+        ([call("write"), call("compare", True, number=6), call("read", 6)], "valid"),
+        ([call("write"), call("compare", True, number=6), call("read", 7)], "invalid"),
+    ],
+)
+def test_a_version_keeps_its_number_and_later_ones_are_greater(calls, valid):
+    assert check(call("write"), call("read", 5), *calls, model=Revisions).valid == valid
+
+
+def test_the_evidence_names_the_call_the_place_and_the_earlier_writes():
+    (evidence,) = check(PUSH, call("read", [7]), call("read", [8]), call("read", [9])).evidence
+    assert evidence.summary.endswith("read() at 0.000 s returned 8 at [0], but the model expects 7.")
+    assert (evidence.kind, evidence.operations, evidence.accused) == (
+        "wrong-response-to-read",
+        [0, 1, 4, 5],
+        4,
+    )
+
+
+def test_a_search_that_gives_up_and_a_run_without_writes_are_unknown():
+    verdict = check(PUSH, call("read", [7]), steps_max=1)
+    assert (verdict.valid, verdict.details["undecided keys"]) == ("unknown", [0])
+    assert check(call("read", [])).valid == "unknown"
+
+
+def test_a_rule_without_any_response_is_reported():
+    assert "No call got a response: pop_any" in check(PUSH, call("pop_any", None, "fail")).summary
+
+
+@pytest.mark.parametrize(
+    ("read", "message"),
+    [
+        (lambda self: self.items[5], f"Broken.read failed at {__file__}"),
+        (lambda self: [self.items.pop()], "declared as a read, but changes the state"),
+        (lambda self: iter(self.items), "has a list_iterator: convert that to a JSON value"),
+    ],
+)
+def test_an_error_in_the_model_is_not_blamed_on_the_system(read, message):
+    verdict = check(PUSH, call("read", [7]), model=type("Broken", (Stack,), {"read": read}))
+    assert verdict.valid == "unknown"
+    assert message in verdict.summary
+
+
+@pytest.mark.parametrize(
+    ("declare", "message"),
+    [
+        (rule, "lacks parentheses"),
+        (rule(), "has no values for `key`"),
+        (rule(kye=[1]), "has no parameter `kye`"),
+        (rule(key="abc"), "give a list of values"),
+        (rule(key=[1], final=True), "give `key` a default"),
+    ],
+)
+def test_a_wrong_declaration_names_its_remedy(declare, message):
+    with pytest.raises(TypeError, match=message):
+        declare(lambda self, key: None)
+
+
+def is_legal(order):
+    states = {()}
+    for _, _, f, arguments, response, outcome, _ in order:
+        if f == "push":
+            steps = [((*items, arguments["value"]), len(items) + 1) for items in states]
+        elif f == "pop_any":
+            steps = [(items[:at] + items[at + 1 :], one) for items in states for at, one in enumerate(items)]
+            steps += [((), None)] * (() in states)
+        else:
+            steps = [(items, list(items)) for items in states]
+        states = {items for items, expected in steps if outcome == "info" or expected == response}
+    return bool(states)
+
+
+def has_legal_order(calls):
+    """Try every order. A call with an unknown outcome that never happens is the same as one at the end."""
+    widened = [
+        (-1 if one[2] == "read_stale" else one[0], math.inf if one[5] == "info" else one[1], *one[2:])
+        for one in calls
+    ]
+    return any(
+        all(one[0] < later[1] for at, one in enumerate(order) for later in order[at:]) and is_legal(order)
+        for order in permutations(widened)
+    )
+
+
+def test_the_search_agrees_with_brute_force():
+    reads = [[], [1], [1], [2], [1, 2], [2, 1]]
+    responses = {"push": [1, 2], "pop_any": [None, 1, 2], "read": reads, "read_stale": reads}
+    verdicts = set()
+    for seed in campaigns.seeds(300, 30_000):
+        random, calls = Random(seed), [(0, 0.5, *call("push", 1, value=1))]
+        for f in random.choices(list(responses), k=random.randint(1, 4)):
+            began, arguments = random.random(), {"value": random.choice((1, 2))} if f == "push" else {}
+            outcome = random.choice(("ok", "ok", "info"))
+            calls.append(
+                (began, began + random.random() / 2, f, arguments, random.choice(responses[f]), outcome, None)
+            )
+        verdicts.add(valid := MatchesModel(Stack()).check(make_history(calls)).valid)
+        assert valid == ("valid" if has_legal_order(calls) else "invalid"), seed
+    assert verdicts == {"valid", "invalid"}
