@@ -186,12 +186,16 @@ class StateMachine:
         return getattr(self, f)(**arguments)
 
 
-@cache
 def list_rules(model: type) -> Mapping[str, Rule]:
     """Return the rules of a `StateMachine` class by name. An overriding method inherits the declaration."""
+    return _collect_rules(model.__mro__)
+
+
+@cache
+def _collect_rules(classes: tuple[type, ...]) -> Mapping[str, Rule]:
     return {
         name: method.rule
-        for base in reversed(model.__mro__)
+        for base in reversed(classes)
         for name, method in vars(base).items()
         if isinstance(getattr(method, "rule", None), Rule)
     }

@@ -6,8 +6,9 @@ A custom workload does not declare its functions, and its client may know more t
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
-from splitbrain.workloads.consul_model import ConsulModel
+from splitbrain.harness.assembly import find_workload, list_workload_names
 
 _REGISTER = ("read", "write", "cas")
 _LOCK = ("acquire", "release", "use", "read")
@@ -33,7 +34,6 @@ FUNCTIONS: Mapping[str, tuple[str, ...]] = {
     "inserts": ("txn",),
     "leases": ("grant", "renew", "revoke", "read"),
     "permissions": ("create", "assign", "permit", "remove", "access", "ping"),
-    "model": ConsulModel().list_functions(),
     "stack": ("push", "pop", "peek"),
     "priority-queue": ("insert", "delete-min", "peek"),
     "log": ("append", "read", "tail"),
@@ -56,3 +56,11 @@ FUNCTIONS: Mapping[str, tuple[str, ...]] = {
     "snapshot": ("read", "write", "save", "restore", "damage", "watch"),
     "configuration": ("reload", "reject", "renew", "limit", "token", "inspect", "monitor", "read"),
 }
+
+
+def list_functions(workload: str) -> tuple[str, ...] | None:
+    """Return the functions of a built-in workload, or None for a custom one."""
+    if workload in FUNCTIONS or workload not in list_workload_names():
+        return FUNCTIONS.get(workload)
+    model_based: Any = find_workload(workload)
+    return tuple(model_based.list_functions())

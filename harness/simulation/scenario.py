@@ -44,7 +44,7 @@ from splitbrain.harness.run.checking import (
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep, find_step_field_errors
-from splitbrain.harness.simulation.functions import FUNCTIONS
+from splitbrain.harness.simulation.functions import list_functions
 from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.recording import PhaseTimes, extract_faults, extract_leader_lookups
 from splitbrain.harness.simulation.script import Invocation, ScriptedGenerator
@@ -344,7 +344,7 @@ def _iter_value_errors(scenario: Scenario) -> Iterator[str]:
     if scenario.placement and scenario.script is None:
         yield "placement: only a scenario with a script can have it"
     nodes = scenario.node_names
-    functions = FUNCTIONS.get(scenario.workload)
+    functions = list_functions(scenario.workload)
     for number, invocation in enumerate(scenario.operations):
         if functions is not None and invocation.f not in functions:
             known = f"the workload {scenario.workload} has {', '.join(functions)}"

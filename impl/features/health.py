@@ -12,6 +12,7 @@ import msgspec
 
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Check, ServiceInstance
+from splitbrain.impl.features.catalog.queries import ListNodes
 from splitbrain.impl.features.catalog.responses import parse_node_meta
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.features.near import sort_by_distance
@@ -34,7 +35,7 @@ class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInSta
         index = catalog.get_last_change_index(store, catalog.ALL_CHECKS)
         if not self.node_meta:
             return index, checks
-        nodes_index, nodes = catalog.ListNodes().execute(store)
+        nodes_index, nodes = ListNodes().execute(store)
         names = {node.name.lower() for node in nodes if node.meta.items() >= self.node_meta.items()}
         return max(index, nodes_index), [one for one in checks if one.node.lower() in names]
 

@@ -10,7 +10,7 @@ import pytest
 from splitbrain import workloads
 from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.cli import main
-from splitbrain.harness.simulation.functions import FUNCTIONS
+from splitbrain.harness.simulation.functions import FUNCTIONS, list_functions
 from splitbrain.harness.simulation.scenario import Scenario, read, write
 from splitbrain.harness.simulation.script import Invocation
 
@@ -30,9 +30,10 @@ def test_a_custom_workload_may_have_any_operation(tmp_path):
 
 
 def test_the_table_has_every_workload_and_every_function_in_its_source():
-    assert FUNCTIONS.keys() == workloads.get_workload_class_paths().keys()
+    assert FUNCTIONS.keys() | {"model"} == workloads.get_workload_class_paths().keys()
     by_module = defaultdict(set)
-    for name, functions in FUNCTIONS.items():
+    for name in workloads.get_workload_class_paths():
+        functions = list_functions(name)
         assert find_workload(name).make_probe_operation().f in functions
         by_module[type(find_workload(name)).__module__].update(functions)
     for module, functions in by_module.items():
