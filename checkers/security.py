@@ -35,7 +35,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Verdict
 
 SPARE_KEYS_FROM = 1_000_000
-"""The first number of the keys that never become primary. Each is installed at most once."""
+"""The first number of the keys that never become primary. None is installed again after its removal."""
 
 ACCESS = {
     "server": "server",

@@ -46,13 +46,14 @@ class Security(Workload):
         return SecurityGenerator()
 
     def final_generator(self, test: Test) -> Source:
-        steps = Operation("rotate"), Operation("remove", key=0), Operation("list", [0])
+        spare = SPARE_KEYS_FROM
+        listing = Operation("list", [0, spare])
+        removals = Operation("rotate"), Operation("remove", key=0), Operation("remove", key=spare)
+        pings = [Operation("ping", key=key) for key in (None, 0, spare)]
         return gen.phases(
             gen.each_thread(gen.until_ok(gen.repeat(self.make_probe_operation()))),
-            perform_in_order(Operation("install", key=SPARE_KEYS_FROM - 1), *steps),
-            gen.each_thread(
-                [Operation("ping", key=0), Operation("ping"), Operation("connect", "server", "https")]
-            ),
+            perform_in_order(Operation("install", key=spare), listing, *removals, listing),
+            gen.each_thread([*pings, Operation("connect", "expired", "https")]),
         )
 
     def make_probe_operation(self) -> Operation:
@@ -127,7 +128,7 @@ def _make_context(credential: str) -> SSLContext | None:
 class SecurityGenerator(msgspec.Struct, frozen=True):
     """An endless generator that installs each spare key once, removes it, and keeps trying it afterwards."""
 
-    next_key: int = SPARE_KEYS_FROM
+    next_key: int = SPARE_KEYS_FROM + 1
     spare: tuple[int, ...] = ()
     """The spare keys that some node may have, oldest first."""
     removed: tuple[int, ...] = ()

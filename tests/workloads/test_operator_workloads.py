@@ -6,6 +6,7 @@ from splitbrain.harness.simulation.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.state import Store
+from splitbrain.impl.telemetry.logs import WarningRateLimitFilter
 
 
 def run(workload, **fields):
@@ -43,3 +44,9 @@ def test_an_ignored_token_is_found(monkeypatch):
 
     monkeypatch.setattr(AgentTokens, "set_token", ignore)
     assert list_kinds(run("configuration", nodes=1, servers=1)) == {"token"}
+
+
+@pytest.mark.nightly
+def test_a_flood_of_warnings_is_found(monkeypatch):
+    monkeypatch.setattr(WarningRateLimitFilter, "LINES", 1000)
+    assert list_kinds(run("configuration", nodes=1, servers=1, time_limit=16)) == {"monitor"}
