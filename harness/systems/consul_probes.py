@@ -27,7 +27,7 @@ _VERSION_AND_NONCE = b"\x01" + bytes(12)
 _TAG_BYTES = 16
 _COMPRESSED = b"\x09"
 _COMPRESSED_ACK_BYTES_MAX = 55
-"""Consul compresses its responses. An ack then has about 40 bytes, and the shortest error over 70."""
+"""Consul compresses its responses. An ack stays below this size, and an error with its text exceeds it."""
 
 _IDENTIFY = msgspec.msgpack.encode([0, 1, {"type": "Membership.Identify", "cluster": ""}, {}])
 """A call of proconsul's RPC that has no effect, and that only a server may make."""
