@@ -43,8 +43,8 @@ OF_SEVERAL = frozenset({"restart", "replace-minority", "restart-minority"})
 OF_TWO = frozenset({"move", "clone"})
 LOSES_A_DISK = frozenset({"replace", "clone", "replace-minority"})
 
-ABSENCE_SECONDS = 4.0
-"""How long a stopped minority stays away. The others have noticed by then."""
+ABSENCE_SECONDS = 6.0
+"""How long a stopped minority stays away. The others have declared it dead and reacted by then."""
 SETTLE_SECONDS = 1.5
 """How long a cluster must have been complete to lose several disks: its last change may be uncommitted."""
 _HAND_BACK_TRIES, _HAND_BACK_SECONDS = 5, 0.03
@@ -250,17 +250,17 @@ def build_membership_package(
             specifications.append(["leader", "clone"])
     if nodes < 3:
         specifications = [one for one in specifications if one[1] not in LOSES_A_DISK | OF_TWO]
+    schedule = schedule_faults("membership", specifications, timing, random, ["leader", "replace"])
+    several = [one for one in specifications if one[0] == "minority"]
+    if several and not timing.alone:
+        # Once other faults have begun, the cluster is seldom complete enough to spare a minority.
+        first = Operation("start-membership", random.choice(several), time=0)
+        schedule = [first, Operation("stop-membership", time=0), *schedule]
     return Package(
         name="membership",
         capabilities=frozenset({"membership"}),
         nemesis=MembershipNemesis(),
-        generator=schedule_faults(
-            "membership",
-            specifications,
-            timing,
-            random,
-            ["leader", "replace"],
-        ),
+        generator=schedule,
         final_generator=Operation("stop-membership"),
         marks=(
             FaultChartStyle(

@@ -83,7 +83,7 @@ def build_swarm_package(
     for name, factory in factories.items():
         stream = Random(f"{seed}/swarm/{name}/period") if name == "syscall" else random
         own = replace(timing, period=stream.choice(PERIODS))
-        if has_stages and not timing.short_reigns:
+        if has_stages and (name == "membership" or not timing.short_reigns):
             own = replace(own, targets=_draw_targets(name, nodes, capabilities, seed))
         package = build_seeded_package(name, factory, nodes, own, seed, capabilities)
         if name in drawn:
