@@ -109,7 +109,7 @@ class Disturbances:
         ]
 
 
-_KEEP_THE_DISK = ("restart", "hand-over", "rename", "leave")
+_KEEP_THE_DISK = ("restart", "restart-minority", "hand-over", "rename", "leave")
 
 
 class AnomalyChecker(ABC):
