@@ -14,7 +14,7 @@ Rules
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from random import Random
 from typing import Any
@@ -36,6 +36,7 @@ ACTIVE_INSTANCES = 3
 OPEN_WRITES_MAX = 3
 PROBE_SHARE = 0.85
 WEIGHT_FACTORS = (0.2, 1, 1, 3)
+FOCUS_FACTOR = 10
 DRAWS_MAX = 100
 
 
@@ -52,6 +53,7 @@ class ModelGenerator(msgspec.Struct, frozen=True):
     initial: State
     operations_per_instance: int
     seed: int
+    focuses: Sequence[Collection[str]] = ()
     instances: Mapping[Any, _Instance] = {}
     """The instances that have not had all their operations, by key."""
     created: int = 0
@@ -83,9 +85,12 @@ class ModelGenerator(msgspec.Struct, frozen=True):
         return Operation(*call, key, process, context.time), following
 
     def _create_instance(self, key: int) -> _Instance:
-        random, rules = Random(f"{self.seed}/instance/{key}"), list_rules(self.initial.model).values()
-        groups = {one.group: random.choice(WEIGHT_FACTORS) for one in rules}
-        weights = (one.weight * groups[one.group] * random.choice(WEIGHT_FACTORS) for one in rules)
+        random, rules = Random(f"{self.seed}/instance/{key}"), list_rules(self.initial.model)
+        focus = random.choice(((), *self.focuses))
+        weights = (
+            one.weight * (FOCUS_FACTOR if f in focus else random.choice(WEIGHT_FACTORS))
+            for f, one in rules.items()
+        )
         return _Instance(self.initial, tuple(weights))
 
     def _draw_call(self, instance: _Instance, random: Random) -> tuple[str, dict[str, Any]] | None:

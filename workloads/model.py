@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -44,6 +44,8 @@ class ModelWorkload(Workload):
     claim: str | None = "Every response matches the model, in an order that agrees with real time."
     operations_per_instance: int = 150
     """How many operations an instance gets before a new one takes its place."""
+    focuses: Sequence[Collection[str]] = ()
+    """Groups of rules that interact, by name. An instance may call one group ten times as often."""
     has_rare_functions = True
     """A rule may be drawn only during faults. The verdict lists those that got no response."""
 
@@ -53,6 +55,10 @@ class ModelWorkload(Workload):
             raise UnknownName(f"set `model` of {type(self).__name__} to a subclass of StateMachine")
         if not self._list_final_reads():
             raise UnknownName(f"{model.__name__} has no final read: declare one with @rule(final=True)")
+        if unknown := [f for group in self.focuses for f in group if f not in list_rules(model)]:
+            raise UnknownName(
+                f"`focuses` must be lists of rules, but {model.__name__} has no rule {unknown[0]!r}"
+            )
 
     def create_model(self, test: Test) -> StateMachine:
         """Return the model in its initial state. Override it if the model depends on the run's options."""
@@ -64,7 +70,7 @@ class ModelWorkload(Workload):
 
     def generator(self, test: Test) -> Source:
         initial = State.capture(self.create_model(test))
-        return ModelGenerator(initial, self.operations_per_instance, test.seed)
+        return ModelGenerator(initial, self.operations_per_instance, test.seed, self.focuses)
 
     def final_generator(self, test: Test) -> Source:
         return FinalReads(self._list_final_reads())

@@ -50,8 +50,6 @@ class Rule:
     weight: float
     read_only: bool
     final: bool
-    group: str
-    """The class that defines the rule."""
 
 
 def rule(
@@ -79,8 +77,7 @@ def rule(
     def declare(method: Method) -> Method:
         if problem := _find_declaration_problem(method, arguments, draw_all is not None, final):
             raise TypeError(f"the rule {method.__qualname__} {problem}")
-        group = method.__qualname__.rpartition(".")[0]
-        vars(method)["rule"] = Rule(draw_arguments, weight, read_only or final, final, group)
+        vars(method)["rule"] = Rule(draw_arguments, weight, read_only or final, final)
         return method
 
     if draw_all is not None and "self" in signature(draw_all).parameters:

@@ -32,6 +32,15 @@ class ConsulModel(ModelWorkload):
     models = frozenset({"consul", "proconsul"})
     features = frozenset({"acl", "dns"})
     operations_per_instance = 250
+    focuses = (
+        ("create_session", "destroy_session", "lock_key", "unlock_key", "get_tree"),
+        ("create_session", "destroy_session", "lock_key", "put_key", "delete_key", "delete_tree", "get_tree"),
+        ("register", "deregister", "create_session", "lock_key", "list_sessions", "list_checks"),
+        ("put_key", "cas_key", "cas_delete_key", "delete_tree", "transact", "get_tree"),
+        ("put_key", "put_policy", "put_token", "list_keys", "delete_tree", "transact_reads"),
+        ("register", "put_query", "delete_query", "execute_query", "get_service_health", "list_services"),
+        (),
+    )
     sweep_weight = 12
     sweep_rates = (100.0, 200.0)
 

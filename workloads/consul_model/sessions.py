@@ -31,7 +31,7 @@ def _draw_session(draw: Draw) -> Row:
         "alias": f"#session-{draw.number}",
         "node": node,
         "behavior": draw.pick(("release", "delete")),
-        "lock_delay": draw.pick((0, 0, 1, 2)),
+        "lock_delay": draw.pick((0, 0, 1)),
         "node_checks": [one["CheckID"] for one in checks if not one["ServiceID"]],
         "service_checks": [one["CheckID"] for one in checks if one["ServiceID"]],
         **draw_some(draw, 0.3, ttl=(_VALID_TTL,)),
@@ -43,10 +43,15 @@ def draw_session_id(draw: Draw) -> str:
     return draw_id(draw, "session", draw.model.sessions)
 
 
+def _draw_session_to_destroy(draw: Draw) -> str:
+    holders = [row["Session"] for row in draw.model.keys.values() if row["Session"]]
+    return draw.pick(holders) if holders and draw.flip(0.4) else draw_session_id(draw)
+
+
 class Sessions(Keys):
     """The rules for /v1/session."""
 
-    @rule(_draw_session, weight=6)
+    @rule(_draw_session, weight=5)
     def create_session(
         self,
         alias: str,
@@ -76,7 +81,7 @@ class Sessions(Keys):
         self.put_row(self.sessions, alias, row)
         return {}
 
-    @rule(alias=draw_session_id, weight=3)
+    @rule(alias=_draw_session_to_destroy, weight=4)
     def destroy_session(self, alias: str) -> bool:
         if alias in self.sessions:
             self.authorize("write", "session", self.sessions[alias]["Node"])
