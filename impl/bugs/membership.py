@@ -22,7 +22,7 @@ class _RemoveTwoServers(RemoveServer, frozen=True):
 
 
 class _PairRemovingManager(RaftMembershipManager):
-    def _build_server_health_view(self, *arguments: Any) -> ServerHealthView:  # type: ignore[override]
+    def _build_server_health_view(self, *arguments: Any) -> ServerHealthView:
         self._last_health = super()._build_server_health_view(*arguments)
         return self._last_health
 
