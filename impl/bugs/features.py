@@ -155,9 +155,8 @@ class KeepsOlderRegistration(Agent):
 
 
 class _StateWithoutExpiry(LocalState):
-    def _set_check_status(self, id_: str, status: str, output: str) -> None:
-        if not output.startswith("TTL expired"):
-            super()._set_check_status(id_, status, output)
+    async def _mark_check_critical_after_ttl(self, probe: Any) -> None:
+        await self._ports.clock.sleep(probe.ttl_ns)
 
 
 class NeverExpiresTtlChecks(Agent):
