@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from splitbrain.checkers._common.findings import Findings
+from splitbrain.checkers._common.findings import RuleResults
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Verdict
 
@@ -35,7 +35,7 @@ class Expectations:
         return "expectations"
 
     def check(self, history: History) -> Verdict:
-        findings = Findings()
+        findings = RuleResults()
         for begun, ended in history.pairs():
             if ended is not None and ended.type == "ok" and isinstance(ended.value, dict):
                 for name, expected in ended.value.get("expected", {}).items():

@@ -29,7 +29,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from splitbrain.checkers._common.findings import Findings
+from splitbrain.checkers._common.findings import RuleResults
 from splitbrain.harness.faults.kinds import MEMBERSHIP
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Verdict
@@ -57,7 +57,7 @@ class Security:
         return "security"
 
     def check(self, history: History) -> Verdict:
-        findings = Findings()
+        findings = RuleResults()
         keys = _KeyTracker(history, findings)
         for begun, ended in history.pairs():
             if ended is None or ended.type != "ok":
@@ -76,7 +76,7 @@ class Security:
 class _KeyTracker:
     """The knowledge about each gossip key. It must get the operations in the order of their invocations."""
 
-    def __init__(self, history: History, findings: Findings) -> None:
+    def __init__(self, history: History, findings: RuleResults) -> None:
         self._findings = findings
         self._first = {(op.f, op.key): op.index for op in reversed(history.ops)}
         self._everywhere: dict[object, Op] = {}

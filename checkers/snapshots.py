@@ -27,7 +27,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from splitbrain.checkers._common.findings import Findings
+from splitbrain.checkers._common.findings import RuleResults
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.verdict import Verdict
@@ -71,8 +71,8 @@ def _convert_to_register_event(op: Op) -> Op:
     return replace(op, f="read", value=None, type="fail" if op.type == "ok" else op.type)
 
 
-def _check_single_operations(history: History) -> Findings:
-    findings = Findings()
+def _check_single_operations(history: History) -> RuleResults:
+    findings = RuleResults()
     newest: Op | None = None
     begun: dict[int | str, tuple[Op, Op | None]] = {}
     by_index: dict[int, Op] = {}

@@ -11,7 +11,7 @@ from splitbrain.harness.verdict import Evidence, Validity, Verdict
 EVIDENCE_MAX = 5
 
 
-class Findings:
+class RuleResults:
     """The violations that a checker has found, and how often it has applied each rule."""
 
     def __init__(self) -> None:

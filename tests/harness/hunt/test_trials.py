@@ -45,7 +45,7 @@ def declare(monkeypatch):
 @pytest.fixture(scope="module")
 def trials():
     space = build_trial_space(SIMULATED)
-    return [draw_trial(space, seed) for seed in range(40)]
+    return [draw_trial(space, seed) for seed in range(60)]
 
 
 def test_a_seed_describes_its_trial(trials):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -33,6 +34,11 @@ def shown() -> Iterator[Shown]:
     root.setLevel(level)
 
 
+async def read_messages(subscriber):
+    """Return the subscriber's lines without the time, level and module that begin a text line."""
+    return re.sub(r"(?m)^\S+Z \[\w+\] +agent\.test: ", "", await subscriber.wait_for_lines())
+
+
 def test_followers_do_not_change_what_others_see(shown: Shown) -> None:
     log = logging.getLogger("agent.test")
 
@@ -43,8 +49,8 @@ def test_followers_do_not_change_what_others_see(shown: Shown) -> None:
         ):
             log.debug("detail")
             log.warning("trouble")
-            assert await curious.wait_for_lines() == "detail\ntrouble\n"
-            assert await calm.wait_for_lines() == "trouble\n"
+            assert await read_messages(curious) == "detail\ntrouble\n"
+            assert await read_messages(calm) == "trouble\n"
             logging.getLogger().setLevel(logging.ERROR)  # by a reload
         log.debug("nobody")
         log.warning("nobody")
@@ -59,7 +65,7 @@ def test_who_reads_too_slowly_is_told_how_much_he_has_missed(shown: Shown) -> No
         with subscribe_to_logs(logging.INFO, as_json=False) as follower:
             for number in range(LINES_MAX + 3):
                 logging.getLogger("agent.test").info("%d", number)
-            lines = (await follower.wait_for_lines()).splitlines()
+            lines = (await read_messages(follower)).splitlines()
             assert lines[-2:] == [str(LINES_MAX - 1), "(3 lines are missing here: they were read too slowly)"]
 
     asyncio.run(follow())
