@@ -112,7 +112,7 @@ def test_an_unusable_directory_is_refused_before_the_sweep(capsys):
 def test_coverage_changes_no_run_and_is_the_same_with_several_jobs(tmp_path):
     def sweep(name: str, *options: str) -> list[bytes]:
         command = [sys.executable, "-m", "splitbrain.harness.cli", "sweep", "--seeds=0:2", "--nodes=3"]
-        command += ["--workload=register", "--time-limit=3", "--rate=60", "--bug=CountsModifyIndexPerKey"]
+        command += ["--workload=register", "--time-limit=3", "--rate=60", "--bug=AppliesNondeterministically"]
         subprocess.run([*command, f"--failures={tmp_path / name}", *options], check=False)
         return [path.read_bytes() for path in sorted((tmp_path / name).glob("*.json"))]
 
