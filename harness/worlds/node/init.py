@@ -49,7 +49,7 @@ import signal
 import socket
 import time
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
@@ -279,15 +279,20 @@ class _InitProcess:
         spawn: Spawn = fork_and_exec if followed or serves or watch else _spawn
         if request["user"] is not None:
             spawn = partial(self._spawn_as, request["user"])
-        with (
-            self._get_or_start_syscall_supervisor(watch).install_filter_in_children()
-            if watch
-            else nullcontext()
-        ):
+        with self._watch_children(request, has_disk=serves) if watch else nullcontext():
             made = spawn(request["argv"], request["env"], fds)
         self._ids[made] = request["id"]
         if self._clock is not None and followed:
             self._call_clock_controller(lambda clock: clock.trace_new_child(made))
+
+    def _watch_children(self, request: dict[str, Any], *, has_disk: bool) -> AbstractContextManager[None]:
+        from splitbrain.harness.worlds.node import descriptors  # imported late: few nodes need it
+
+        return self._get_or_start_syscall_supervisor(request["watch"]).install_filter_in_children(
+            use_high_descriptors=not has_disk
+            and request["user"] is None
+            and descriptors.is_go_program(request["argv"][0], request["env"].get("PATH"))
+        )
 
     def _get_or_start_syscall_supervisor(self, calls: list[str]) -> SyscallSupervisor:
         """Return the node's `SyscallSupervisor`, and start it on first use.
@@ -439,6 +444,8 @@ class _InitProcess:
         # Orphans are reparented to the init, so when it has no children, the node has no processes.
         while self._reap_one_child(0):
             pass
+        if self._syscalls is not None:
+            self._syscalls.await_pending_open()
         self._limiter = resources.ResourceLimiter(
             self._signal_all_processes
         )  # limits and a pause end with the processes

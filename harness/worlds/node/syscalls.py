@@ -5,7 +5,8 @@ then waits for a thread of the init, which looks up the call's file and answers.
 kills the node's processes, so none is left waiting.
 
 A filter cannot see paths. Watching `write` therefore also delays each `write` to a socket or pipe, though not
-`send`. Writes to descriptors 0 to 2, through `mmap` or through io_uring are not seen.
+`send`. `node.descriptors` spares Go programs that cost. Writes to descriptors 0 to 2, through `mmap` or
+through io_uring are not seen.
 
 Until the init has received a call, which takes microseconds, a signal whose handler lacks SA_RESTART makes
 the call fail with EINTR. After that, only SIGKILL ends the wait.
@@ -39,6 +40,7 @@ from splitbrain.harness.worlds.file_calls import (
     SyscallFault,
     classify_file,
 )
+from splitbrain.harness.worlds.node import descriptors
 
 
 class _SyscallSignature(NamedTuple):
@@ -64,6 +66,8 @@ _SYSCALLS = {
     316: _SyscallSignature("renameat2", "rename", 2, 3),
 }
 """The calls that can be watched, by their number on x86-64."""
+_SOCKET_WRITES = ("write", "writev")
+_OPENAT = 257
 
 _RECEIVE, _SEND, _IS_VALID, _SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082102, 0x40082104
 _CONTINUE, _SYNC_WAKE_UP = 1, 1
@@ -99,17 +103,18 @@ def explain_why_unavailable() -> str | None:
     return f"faults at system calls need seccomp user notification of Linux 5.19 or later (seccomp: {why})"
 
 
-def _assemble_filter(calls: Collection[str]) -> bytes:
+def _assemble_filter(calls: Collection[str], *, has_high_descriptors: bool = False) -> bytes:
     notify = seccomp.build_return_rule(seccomp.NOTIFY)
-    return seccomp.assemble_filter(
-        {
-            number: seccomp.build_argument_greater_than_rule(0, _STDERR, notify)
-            if syscall.call == "write"
-            else notify
-            for number, syscall in _SYSCALLS.items()
-            if syscall.call in calls
-        }
-    )
+    rules = {number: notify for number, syscall in _SYSCALLS.items() if syscall.call in calls}
+    for number in rules:
+        if (syscall := _SYSCALLS[number]).call == "write":
+            is_narrow = has_high_descriptors and syscall.name in _SOCKET_WRITES
+            unwatched = descriptors.FIRST_HIGH - 1 if is_narrow else _STDERR
+            rules[number] = seccomp.build_argument_greater_than_rule(0, unwatched, notify)
+    if has_high_descriptors and "write" in calls:
+        allow = seccomp.build_return_rule(seccomp.ALLOW)
+        rules[_OPENAT] = seccomp.build_argument_equals_rule(2, os.O_RDONLY, allow, os.O_ACCMODE) + notify
+    return seccomp.assemble_filter(rules)
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,8 +138,8 @@ class SyscallSupervisor:
         The path `directory` must not contain symlinks.
         """
         self._prefix = os.fsencode(directory) + b"/"
-        self._filter = _assemble_filter(calls)
-        self._is_filtering_children = False
+        self._calls = calls
+        self._filter_for_children: bytes | None = None
         self._from_children, self._to_init = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._lock = threading.Lock()
         """Guards the fields below."""
@@ -144,6 +149,8 @@ class SyscallSupervisor:
         self._held: _BlockedSyscall | None = None
         self._outcome: dict[str, Any] | None = None
         self._has_killed = False
+        self._has_missed_file = False
+        """Whether a data file could not get a high descriptor. Later starts then watch all descriptors."""
         self._startup_ends: float | None = None
         self._counts: dict[tuple[Call, str], list[int]] = {}
         """The number of calls during start-ups and outside them."""
@@ -153,24 +160,26 @@ class SyscallSupervisor:
     # --- For the init's main thread
 
     @contextmanager
-    def install_filter_in_children(self) -> Iterator[None]:
+    def install_filter_in_children(self, *, use_high_descriptors: bool = False) -> Iterator[None]:
         """Install the seccomp filter in each process that is forked during the block.
 
         This also marks a new start of the node's process. Its start-up calls, those within `STARTUP_SECONDS`
-        of the first one, are counted separately from later calls.
+        of the first one, are counted separately from later calls. `node.descriptors` says when
+        `use_high_descriptors` may be set.
         """
         with self._lock:
             self._startup_ends, self._has_killed = None, False
-        self._is_filtering_children = True
+            is_narrow = use_high_descriptors and not self._has_missed_file
+        self._filter_for_children = _assemble_filter(self._calls, has_high_descriptors=is_narrow)
         try:
             yield
         finally:
-            self._is_filtering_children = False
+            self._filter_for_children = None
 
     def _install_filter(self) -> None:
         """In a forked child, install the seccomp filter and send its descriptor to the node's init."""
-        if self._is_filtering_children:
-            listener = seccomp.install_filter(self._filter, _FILTER_FLAGS)
+        if self._filter_for_children is not None:
+            listener = seccomp.install_filter(self._filter_for_children, _FILTER_FLAGS)
             socket.send_fds(self._to_init, [b"."], [listener])
             os.close(listener)
 
@@ -211,6 +220,11 @@ class SyscallSupervisor:
         """
         with self._lock:
             self._release_held_call()
+
+    def await_pending_open(self) -> None:
+        """Wait until the thread is not opening a file, so that a killed node's files no longer change."""
+        with self._lock:
+            pass
 
     def list_file_call_counts(self) -> list[FileCallCount]:
         with self._lock:
@@ -262,6 +276,10 @@ class SyscallSupervisor:
         except (FileNotFoundError, InterruptedError):  # a signal has interrupted the caller, or this thread
             return
         notification, thread, number, *arguments = _NOTIFICATION.unpack(received)
+        if number == _OPENAT:
+            with self._lock:
+                self._handle_open(listener, notification, thread, arguments)
+            return
         syscall = _SYSCALLS[number]
         path = self._resolve_syscall_path(thread, syscall, arguments)
         if path is None:
@@ -281,6 +299,29 @@ class SyscallSupervisor:
             else:
                 _send_seccomp_response(listener, notification, getattr(errno, fault.action))
 
+    def _handle_open(self, listener: int, notification: int, thread: int, arguments: Sequence[int]) -> None:
+        """Respond to an `openat`: with a high descriptor for a data file, or else by letting it proceed."""
+        flags, mode = arguments[2] & 0x7FFFFFFF, arguments[3] & 0o7777
+        own = number = None
+        with suppress(OSError, OverflowError):
+            path = _read_path(thread, arguments[0], arguments[1])
+            is_data = os.path.realpath(path).startswith(self._prefix)
+            if is_data and (os.path.isfile(path) or not os.path.exists(path)):  # opening a FIFO may block
+                number = descriptors.choose_high_descriptor(thread)
+                if _is_syscall_still_blocked(listener, notification):
+                    self._has_missed_file |= number is None
+                    own = None if number is None else os.open(path, flags, mode)
+        if own is None or number is None:
+            _send_seccomp_response(listener, notification)
+            return
+        try:
+            result = descriptors.move_descriptor(listener, notification, own, number, flags)
+        except OSError as error:
+            _send_seccomp_response(listener, notification, error.errno or errno.EMFILE)
+        else:
+            self._has_missed_file |= result != number
+            _send_seccomp_response(listener, notification, result=result)
+
     def _resolve_syscall_path(
         self, thread: int, syscall: _SyscallSignature, arguments: Sequence[int]
     ) -> str | None:
@@ -288,16 +329,12 @@ class SyscallSupervisor:
 
         Return None if the file is outside that directory, or if the arguments do not refer to a file.
         """
-        descriptor = _AT_FDCWD if syscall.descriptor is None else arguments[syscall.descriptor] & 0xFFFFFFFF
-        link = (
-            b"/proc/%d/cwd" % thread if descriptor == _AT_FDCWD else b"/proc/%d/fd/%d" % (thread, descriptor)
-        )
+        descriptor = _AT_FDCWD if syscall.descriptor is None else arguments[syscall.descriptor]
         try:
             if syscall.path is None:
-                path = os.readlink(link).removesuffix(b" (deleted)")
+                path = os.readlink(_get_proc_link(thread, descriptor)).removesuffix(b" (deleted)")
             else:
-                path = _read_string(thread, arguments[syscall.path])
-                path = os.path.realpath(path if path.startswith(b"/") else os.readlink(link) + b"/" + path)
+                path = os.path.realpath(_read_path(thread, descriptor, arguments[syscall.path]))
         except (OSError, OverflowError):  # the thread is gone, or the kernel will refuse the arguments
             return None
         if not (path + b"/").startswith(self._prefix):
@@ -332,7 +369,7 @@ class SyscallSupervisor:
         self._outcome["held"] = round(time.monotonic() - held.since, 6)
         if held.fault.action == "hold":
             _send_seccomp_response(held.listener, held.notification)
-        elif _is_syscall_still_blocked(held):
+        elif _is_syscall_still_blocked(held.listener, held.notification):
             self._kill_node()
 
     def _kill_node(self) -> None:
@@ -342,12 +379,11 @@ class SyscallSupervisor:
             os.kill(-1, signal.SIGKILL)
 
 
-def _send_seccomp_response(listener: int, notification: int, error: int = 0) -> None:
-    """Respond to a seccomp notification: let its system call proceed if `error` is 0, or else fail it.
-
-    `error` is the errno with which the call fails.
-    """
-    response = _RESPONSE.pack(notification, 0, -error, 0 if error else _CONTINUE)
+def _send_seccomp_response(
+    listener: int, notification: int, error: int = 0, result: int | None = None
+) -> None:
+    """Make a waiting system call fail with the errno `error`, or return `result`, or else proceed."""
+    response = _RESPONSE.pack(notification, result or 0, -error, _CONTINUE * (not error and result is None))
     while True:
         try:
             fcntl.ioctl(listener, _SEND, response)
@@ -358,17 +394,24 @@ def _send_seccomp_response(listener: int, notification: int, error: int = 0) -> 
         return
 
 
-def _is_syscall_still_blocked(held: _BlockedSyscall) -> bool:
+def _is_syscall_still_blocked(listener: int, notification: int) -> bool:
     try:
-        fcntl.ioctl(held.listener, _IS_VALID, struct.pack("Q", held.notification))
+        fcntl.ioctl(listener, _IS_VALID, struct.pack("Q", notification))
     except FileNotFoundError:
         return False
     return True
 
 
-def _read_string(thread: int, address: int) -> bytes:
+def _get_proc_link(thread: int, descriptor: int) -> bytes:
+    descriptor &= 0xFFFFFFFF
+    return b"/proc/%d/cwd" % thread if descriptor == _AT_FDCWD else b"/proc/%d/fd/%d" % (thread, descriptor)
+
+
+def _read_path(thread: int, directory: int, address: int) -> bytes:
+    """Read a path from a thread's memory, and make it absolute. `directory` is a descriptor of the thread."""
     memory = os.open(f"/proc/{thread}/mem", os.O_RDONLY)
     try:
-        return os.pread(memory, _PATH_BYTES_MAX, address).partition(b"\0")[0]
+        path = os.pread(memory, _PATH_BYTES_MAX, address).partition(b"\0")[0]
     finally:
         os.close(memory)
+    return os.path.join(_get_proc_link(thread, directory), path)

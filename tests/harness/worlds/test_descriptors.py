@@ -1,0 +1,81 @@
+"""A Go program's data files get high descriptors, and behave as if the program had opened them."""
+
+import asyncio
+import shutil
+import sys
+
+import pytest
+
+from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
+from splitbrain.harness.worlds.netns.cluster import Netns
+from splitbrain.harness.worlds.node.descriptors import FIRST_HIGH, is_go_program
+from tests.support.privileges import require_syscall_faults
+
+LAUNCHER = b'#!/bin/sh\nexec "$@"\n\4\0\0\0S\0\0\0\4\0\0\0Go\0\0'
+"""A script with Go's note, so that the tests need no compiler."""
+
+PRELUDE = f"""
+import fcntl, os, resource
+HIGH = {FIRST_HIGH}
+def create(path, flags=0, **more):
+    return os.open(path, os.O_RDWR | os.O_CREAT | flags, 0o600, **more)
+"""
+
+PROGRAM = """
+first, second = create("data/a", os.O_APPEND), create("b", os.O_EXCL, dir_fd=os.open("data", os.O_RDONLY))
+assert (first, second) == (HIGH, HIGH + 1)
+assert fcntl.fcntl(first, fcntl.F_GETFL) & os.O_APPEND and os.stat("data/b").st_mode & 0o777 == 0o600
+os.write(first, b"x"), os.writev(first, [b"y"]), os.write(second, b"z")
+fcntl.flock(first, fcntl.LOCK_EX), os.close(first)
+reader = os.open("data/a", os.O_RDONLY)
+fcntl.flock(reader, fcntl.LOCK_EX | fcntl.LOCK_NB)
+assert os.read(reader, 9) == b"xy"
+os.mkfifo("data/pipe"), os.symlink("a", "data/link")
+assert max(reader, create("outside"), create("data/pipe")) < HIGH
+os.write(create("data/pipe"), b"not trapped, so not counted")
+for path, flags, number in ("data/b", os.O_EXCL, 17), ("data/no/c", 0, 2), ("data/link", os.O_NOFOLLOW, 40):
+    try:
+        raise SystemExit(create(path, flags) and path)
+    except OSError as error:
+        assert error.errno == number
+"""
+
+
+def count_writes(directory, program, starts=1):
+    async def scenario():
+        world = Netns()
+        world.needed = SYSCALL_CAPABILITIES
+        cluster = await world.open(("n1",), directory)
+        try:
+            exits = asyncio.Queue()
+            cluster.on_exit(exits.put_nowait)
+            for _ in range(starts):
+                await cluster.start("n1", [str(launcher), sys.executable, "-S", "-c", PRELUDE + program], {})
+                ended = await asyncio.wait_for(exits.get(), 60)
+                assert ended.status == "exit status 0", cluster.get_log_path("n1").read_text()
+            return {one.file: one.at_startup + one.later for one in await cluster.count_file_calls("n1")}
+        finally:
+            await cluster.close()
+
+    require_syscall_faults()
+    launcher = directory / "launcher"
+    launcher.write_bytes(LAUNCHER)
+    launcher.chmod(0o755)
+    return asyncio.run(scenario())
+
+
+def test_only_writable_data_files_get_high_descriptors_and_are_watched(tmp_path):
+    assert count_writes(tmp_path, PROGRAM) == {"a": 2, "b": 1}
+
+
+@pytest.mark.parametrize(
+    "obstacle", ["os.umask(0o071)", "resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))"]
+)
+def test_a_file_that_needs_a_low_descriptor_is_watched_from_the_next_start(obstacle, tmp_path):
+    program = f"{obstacle}\nos.write(create('data/a', os.O_EXCL), b'x'), os.unlink('data/a')"
+    assert count_writes(tmp_path, program, starts=2) == {"a": 1}
+
+
+@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
+def test_go_programs_are_recognized():
+    assert [is_go_program(name, None) for name in ("etcd", "sh", "/missing")] == [True, False, False]
