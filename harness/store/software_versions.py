@@ -35,7 +35,8 @@ def _describe_checkout() -> dict[str, str]:
     settings = _run_git("config", "--show-scope", "--name-only", "--list") or ""
     if re.search(r"^(local|worktree)\s+filter\.", settings, re.MULTILINE):
         return {CHECKOUT: commit}
-    changed = _run_git("diff", "--name-only", "--no-ext-diff", "--ignore-submodules=dirty", "HEAD", "--")
+    # `git diff` would lock the index to refresh it, and leave that lock behind after a timeout.
+    changed = _run_git("--no-optional-locks", "status", "--porcelain", "-uno", "--ignore-submodules=dirty")
     return {CHECKOUT: f"{commit}-dirty" if changed else commit}
 
 
