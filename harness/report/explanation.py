@@ -146,6 +146,9 @@ class _FindingExplainer:
     def _describe_node_role(self, finding: Finding) -> Iterator[str]:
         if len(finding.nodes) == 1 and (role := self._roles.find_role(finding.nodes[0], finding.at)):
             yield f"At that time, {finding.nodes[0]} was {role}."
+            earlier = "" if finding.began is None else self._roles.find_role(finding.nodes[0], finding.began)
+            if earlier not in ("", role):
+                yield f"When the operation began, it was {earlier}."
 
     def _select_most_recent_faults(self, finding: Finding) -> list[FaultSpan]:
         """Return the faults that were active on the finding's nodes at the time of the finding.
@@ -179,11 +182,23 @@ class _FindingExplainer:
         if others := [one for one in others if one.end >= since]:
             which = "In effect" if others[0].is_active(at) else "The most recent fault was"
             groups.append((others[0].compute_distance_seconds(at), f"{which} elsewhere", others))
-        for _, title, spans in sorted(groups, key=lambda group: group[0]):
+        for place, (_, title, spans) in enumerate(sorted(groups, key=lambda group: group[0])):
             yield f"{title}: {self._format_spans(spans, at)}."
-            yield from (one.mechanism for one in spans[:_FAULTS_MAX] if one.mechanism)
+            for span in spans[: 1 if place else _FAULTS_MAX]:
+                yield from filter(None, [span.mechanism, self._describe_succession(span, at)])
         if not faults_on_nodes:
             yield f"No fault had touched {where} by {format_seconds(at)}."
+
+    def _describe_succession(self, span: FaultSpan, at: float) -> str:
+        """Say which node had replaced the fault's victim as the leader by the time `at`, or return ""."""
+        found = self._roles.find_succession(span.victim or "", span.requested)
+        if found is None or found[0].at > min(at, span.end):
+            return ""
+        election, until = found
+        text = f"{election.node} replaced {span.victim} as the leader at {format_seconds(election.at)}."
+        if election.at < until < math.inf:
+            text += f" {span.victim} stepped down only at {format_seconds(until)}."
+        return text
 
     def _select_faults_in_window(self, finding: Finding) -> list[FaultSpan]:
         """Return the faults that may have caused a failure that was detected late, such as a lost write.

@@ -48,7 +48,7 @@ class FaultSpan:
     leaders: tuple[tuple[float, str | None], ...]
     """The leaders that the system named meanwhile, with their times."""
     mechanism: str = ""
-    """For a fault at a system call, a sentence that says what it did to the call, and when."""
+    """A sentence that says what the fault did, if its name does not."""
 
     def is_active(self, at: float) -> bool:
         """Return whether the time `at` is between the start of the fault's injection and its end."""
@@ -99,7 +99,7 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
     is_action = fault.kind_definition.operator_action
     # An action is over when its start completes, unless it continues in the background.
     end_ns = completed_ns if is_action and not value.get("background") else fault.end_ns
-    text, delay, mechanism = _describe_fault(fault, value, hit, nodes), 0.0, ""
+    text, delay, mechanism = _describe_fault(fault, value, hit, nodes), 0.0, _explain_fault(fault, value, hit)
     if firings := _list_syscall_fault_hits(value):
         after, node = firings[0]
         if value.get("absence") is None:  # otherwise it began with a kill
@@ -157,6 +157,17 @@ def _describe_syscall_fault_hit(value: Mapping[str, Any], node: str, at: float) 
     else:
         return ""
     return f"At {format_seconds(at)}, {node} called {call.get('syscall')} on {call.get('path')}. {effect}"
+
+
+def _explain_fault(fault: Fault, value: Mapping[str, Any], hit: Sequence[str]) -> str:
+    if value.get("condition") == "stalled":
+        return f"During the stall, no fsync returned on {format_nodes(hit)}. Other threads and timers ran on."
+    if value.get("held") and fault.kind_definition.pauses:
+        return (
+            f"Messages from peers to {format_nodes(hit)} waited from just before the pause. They arrived "
+            "after it, and some connections overtook others."
+        )
+    return ""
 
 
 def _describe_fault(fault: Fault, value: Mapping[str, Any], hit: Sequence[str], nodes: Sequence[str]) -> str:

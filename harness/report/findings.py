@@ -50,6 +50,8 @@ class Finding:
     reason: str = ""
     """The checker's account of why the event is wrong, if `text` does not say it."""
     evidence: Evidence | None = None
+    began: float | None = None
+    """When the wrong operation was invoked, if the finding is about one."""
 
 
 def locate_failures(history: History, results: Results, steps: Sequence[ProtocolEvent]) -> list[Finding]:
@@ -156,7 +158,13 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
     text = f"At {format_seconds(event.time / 1e9)}, {did} {process}."
     reason = evidence.summary if event.index in evidence.operations else ""
     finding = Finding(
-        headline, event.time / 1e9, _get_event_nodes(event), text, affected=affected, reason=reason
+        headline,
+        event.time / 1e9,
+        _get_event_nodes(event),
+        text,
+        affected=affected,
+        reason=reason,
+        began=begun.time / 1e9,
     )
     if per_key := operations.list_events(anomaly.verdict.details.get("offending operations")):
         # The evidence of a key may be an earlier violation than the one at which the checker stopped.

@@ -6,6 +6,7 @@ leader that the system named, which the run asks for only during faults. Otherwi
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -49,6 +50,25 @@ class RoleTimeline:
         elections = self._elections[self._datacenters.get(node, "")]
         has_successor = any(term > last.term and since <= at for term, since in elections.items())
         return DEPOSED if has_successor else LEADER
+
+    def find_succession(self, node: str, at: float) -> tuple[ProtocolEvent, float] | None:
+        """Return the election that replaced `node`, which led at the time `at`, and when `node` stepped down.
+
+        That time is infinite if it never did. Return None unless the nodes' role changes show that election.
+        """
+        changes = self._changes.get(node, [])
+        place = bisect_right(changes, at, key=lambda step: step.at)
+        if not place or (last := changes[place - 1]).role != "leader":
+            return None
+        until = next((step.at for step in changes[place:] if step.role != "leader"), math.inf)
+        elections = [
+            step
+            for other, steps in self._changes.items()
+            if other != node and self._datacenters.get(other) == self._datacenters.get(node)
+            for step in steps
+            if step.role == "leader" and step.term > last.term
+        ]
+        return (min(elections, key=lambda step: step.at), until) if elections else None
 
     def find_victim_role(self, span: FaultSpan) -> str:
         """Return the role that the fault's single victim had when the fault began, or ""."""

@@ -64,6 +64,19 @@ def test_a_change_of_role_in_the_trace_splits_a_group(story: Story) -> None:
     ]
 
 
+def test_a_read_that_spans_its_nodes_step_down_gets_both_roles_and_the_election(story: Story) -> None:
+    story.inject("pause", 2, 4.9, nodes=["n2"], held=True)
+    story.read_stale_value(5, "n2")
+    story.explain()
+    changes = [("n2", 0.5, "leader", 1), ("n1", 3.0, "leader", 2), ("n2", 4.999, "follower", 2)]
+    steps = [dict(zip(("node", "at", "role", "term"), one, strict=True)) for one in changes]
+    protocol_trace.write(story.directory, steps, began=0.0)
+    _, _, earlier, _, mechanism, election = explain_run(story.directory)
+    assert earlier == "When the operation began, it was the deposed leader."
+    assert mechanism.startswith("Messages from peers to n2 waited")
+    assert election == "n1 replaced n2 as the leader at 3.000 s. n2 stepped down only at 4.999 s."
+
+
 def test_an_old_store_without_a_list_of_affected_operations_is_explained(story: Story) -> None:
     lose_writes_of_a_deposed_leader(story)
     sentences = story.explain(SetFull())
