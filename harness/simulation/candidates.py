@@ -37,6 +37,8 @@ _RATE_MAX = 1000.0
 """One event loop performs and records all operations, and does not get much further."""
 _CLIENTS_MAX = 32
 _JITTER_SECONDS_MIN = 0.004
+_LONG_FAULT_SECONDS = 1.0
+"""A fault that is no longer than this is unlikely to work through a timeout."""
 _HOLD_SECONDS = 0.02
 _ARMED_SECONDS_MIN = 0.3
 """How long a kill waits at least for its system call."""
@@ -90,8 +92,9 @@ def list_initial_candidate_scripts(
         *_iter_variants_with_more_load(build_scenario_with_faults([])),
     ]
     harsher += [*_iter_variants_aimed_at_leader(windows[0]), *_iter_variants_with_shorter_waits(windows[2])]
+    # A race needs no fault. Its trial is also the cheapest, because the cluster does not have to recover.
     nearest, others = (
-        windows[:4],
+        [windows[0], _build_stress_test(build_scenario_with_faults([])), *windows[1:4]],
         [build_scenario_with_faults([]), *windows[4:], *alone, *harsher, by_the_clock],
     )
     if not recorded or began > recorded[-1].at:  # it showed only at the end, so any fault may be the cause
@@ -118,6 +121,7 @@ def list_script_variants(best: Scenario) -> dict[str, list[Scenario]]:
             _iter_variants_with_shorter_trial,
             _iter_variants_with_one_target_node,
             _iter_variants_with_more_time,
+            _iter_variants_with_longer_faults,
         ),
     )
     return {way.__name__: _deduplicate([one for one in way(best) if one != best]) for way in ways}
@@ -189,7 +193,7 @@ def _iter_variants_with_fewer_faults(best: Scenario) -> Iterator[Scenario]:
 
     The variants are:
 
-    - no faults at all;
+    - no faults at all, first with much more load;
     - only a window of up to three consecutive faults;
     - all faults except those of one type;
     - all faults except a consecutive half, quarter and so on.
@@ -208,6 +212,8 @@ def _iter_variants_with_fewer_faults(best: Scenario) -> Iterator[Scenario]:
         size = math.ceil(size / 2)
         choices += [starts[:first] + starts[first + size :] for first in range(0, len(starts), size)]
     of_full_length = []
+    if starts:
+        yield _build_stress_test(_copy_with_steps(replace(best, time_limit=TRIAL_SECONDS), []))
     for kept in sorted([[], *choices] if starts else [], key=len):
         fewer = select_fault_steps(steps, kept)
         if fewer:  # the cluster still needs its rest between two rounds
@@ -297,6 +303,28 @@ def _iter_variants_with_one_target_node(best: Scenario) -> Iterator[Scenario]:
 def _iter_variants_with_more_load(best: Scenario) -> Iterator[Scenario]:
     clients = 2 * best.concurrency if 2 * best.concurrency <= _CLIENTS_MAX else best.concurrency
     yield replace(best, rate=max(best.rate, min(3 * best.rate, _RATE_MAX / best.speed)), concurrency=clients)
+
+
+def _build_stress_test(calm: Scenario) -> Scenario:
+    """Return the script `calm`, which has no faults, with much more load and at most three nodes."""
+    if calm.nodes > 3:
+        calm = next(_iter_variants_with_fewer_nodes(calm), calm)
+    [busier] = _iter_variants_with_more_load(calm)
+    [busiest] = _iter_variants_with_more_load(busier)
+    return busiest
+
+
+def _iter_variants_with_longer_faults(best: Scenario) -> Iterator[Scenario]:
+    """Yield variants of the script `best` in which one fault, or its hold of a system call, lasts longer.
+
+    In the failed run, the fault may have only just outlasted a timeout of the system.
+    """
+    for position, step in enumerate(get_script(best).steps):
+        if is_fault_start(step.f) and (hold := step.value.get("hold")):
+            value = {**step.value, "hold": round_seconds(3 * hold)}
+            yield _copy_with_step_changed(best, position, value=value)
+        elif not is_fault_start(step.f) and _LONG_FAULT_SECONDS < step.after < TRIAL_SECONDS * best.speed:
+            yield _copy_with_step_changed(best, position, after=round_seconds(1.5 * step.after))
 
 
 def _iter_variants_with_shorter_waits(best: Scenario) -> Iterator[Scenario]:

@@ -212,3 +212,19 @@ def test_the_number_of_trials_can_be_limited_and_each_is_reported() -> None:
 
     run_search(search, FakeRunner(race, 0), 600.0, report, trials_max=7)
     assert reported == search.trials and len(reported) == 7
+
+
+def test_the_second_trial_finds_a_race_without_faults_on_three_nodes() -> None:
+    second = list_initial_candidate_scripts(BASE, RUN, AFTER_THE_KILL)[1]
+    assert second.describe_size() == "3 nodes, 0 faults" and race(second) > 0.8
+
+
+def test_a_fault_that_only_just_outlasts_a_timeout_is_made_longer() -> None:
+    def bug(scenario: Scenario) -> float:
+        seconds = sum_step_delay_seconds(get_script(scenario).steps[1:])
+        return 0.0 if seconds < 4 else 0.25 if seconds < 5 else 1.0
+
+    run = [RUN[0], RecordedStep(5.0, ScriptStep(4.0, "stop-pause"))]
+    search = ScriptSearch(list_initial_candidate_scripts(BASE, run, (4.9, 4.9)))
+    run_search(search, FakeRunner(bug, 0), 600.0)
+    assert search.best is not None and bug(search.best.scenario) == 1.0
