@@ -15,11 +15,11 @@ from splitbrain.harness.worlds import ORDINARY, Link, Shape
 
 _LEAD_IN = Shape(latency_ms=20.0, trickle_ms=0.01)
 """The trickle keeps the packets out of netem, which would lose those in flight when the hold begins."""
-_LEAD_IN_SECONDS = 0.1
-_GAPS_MS = (1.0, 3.0, 3.0, 8.0)
+_LEAD_IN_SECONDS = 0.12
+_GAPS_MS = (2.0, 4.0, 4.0, 8.0)
 """The mean time between two pieces of a connection. The receiver needs time to act on each."""
-_RELEASED_PIECES = 40
-"""About how many pieces of each connection are released singly, before the rest follows at once."""
+_RELEASED_PIECES = 100
+"""The length of a release, in mean gaps. Then the rest follows at once."""
 
 
 class LinkMessageHolder:
@@ -36,7 +36,9 @@ class LinkMessageHolder:
     async def start(self, environment: Environment, links: Sequence[Link]) -> None:
         """Start holding back the messages on `links`, in addition to the links that are already held."""
         # On a fast link, hardly any message is in flight at a given moment. Slowing it first catches some.
-        held = dict.fromkeys(self.links, Shape(held=True))
+        # Requests pile up meanwhile in the opposite direction, and the hold catches all their responses.
+        opposite = [(receiver, sender) for sender, receiver in links if (receiver, sender) not in links]
+        held = dict.fromkeys([*self.links, *opposite], Shape(held=True))
         await set_link_shapes(environment, self._owner, dict.fromkeys(links, _LEAD_IN) | held)
         await asyncio.sleep(_LEAD_IN_SECONDS)
         self.links = [*dict.fromkeys([*self.links, *links])]

@@ -63,10 +63,11 @@ _UNPROMISED_MAX = 3
 """How often a seed draws a trial whose violations would all be `allowed`, before it takes the first."""
 _DETECTORS: Mapping[Anomaly, frozenset[str]] = {
     "lost write": frozenset({"append", "ids", "kafka", "queue", "revisions", "set", "stream"}),
-    "stale read": frozenset({"append", "register", "revisions"}),
+    "stale read": frozenset({"append", "register"}),
 }
 """The workloads that show a single occurrence of an anomaly. For a lost write, they must keep a record of
-every acknowledged write. For a stale read, they must read often, and check the reads in real-time order."""
+every acknowledged write. For a stale read, they must read often, also on a node where writes hang, and check
+the reads in real-time order."""
 _PROMISES_TESTED = {"revisions": 3}
 """The workloads that test several promises at once, and get a share for each. `revisions` tests reads and
 writes, the history of revisions, and watches."""
@@ -114,7 +115,8 @@ def draw_trial(
         is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
         if (model := faults.model) is None:
             name = _draw_workload(space, faults, experience, random)
-            words = [*_draw_load_options(given, nodes, assembly.find_workload(name), is_high, random)]
+            workload = assembly.find_workload(name)
+            words = [*_draw_load_options(given, nodes, workload, faults.anomaly, is_high, random)]
             words += _draw_settings(space, settings, random)
         else:
             name, nodes = model.workload, get_option_value(parse_options(model.options), "nodes")
@@ -175,12 +177,19 @@ def _draw_workload(
 
 
 def _draw_load_options(
-    given: Options, nodes: int | None, workload: Workload, is_high: bool, random: Random
+    given: Options,
+    nodes: int | None,
+    workload: Workload,
+    anomaly: Anomaly | None,
+    is_high: bool,
+    random: Random,
 ) -> Iterator[str]:
     size = (nodes or get_option_value(given, "nodes") or 5) * get_option_value(given, "datacenters")
     clients = size * random.choice(_HIGH_CLIENTS_PER_NODE if is_high else _CLIENTS_PER_NODE)
-    yield f"--concurrency={max(2, clients)}"
     rate = workload.rate * random.choice(_HIGH_RATES if is_high else _RATES)
+    if anomaly == "stale read":  # every node needs a reader and a writer, with requests in flight
+        clients, rate = max(clients, 2 * size), max(rate, workload.rate)
+    yield f"--concurrency={max(2, clients)}"
     yield f"--rate={min(rate, max(_RATE_MAX, workload.rate)):g}"
 
 

@@ -6,13 +6,15 @@ Rules
 -----
 1. Each TCP connection has its own queue, so its bytes keep their order. All other packets of a link share one
    queue, which is released in a random order.
-2. Each queue releases one piece after each random gap, independently of the others. After a hold, each also
-   starts at a random time. Otherwise one queue would seldom get more than a few pieces ahead of another.
+2. Each queue releases one piece after each random gap, independently of the others. After a hold, they start
+   at different times. Otherwise one queue would seldom get more than a few pieces ahead of another.
 3. TCP merges the messages that it could not send. A merged segment is therefore split into pieces of the size
    of the connection's smallest segment, which is about one message.
 4. Segments without data pass at once, so that holding one direction does not stall the other.
 5. Nothing is acknowledged on the receiver's behalf. TCP therefore recovers from any packet that is dropped
    here: a retransmission of held data, or a packet that finds its queue full.
+6. In most releases, the queues start in turn, roughly the oldest first. An old message does harm mostly while
+   its receiver has not yet learned what happened since. In the others, each starts at a random time.
 """
 
 from __future__ import annotations
@@ -31,6 +33,12 @@ QUEUE_PACKETS_MAX = 1000
 START_GAPS_MAX = 400
 """The latest start of a queue after a hold, in mean gaps. It is log-uniform, so that a queue may be a few
 messages behind another, or all of them."""
+IN_TURN_CHANCE = 0.8
+_SAME_AGE_SECONDS = 0.3
+"""Queues that began within this time may start in any order."""
+_LEAD_GAPS_MAX = 20
+"""How far a queue may get beyond its held packets, into its sender's backlog, before the next one starts."""
+_RELEASED_MAX = 50
 PIECE_BYTES_MIN = 32
 PIECE_BYTES_MAX = 1200
 """The longest payload of a piece. With its headers, it fits IPv6's smallest MTU."""
@@ -109,8 +117,12 @@ def compute_checksum(data: bytes | bytearray) -> bytes:
 class _DatagramQueue:
     """A queue of the non-TCP packets that are held back on one link. They are released in random order."""
 
+    created: float
     items: list[bytes] = field(default_factory=list)
     due: float = math.inf
+
+    def count_pieces(self) -> int:
+        return len(self.items)
 
     def add(self, frame: bytes) -> None:
         if len(self.items) < QUEUE_PACKETS_MAX:
@@ -124,31 +136,39 @@ class _DatagramQueue:
 class _TcpSegmentQueue:
     """A queue of the TCP segments that are held back in one direction of one connection."""
 
+    created: float
     prefix: bytes
     """The bytes that precede the IP packet in each released frame."""
     items: deque[_TcpSegment] = field(default_factory=deque)
     due: float = math.inf
     piece_bytes: int = PIECE_BYTES_MAX
+    released: list[_TcpSegment] = field(default_factory=list)
+    """The pieces released since the queue was last empty. Their acknowledgements may be on the way."""
+
+    def count_pieces(self) -> int:
+        return sum(math.ceil(one.length / self.piece_bytes) for one in self.items)
 
     def add(self, segment: _TcpSegment) -> None:
-        if len(self.items) >= QUEUE_PACKETS_MAX or any(
-            _is_segment_contained_in(segment, one) for one in self.items
-        ):
+        if len(self.items) >= QUEUE_PACKETS_MAX:
             return
+        size = len(segment.payload)
+        for queued in (*self.released, *self.items):  # a retransmission may merge several, and add new data
+            overlap = queued.length - (segment.sequence - queued.sequence) % _SEQUENCE_SPACE
+            if overlap >= segment.length:
+                return
+            if overlap > 0:
+                _, segment = segment.split(overlap)
         self.items.append(segment)
-        if segment.payload:
-            self.piece_bytes = max(PIECE_BYTES_MIN, min(self.piece_bytes, len(segment.payload)))
+        if size:
+            self.piece_bytes = max(PIECE_BYTES_MIN, min(self.piece_bytes, size))
 
     def pop_next_frame(self, *, is_flushing: bool) -> bytes:
         segment, size = self.items.popleft(), PIECE_BYTES_MAX if is_flushing else self.piece_bytes
         if len(segment.payload) > size:
             segment, rest = segment.split(size)
             self.items.appendleft(rest)
+        self.released = [*self.released[-_RELEASED_MAX:], segment] if self.items else []
         return self.prefix + segment.encode()
-
-
-def _is_segment_contained_in(segment: _TcpSegment, other: _TcpSegment) -> bool:
-    return (segment.sequence - other.sequence) % _SEQUENCE_SPACE + segment.length <= other.length
 
 
 class HeldPacketQueues(Generic[_Link]):
@@ -178,13 +198,22 @@ class HeldPacketQueues(Generic[_Link]):
         flushed = []
         for (link, connection), queue in list(self._queues.items()):
             if link in self._shapes:
-                start_ms = START_GAPS_MAX ** random.random() * self._shapes[link].trickle_ms
-                self._schedule_next_release(link, queue, now + start_ms / 1000)
                 continue
             while queue.items:
                 flushed.append((link, queue.pop_next_frame(is_flushing=True)))
             del self._queues[link, connection]
+        self._schedule_starts(now)
         return flushed
+
+    def _schedule_starts(self, now: float) -> None:
+        is_in_turn, turn = random.random() < IN_TURN_CHANCE, 0.0
+        for (link, _), queue in sorted(
+            self._queues.items(), key=lambda item: item[1].created + random.uniform(0, _SAME_AGE_SECONDS)
+        ):
+            gaps = min(turn, START_GAPS_MAX) if is_in_turn else START_GAPS_MAX ** random.random()
+            self._schedule_next_release(link, queue, now + gaps * self._shapes[link].trickle_ms / 1000)
+            if queue.due < math.inf:
+                turn += queue.count_pieces() + random.uniform(0, _LEAD_GAPS_MAX)
 
     def try_to_hold_frame(self, link: _Link, frame: bytes, now: float) -> bool:
         """Queue the frame if its link is holding back packets, and return whether it was queued.
@@ -196,7 +225,7 @@ class HeldPacketQueues(Generic[_Link]):
             return False
         segment = _TcpSegment.parse(frame[self._ip_offset :])
         if segment is None:
-            queue = self._queues.setdefault((link, b""), _DatagramQueue())
+            queue = self._queues.setdefault((link, b""), _DatagramQueue(now))
             assert isinstance(queue, _DatagramQueue)
             queue.add(frame)
         elif not segment.length or segment.tcp_header[13] & _SYN:
@@ -205,7 +234,7 @@ class HeldPacketQueues(Generic[_Link]):
             # A piece has complete checksums, and needs no offload.
             prefix = bytes(self._offload_bytes) + frame[self._offload_bytes : self._ip_offset]
             connection = segment.addresses + segment.tcp_header[:4]
-            queue = self._queues.setdefault((link, connection), _TcpSegmentQueue(prefix))
+            queue = self._queues.setdefault((link, connection), _TcpSegmentQueue(now, prefix))
             assert isinstance(queue, _TcpSegmentQueue)
             queue.add(segment)
         if queue.due == math.inf:

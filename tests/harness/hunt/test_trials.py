@@ -441,3 +441,9 @@ def test_a_trial_with_held_pauses_has_time_for_many_of_them():
     held = [parse_options(trial.options) for trial in drawn if trial.nemesis == "pause:held-leader"]
     turns = [get_option_value(one, "time-limit") / get_option_value(one, "interval") for one in held]
     assert median(turns) > 9
+    has_readers_everywhere = [
+        get_option_value(one, "concurrency") >= 2 * get_option_value(one, "nodes")
+        and get_option_value(one, "rate") >= 100
+        for one in held
+    ]
+    assert sum(has_readers_everywhere) > len(held) / 2

@@ -62,6 +62,15 @@ def test_connections_overtake_each_other_and_keep_their_own_order():
     assert sorted(released, key=lambda one: one[0]) == sorted(sent)
 
 
+def test_old_messages_mostly_arrive_before_any_of_a_younger_connection():
+    def find_first_port():
+        queues = hold(*(build_segment(1, 40 * number, bytes(40)) for number in range(5)))
+        queues.try_to_hold_frame("link", build_segment(2, 0, bytes(40)), 0.9)
+        return trickle(queues)[0][0]
+
+    assert 225 < [find_first_port() for _ in range(300)].count(1) < 300
+
+
 @pytest.mark.parametrize("version", [4, 6])
 def test_a_merged_segment_is_split_like_the_smallest_and_ends_with_its_fin(version):
     first, text = 2**32 - 70, bytes(range(121))
@@ -74,6 +83,12 @@ def test_a_merged_segment_is_split_like_the_smallest_and_ends_with_its_fin(versi
         (1, 30, text[50:100], ACK),
         (1, 80, text[100:], FIN),
     ]
+
+
+def test_only_the_new_data_of_a_merged_retransmission_is_queued():
+    text = bytes(range(120))
+    sent = [build_segment(1, 0, text[:40]), build_segment(1, 40, text[40:80]), build_segment(1, 0, text)]
+    assert b"".join(piece[2] for piece in trickle(hold(*sent))) == text
 
 
 def test_a_retransmission_takes_no_turn():
