@@ -58,6 +58,8 @@ async def describe_servers(run: ExampleRun) -> None:
         return
     healthy = {"Healthy": True, "FailureTolerance": (len(addresses) - 1) // 2}
     await run.expect("GET operator/autopilot/health", {**healthy, "Servers": servers}, poll=True)
+    for peer in peers:  # proconsul removes only dead servers
+        await run.expect(f"DELETE operator/raft/peer?id={peer['ID']}", text("leader|alive"), status=500)
     states = {one["ID"]: {"Status": "leader" if one["Leader"] else "voter"} for one in peers}
     await run.expect(
         "GET operator/autopilot/state", {**healthy, "Servers": states, "Voters": has(*states)}, poll=True
@@ -157,6 +159,16 @@ async def block_on_health(run: ExampleRun) -> None:
     await run.put("catalog/deregister", {"Node": name})
 
 
+async def send_large_messages(run: ExampleRun) -> None:
+    """A long list is complete and sorted, and a value over 512 KiB is refused."""
+    keys = [f"{run.unique}/{number:03}" for number in range(512)]
+    for start in range(0, len(keys), 64):
+        await run.put("txn", [{"KV": {"Verb": "set", "Key": key}} for key in keys[start : start + 64]])
+    await run.expect(f"GET kv/{run.unique}/?recurse", [{"Key": key} for key in keys])
+    await run.expect(f"DELETE kv/{run.unique}/?recurse")
+    await run.expect(f"PUT kv/{run.unique}", send=bytes(512 * 1024 + 1), status=413)
+
+
 async def resolve_nodes(run: ExampleRun) -> None:
     name, host = run.unique, f"{run.unique}.node.consul"
     node = {"Node": name, "NodeMeta": {"a": "b", "rfc1035-c": "d"}, "Check": {"Name": "failing"}}
@@ -223,6 +235,7 @@ EXAMPLES = {
     "event filters": Example("settled", filter_events),
     "near": Example("settled", sort_by_distance),
     "blocking health": Example("settled", block_on_health),
+    "large messages": Example("settled", send_large_messages),
     "DNS for nodes": Example("settled", resolve_nodes),
     "DNS for the zone": Example("settled", resolve_zone),
     "DNS for queries": Example("settled", resolve_prepared_query),
