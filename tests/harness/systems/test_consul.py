@@ -134,7 +134,8 @@ def test_gossip_settings_reach_the_agent_and_void_the_bounds(system):
         "gossip_lan"
     ]
     assert (pool["probe_interval"], pool["gossip_nodes"], pool["suspicion_mult"]) == ("9s", 1, 5)
-    assert system.promises(THREE).keys() - system.promises(options).keys() == {"gossip", "events", "services"}
+    timed = {"gossip", "events", "services", *(("agent", "tokens") if system.name == "proconsul" else ())}
+    assert system.promises(THREE).keys() - system.promises(options).keys() == timed
 
 
 @pytest.mark.parametrize(
