@@ -63,7 +63,7 @@ _UNPROMISED_MAX = 3
 """How often a seed draws a trial whose violations would all be `allowed`, before it takes the first."""
 _DETECTORS: Mapping[Anomaly, frozenset[str]] = {
     "lost write": frozenset({"append", "ids", "kafka", "queue", "revisions", "set", "stream"}),
-    "stale read": frozenset({"append", "register"}),
+    "stale read": frozenset({"register"}),
 }
 """The workloads that show a single occurrence of an anomaly. For a lost write, they must keep a record of
 every acknowledged write. For a stale read, they must read often, also on a node where writes hang, and check

@@ -1,6 +1,7 @@
 """Message faults on real links, seen from the nodes."""
 
 import asyncio
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -74,6 +75,23 @@ def test_a_hold_is_verified_and_healed(tmp_path):
             await verifier.verify_fault("start-network", started)
 
     run_on_probes(tmp_path, scenario)
+
+
+def test_nodes_whose_messages_will_be_held_avoid_bbr_and_the_host_is_unchanged(tmp_path):
+    setting = Path("/proc/sys/net/ipv4/tcp_congestion_control")
+
+    async def read_on_node():
+        world = Netns()
+        world.needed = frozenset({"message order"})
+        cluster = await world.open(["n1"], tmp_path)
+        try:
+            return (await cluster.run("n1", ["cat", str(setting)])).stdout.decode()
+        finally:
+            await cluster.close()
+
+    before = setting.read_text()
+    assert asyncio.run(read_on_node()) == ("reno\n" if before.startswith("bbr") else before)
+    assert setting.read_text() == before
 
 
 @pytest.mark.parametrize("name", ["pause:held-leader", "network:held", "network:held=true+links=leader"])

@@ -140,6 +140,8 @@ class Netns(metaclass=KeepsOldNames):
         cluster.capabilities |= self.needed & SYSCALL_CAPABILITIES
         try:
             await cluster._boot()
+            if "message order" in self.needed:
+                await asyncio.gather(*(one.request({"op": "avoid bbr"}) for one in cluster._hosts.values()))
         except BaseException:
             await cluster.close()
             raise

@@ -27,6 +27,7 @@ Each message is one JSON object in one SEQPACKET datagram:
     {"op": "time", "id": 7}           returns that process's wall clock and the host's, in nanoseconds
     {"op": "reset", "peers": [address, ...], "spared": [port, ...]}
                                       returns the connections that were reset (`links.reset`)
+    {"op": "avoid bbr"}               use Reno for new connections, if the network namespace has BBR
     {"op": "is paused", "id": 7}      returns whether that process is stopped, if known
     {"op": "arm", "fault": {...}, "watch": as for "spawn"}
                                       set a fault at a system call (fields of `worlds.SyscallFault`)
@@ -246,6 +247,8 @@ class _InitProcess:
                 )
             case "reset":
                 return reset.reset_connections(request["peers"], request["spared"])
+            case "avoid bbr":
+                _replace_bbr()
             case "is paused":
                 return self._is_paused(self._find_pid(request["id"]))
             case "arm":
@@ -555,6 +558,14 @@ def chown_home_and_spawn_as_user(user: str, argv: list[str], env: dict[str, str]
 def _make_user_environment(ids: struct_passwd) -> dict[str, str]:
     """Return the environment variables that describe a user: HOME, USER and LOGNAME."""
     return {"HOME": ids.pw_dir, "USER": ids.pw_name, "LOGNAME": ids.pw_name}
+
+
+def _replace_bbr() -> None:
+    """Replace BBR, which takes a hold for a slow link, and keeps its backlog until the release is over."""
+    setting = Path("/proc/sys/net/ipv4/tcp_congestion_control")
+    with suppress(OSError):  # holds work with BBR too, but reorder fewer messages
+        if setting.read_text().startswith("bbr"):
+            setting.write_text("reno")  # the only algorithm that every namespace may choose
 
 
 def _is_signal_pending(pid: int, signum: int) -> bool:
