@@ -31,7 +31,13 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability.models import ModelFailed
 from splitbrain.checkers.state_machine.execution import State, build_call
 from splitbrain.checkers.state_machine.machine import ModelCall, StateMachine, list_rules
-from splitbrain.checkers.state_machine.responses import ANY, format_value
+from splitbrain.checkers.state_machine.responses import (
+    ANY,
+    Mismatch,
+    VersionNumbers,
+    find_mismatch,
+    format_value,
+)
 from splitbrain.checkers.state_machine.search import DeadEnd, Search, SearchTooLarge
 from splitbrain.harness.faults.kinds import CLOCK
 from splitbrain.harness.history import History
@@ -103,10 +109,10 @@ class MatchesModel:
         return _find_unchanged_version(history, (call for call in calls if rules[call.f].read_only))
 
     def _explain_dead_end(self, history: History, dead_end: DeadEnd) -> Evidence:
-        call, (path, expected, actual), order = dead_end
+        call, mismatch, order = dead_end
         summary = (
-            f"{_describe_call(history, call)} returned {format_value(actual)}{path and f' at {path}'}, "
-            f"but the model expects {format_value(expected)}."
+            f"{_describe_response(history, call, mismatch)}, "
+            f"but the model expects {format_value(mismatch.expected)}."
         )
         if self.model.may_be_stale(call):
             summary += " No earlier state gives that response either."
@@ -164,20 +170,21 @@ def _find_unchanged_version(history: History, reads: Iterable[ModelCall]) -> lis
         if version is None:
             continue
         first = seen.setdefault(msgspec.json.encode([read.f, read.arguments, version]), read)
-        if first.response != read.response:
+        if mismatch := find_mismatch(first.response, read.response, VersionNumbers()):
             summary = (
-                f"{_describe_call(history, read)} returned {format_value(read.response)} as version {version}"
-                f", but at {first.ended:.3f} s that version was {format_value(first.response)}."
+                f"{_describe_response(history, read, mismatch)} in version {version}, but at "
+                f"{first.ended:.3f} s that version had {format_value(mismatch.expected)}."
             )
             return [_build_evidence(history, f"unchanged version of {read.f}", summary, [first], read)]
     return []
 
 
-def _describe_call(history: History, call: ModelCall) -> str:
+def _describe_response(history: History, call: ModelCall, mismatch: Mismatch) -> str:
     invocation = history.ops[call.version.invoked]
     arguments = ", ".join(f"{name}={format_value(value)}" for name, value in call.arguments.items())
     node = f" on {invocation.node}" if invocation.node else ""
-    return f"On key {invocation.key}, {call.f}({arguments}){node} at {call.began:.3f} s"
+    response = format_value(mismatch.actual) + (f" at {mismatch.path}" if mismatch.path else "")
+    return f"On key {invocation.key}, {call.f}({arguments}){node} at {call.began:.3f} s returned {response}"
 
 
 def _build_evidence(

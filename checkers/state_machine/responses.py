@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import json
 from collections.abc import Iterable
+from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
 SHOWN_CHARACTERS_MAX = 400
@@ -73,6 +74,10 @@ def find_mismatch(expected: Any, actual: Any, numbers: VersionNumbers, path: str
         parts = [(f"{path}.{name}", one, actual[str(name)]) for name, one in expected.items()]
     elif isinstance(expected, list | tuple) and isinstance(actual, list) and len(expected) == len(actual):
         parts = [(f"{path}[{at}]", one, actual[at]) for at, one in enumerate(expected)]
+    elif isinstance(expected, list | tuple) and isinstance(actual, list):
+        pairs = zip(expected, actual, strict=False)
+        equal = len([*takewhile(lambda pair: not find_mismatch(pair[0], pair[1], numbers), pairs)])
+        return Mismatch(f"{path}[{equal}:]" if equal else path, expected[equal:], actual[equal:])
     elif isinstance(expected, set | frozenset) and isinstance(actual, list):
         is_equal = len(expected) == len(actual) and all(_to_json(one) in actual for one in expected)
         return None if is_equal else Mismatch(path, expected, actual)

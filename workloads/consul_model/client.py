@@ -29,7 +29,7 @@ _VALIDATION_ERROR = re.compile(
     r"|doesn't match register request|does not match node|No such (policy|role) with|already exists"
     r"|aliases an existing|non-existent prepared query|only be resolved up by"
     r"|failed compiling template|No such ACL|[Cc]annot find (policy|role|token)|Failed to parse ACL rules"
-    r"|Invalid acl policy|ExpirationTime cannot|strconv\.ParseUint"
+    r"|Invalid acl policy|has an invalid name|operation not permitted on|ExpirationTime cannot|strconv\.ParseUint"
 )
 """The errors with status 500 that blame the request. Any other may come from a fault."""
 _MISSING_ROW = re.compile(r"(token|policy|role) does not exist|Cannot find \w+ to (delete|clone)")
@@ -97,8 +97,8 @@ _WITHOUT_INDEX = frozenset(
     {"execute_query", "explain_query", "transact_reads", "get_token", "list_tokens", "get_role", "list_roles"}
 )
 """The reads that do not support blocking, and those whose index ignores the names of linked policies."""
-_WITHOUT_INDEX_IN_CONSUL = frozenset({"get_tree", "list_keys"})
-"""See docs/found/consul-tree-index.md."""
+_WITHOUT_INDEX_IN_CONSUL = frozenset({"get_tree", "list_keys", "get_service", "get_service_health"})
+"""The reads whose index can miss a change in Consul. docs/proconsul/consul.md lists the cases."""
 
 
 def _classify_error(response: HttpResponse) -> str | None:

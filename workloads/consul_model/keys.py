@@ -34,7 +34,9 @@ def draw_condition(draw: Draw) -> Row:
 def draw_lock(draw: Draw) -> Row:
     """Draw a write with a session. Keys that are locked or in a lock delay are preferred."""
     locked = [key for key, row in draw.model.keys.items() if row["Session"]]
-    key = draw.pick([*KEYS, *locked, *draw.model.lock_delays])
+    key = draw.pick([*KEYS, *locked])
+    if (delays := draw.model.lock_delays) and draw.flip(0.4):
+        key = max(delays, key=delays.get)
     return draw_write(draw) | {"key": key, "session": draw_id(draw, "session", draw.model.sessions)}
 
 

@@ -117,6 +117,10 @@ MALFORMED_REQUESTS: Mapping[str, Request] = {
     "a query without a name or session": Request("POST", "query", _QUERY | {"Name": ""}),
     "a template of an unknown type": Request("POST", "query", _QUERY | {"Template": {"Type": "x"}}),
     "a policy that is no HCL": Request("PUT", "acl/policy", {"Name": "@bad", "Rules": 'key "a" {'}),
+    "an identity with a bad name": Request(
+        "PUT", "acl/role", {"Name": "@bad", **format_identities({"service": "*"})}
+    ),
+    "a deletion of the anonymous token": Request("DELETE", "acl/token/00000000-0000-0000-0000-000000000002"),
     "a role without a name": Request("PUT", "acl/role", {}),
     "a link to an unknown name": Request("PUT", "acl/role", {"Name": "@bad", "Policies": [{"Name": "@bad"}]}),
     "a token that expires at once": Request("PUT", "acl/token", {"Description": "@", "ExpirationTTL": "1s"}),

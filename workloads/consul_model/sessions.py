@@ -31,7 +31,7 @@ def _draw_session(draw: Draw) -> Row:
         "alias": f"#session-{draw.number}",
         "node": node,
         "behavior": draw.pick(("release", "delete")),
-        "lock_delay": draw.pick((0, 0, 1)),
+        "lock_delay": draw.pick((0, 1)),
         "node_checks": [one["CheckID"] for one in checks if not one["ServiceID"]],
         "service_checks": [one["CheckID"] for one in checks if one["ServiceID"]],
         **draw_some(draw, 0.3, ttl=(_VALID_TTL,)),
@@ -44,8 +44,11 @@ def draw_session_id(draw: Draw) -> str:
 
 
 def _draw_session_to_destroy(draw: Draw) -> str:
+    """Draw a session, and prefer the oldest one that holds a lock."""
     holders = [row["Session"] for row in draw.model.keys.values() if row["Session"]]
-    return draw.pick(holders) if holders and draw.flip(0.4) else draw_session_id(draw)
+    if holders and draw.flip(0.5):
+        return str(min(holders, key=lambda one: draw.model.sessions[one]["CreateIndex"]))
+    return draw_session_id(draw)
 
 
 class Sessions(Keys):
@@ -81,7 +84,7 @@ class Sessions(Keys):
         self.put_row(self.sessions, alias, row)
         return {}
 
-    @rule(alias=_draw_session_to_destroy, weight=4)
+    @rule(alias=_draw_session_to_destroy, weight=2.5)
     def destroy_session(self, alias: str) -> bool:
         if alias in self.sessions:
             self.authorize("write", "session", self.sessions[alias]["Node"])
