@@ -205,7 +205,7 @@ class ConfigurationClient(OperatorClient):
         request = f"GET /v1/agent/monitor?token={RECOVERY_TOKEN}{'&logjson' * as_json} HTTP/1.1\r\n\r\n"
         async with send_bytes(self.cluster, self.node, HTTP_PORT, request.encode()) as reader:
             await reader.readuntil(b"\r\n\r\n")
-            for _ in range(random.choice((0, 0, _EQUAL_WARNINGS_MAX + 2))):
+            for _ in range(random.choice((0, _EQUAL_WARNINGS_MAX + 2))):
                 await probe_https_access(self.cluster, self.node, None)
             lines = []
             await self._apply({})

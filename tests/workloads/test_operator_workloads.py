@@ -49,4 +49,4 @@ def test_an_ignored_token_is_found(monkeypatch):
 @pytest.mark.nightly
 def test_a_flood_of_warnings_is_found(monkeypatch):
     monkeypatch.setattr(WarningRateLimitFilter, "LINES", 1000)
-    assert list_kinds(run("configuration", nodes=1, servers=1, time_limit=16)) == {"monitor"}
+    assert list_kinds(run("configuration", nodes=1, servers=1)) == {"monitor"}
