@@ -253,8 +253,9 @@ def build_membership_package(
     schedule = schedule_faults("membership", specifications, timing, random, ["leader", "replace"])
     several = [one for one in specifications if one[0] == "minority"]
     if several and not timing.alone:
-        # Once other faults have begun, the cluster is seldom complete enough to spare a minority.
-        first = Operation("start-membership", random.choice(several), time=0)
+        # Once other faults have begun, the cluster is seldom complete enough to spare a minority. An even
+        # cluster gets the absence, because removing its dead servers would shrink its quorum.
+        first = Operation("start-membership", several[0 if nodes % 2 else -1], time=0)
         schedule = [first, Operation("stop-membership", time=0), *schedule]
     return Package(
         name="membership",
