@@ -93,11 +93,11 @@ class MembershipNemesis:
             nodes = self._choose_nodes(environment, nodes, change)
         environment.taken.update(nodes)
         environment.plans.append((loop.time(), operation.f, {"change": change, "nodes": nodes}))
-        done = change
+        done, wiped = change, nodes if change in OF_SEVERAL else nodes[:1]
         if (
             change in LOSES_A_DISK
             and nodes
-            and (why := await self._explain_unsafe_disk_loss(environment, nodes))
+            and (why := await self._explain_unsafe_disk_loss(environment, wiped))
         ):
             done, note = "restart", {"note": f"{why}: it was only restarted"}
         if not await self._apply_membership_change(environment, system, done, nodes):
