@@ -29,8 +29,8 @@ _BUILT_IN: Mapping[str, Sequence[Topology]] = {
     "proconsul": (
         # Three servers are cheap to simulate, and each of them matters for the quorum.
         *2 * (Topology(1, 3, 0), Topology(1, 3, 1), Topology(1, 3, 2), Topology(1, 5, 0)),
-        # Autopilot removes dead servers only from an even number of voters.
-        *(Topology(1, 4, 1), Topology(1, 6, 0)),
+        # Autopilot removes dead servers only from an even number of voters. Six survive two failures.
+        *(Topology(1, 4, 1), Topology(1, 6, 0), Topology(1, 6, 0)),
         *(Topology(2, 3, 0), Topology(2, 3, 1), Topology(3, 3, 0)),
     )
 }

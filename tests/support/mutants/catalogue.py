@@ -62,11 +62,14 @@ LOGS = (
 LINEARIZABLE = ("invalid: linearizable",)
 NOT_SERIALIZABLE = ("invalid: transactions",)
 EFFECTS = ("invalid: Failed Operations Have No Effect",)
+MODEL = ("invalid: model",)
 LOSSES = ("invalid: set-full", *LOGS, "invalid: Equal States")
 
 BUSY = {"rate": 200.0, "time_limit": 5.0}
 SMALL: dict[str, Any] = {"nodes": 3, "servers": 3, "concurrency": 3, "rate": 10.0}
 """Where every server counts, and little happens besides the faults."""
+ALONE: dict[str, Any] = {"nodes": 1, "servers": 1, "time_limit": None}
+"""One server, for the workload's own time: enough for a bug that needs no fault."""
 LONG = {"rate": 30.0, "time_limit": 60.0}
 """For what is judged only after a time without changes."""
 TWO_DATACENTERS: dict[str, Any] = {"datacenters": 2, "nodes": 6, "servers": 3, "rate": 60.0}
@@ -115,6 +118,24 @@ MUTANTS: tuple[Mutant, ...] = (
         (*LOGS, "invalid: Equal States"),
         {"extra": {"raft_snapshot_threshold": "4", "raft_snapshot_interval": "1s"}},
     ),
+    # Membership
+    Mutant(
+        112,
+        "RemovesTwoServersAtOnce",
+        "register",
+        "membership:restart-minority",
+        ("invalid: One Change at a Time",),
+        {**SMALL, "nodes": 6, "servers": 6},
+    ),
+    Mutant(
+        113,
+        "CountsNonvotersForReads",
+        "register",
+        "membership",
+        ("invalid: Read Quorum",),
+        {**SMALL, "rate": 40.0},
+    ),
+    Mutant(115, "ForgetsBootstrapPromise", "register", "none", ("invalid: Durable Promises",), SMALL),
     # Reads and leases
     Mutant(44, "ReadsWithoutQuorum", "register", "partition", LINEARIZABLE),
     Mutant(46, "ReadsBeforeOwnTermCommit", "register", "disk,kill", LINEARIZABLE, {**SMALL, "rate": 40.0}),
@@ -134,6 +155,15 @@ MUTANTS: tuple[Mutant, ...] = (
     Mutant(59, "LowersIndexOnLastDeregistration", "services", "none", ("invalid: indexes",)),
     Mutant(0, "NeverRetriesCatalogSync", "services", "partition", ("invalid: discovery",), LONG),
     Mutant(0, "ListsFailedNodesAsHealthy", "services", "kill", ("invalid: discovery",), LONG),
+    Mutant(102, "CountsLockDelayFromCreation", "model", "none", MODEL, ALONE, seeds=20),
+    Mutant(103, "ReleasesWithEndedSession", "model", "none", MODEL, ALONE, seeds=20),
+    Mutant(104, "DeletesReleasedKeysWithSession", "model", "none", MODEL, ALONE, seeds=20),
+    Mutant(131, "KeepsOlderRegistration", "agent", "none", ("invalid: registrations",), ALONE, seeds=10),
+    Mutant(132, "NeverExpiresTtlChecks", "agent", "none", ("invalid: registrations",), ALONE, seeds=10),
+    Mutant(135, "ResolvesCriticalInstances", "agent", "none", ("invalid: views",), ALONE, seeds=10),
+    # Security
+    Mutant(141, "ListsDeniedKeys", "model", "none", MODEL, ALONE, seeds=20),
+    Mutant(143, "AcceptsRemovedGossipKey", "security", "none", ("invalid: security",), SMALL, seeds=10),
     # Datacenters
     Mutant(
         0,
@@ -161,6 +191,22 @@ MUTANTS: tuple[Mutant, ...] = (
     ),
     Mutant(0, "KeepsRoutingToDeadServer", "cross-dc", "swarm", ("no liveness",), TWO_DATACENTERS),
     Mutant(0, "AnswersForUnreachableDatacenter", "cross-dc", "partition", LINEARIZABLE, TWO_DATACENTERS),
+    Mutant(
+        121,
+        "RetriesWritesInOtherDatacenter",
+        "cross-dc",
+        "kill,pause",
+        ("invalid: Writes Are Sent Once",),
+        TWO_DATACENTERS,
+    ),
+    Mutant(
+        125,
+        "StaysInWanPoolAfterLeave",
+        "cross-dc",
+        "membership:restart",
+        ("invalid: Leaves Every Pool",),
+        {**TWO_DATACENTERS, "rate": 10.0, "extra": {"leave_on_terminate": "true"}},
+    ),
     # Gossip
     Mutant(0, "NeverRefutes", "gossip", "partition", ("invalid: gossip",), {"time_limit": 40.0}),
     # Storage
