@@ -195,9 +195,9 @@ MUTANTS: tuple[Mutant, ...] = (
         121,
         "RetriesWritesInOtherDatacenter",
         "cross-dc",
-        "kill,pause",
+        "kill",
         ("invalid: Writes Are Sent Once",),
-        TWO_DATACENTERS,
+        {**TWO_DATACENTERS, "wan_latency": 100.0, "interval": 3.0},
     ),
     Mutant(
         125,
