@@ -64,6 +64,10 @@ class TrialStatistics:
         """
         return not self._has_appeared.get(text, True)
 
+    def count_trials(self, fault: str) -> int:
+        """Return how many trials have had `fault`, a part of `--nemesis`."""
+        return self._drawn[fault, False] + self._drawn[fault, True]
+
     def compute_novelty_weight(self, choice: str) -> float:
         """Return the factor, between WEIGHT_MIN and 1, by which to scale the weight of a workload or fault
         type.

@@ -57,6 +57,8 @@ _COMPANION_CHANCE = 1 / 2
 """How often a sequence runs beside another kind of fault."""
 _AIM_CHANCE = 3 / 4
 """How often the workload must detect the typical anomaly of faults that can cause others too."""
+_AIMED_TRIALS_MIN = 3
+"""How many of the first trials with held pauses always have such a workload. A short hunt has no more."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,7 +238,10 @@ class _FaultSampler:
             return None
         target = "leader" if self._has_leader else "one"
         faults = self.draw_timing_for_faults([f"{PAUSE.name}:{HELD}{target}"], _LONG[2:3], _QUIET[:2])
-        return replace(faults, anomaly=self._draw_aim("stale read"), turns=_HELD_PAUSES)
+        is_early = self._experience.count_trials(faults.nemesis) < _AIMED_TRIALS_MIN
+        return replace(
+            faults, anomaly="stale read" if is_early else self._draw_aim("stale read"), turns=_HELD_PAUSES
+        )
 
     def draw_message_holding_faults(self) -> TrialFaults | None:
         """Draw network faults that hold back a node's messages, and deliver them late.

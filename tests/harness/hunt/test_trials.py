@@ -446,4 +446,4 @@ def test_a_trial_with_held_pauses_has_time_for_many_of_them():
         and get_option_value(one, "rate") >= 100
         for one in held
     ]
-    assert sum(has_readers_everywhere) > len(held) / 2
+    assert all(has_readers_everywhere)
