@@ -195,9 +195,9 @@ MUTANTS: tuple[Mutant, ...] = (
         121,
         "RetriesWritesInOtherDatacenter",
         "cross-dc",
-        "kill",
+        "swarm",
         ("invalid: Writes Are Sent Once",),
-        {**TWO_DATACENTERS, "wan_latency": 100.0, "interval": 3.0},
+        {**TWO_DATACENTERS, "wan_latency": 40.0},
     ),
     Mutant(
         125,
