@@ -35,7 +35,7 @@ def test_servers_that_have_exchanged_their_addresses_are_members_again(
 def test_a_clone_of_a_living_server_has_no_say(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
     """It was refused where two agents exchange their states, and let in by the first datagram: and then it
     acknowledged entries in the other one's name."""
-    small = {"nodes": 3, "servers": 3, "rate": 20.0}
+    small = {"nodes": 3, "servers": 3, "rate": 20.0, "extra": {"features": ""}}
     assert play("register", "membership", 1, **small).failure is None
     monkeypatch.setattr(Gossip, "_find_rejected_members", lambda self, alive: {})
     assert play("register", "membership", 1, **small).failure == "invalid: Acknowledged Entries Stay"
