@@ -76,7 +76,7 @@ def move_descriptor(listener: int, notification: int, own: int, number: int, fla
         request = bytearray(_REQUEST.pack(notification, options, own, wanted, flags & os.O_CLOEXEC))
         while True:
             try:
-                return fcntl.ioctl(listener, _ADD_DESCRIPTOR, request)
+                return int(fcntl.ioctl(listener, _ADD_DESCRIPTOR, request))
             except InterruptedError:
                 continue
 
