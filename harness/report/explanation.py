@@ -213,7 +213,8 @@ class _FindingExplainer:
         return [
             one
             for one in self._faults
-            if finding.at < one.requested <= end
+            if finding.at < one.requested
+            and (one.begin if one.mechanism else one.requested) <= end  # a mechanism states an exact time
             and one.end >= begin
             and (finding.is_loss or _is_fault_relevant_to_finding(one, finding))
         ]
