@@ -17,7 +17,7 @@ import msgspec
 from splitbrain.impl.dns.answers import _DnsLookup
 from splitbrain.impl.features import catalog, kv, sessions
 from splitbrain.impl.features.acl import visibility
-from splitbrain.impl.features.feature import LeaderContext
+from splitbrain.impl.features.feature import Duty, LeaderContext
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.guard import AclGuard, FilteredQuery
@@ -76,12 +76,10 @@ class CountsLockDelayFromCreation(Agent):
         others["state"] = make_machine
         super().__init__(*parts, **others)
 
-    async def _start_server(self) -> None:
-        await super()._start_server()
-        assert self._leadership is not None
-        self._leadership._duties = tuple(
+    def _list_duties(self) -> tuple[Duty, ...]:
+        return tuple(
             _expire_backdated_lock_delays if duty is sessions.expire_lock_delays else duty
-            for duty in self._leadership._duties
+            for duty in super()._list_duties()
         )
 
 

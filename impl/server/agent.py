@@ -21,6 +21,7 @@ from splitbrain.impl.features import COMMANDS, DUTIES, ROUTES, TABLES
 from splitbrain.impl.features.cluster import CLUSTER, get_cluster_settings
 from splitbrain.impl.features.coordinate import send_coordinate_updates
 from splitbrain.impl.features.events import EventBuffer
+from splitbrain.impl.features.feature import Duty
 from splitbrain.impl.features.server_tags import parse_server_tags
 from splitbrain.impl.gossip import Coordinate, Gossip, Member, UserEvent
 from splitbrain.impl.net.addresses import join_host_port
@@ -207,6 +208,9 @@ class Agent:
         """The Raft core, for inspection only. None unless this is a server that has started."""
         return None if self._driver is None else self._driver.core
 
+    def _list_duties(self) -> tuple[Duty, ...]:
+        return DUTIES if self._guard is None else (*DUTIES, self._guard.create_builtins_and_reap_tokens)
+
     async def _start_server(self) -> None:
         config, ports = self.config, self._ports
         machine = self._state(TABLES, COMMANDS)
@@ -227,10 +231,8 @@ class Agent:
         self._driver = self._make_driver(core, storage, machine, ports.clock, self._links.send)
         founder = Bootstrapper(config.node_id, self._driver, ports.disk)
         self._router.become_server(self._driver, founder, self._pool)
-        duties = DUTIES
         if self._guard is not None:
             self._guard.enable_local_token_lookup_if_primary(machine.store)
-            duties = (*DUTIES, self._guard.create_builtins_and_reap_tokens)
         self._server_port = ServerPort(config, ports, lambda: self.tls, self._driver, self._handle_rpc)
         await self._server_port.open()
         self._membership = RaftMembershipManager(
@@ -240,7 +242,7 @@ class Agent:
             self._driver,
             ports.clock,
             self.list_members,
-            (self._membership.reconcile_raft_with_gossip, *duties),
+            (self._membership.reconcile_raft_with_gossip, *self._list_duties()),
         )
         if config.serf_wan_port is not None:
             self.wan = WanPool(
