@@ -36,6 +36,7 @@ from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.load import assign_node_id, load_agent_config
 from splitbrain.impl.state import StateError
 from splitbrain.impl.storage import CorruptData, DiskFailed, UnknownVersion
+from splitbrain.impl.telemetry import logs
 from splitbrain.impl.tls.settings import InvalidTlsConfig, TlsContexts
 
 if TYPE_CHECKING:
@@ -81,6 +82,10 @@ class AgentRunner:
         from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 
         return ClusterInvariantChecker()
+
+    def create_log_handler(self) -> logging.Handler:
+        """Return a handler for standard error. The simulator passes it this agent's records."""
+        return logs.configure_handler(logging.StreamHandler(), self.config.log)
 
     async def __call__(self, ports: Ports) -> int:
         """Run the agent, and return 0 after it has stopped on request. Raises FatalError."""

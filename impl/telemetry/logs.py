@@ -34,11 +34,15 @@ def install_log_handlers(config: LogConfig) -> None:
         from logging.handlers import SysLogHandler  # Imported lazily: it is slow to load and rarely used.
 
         handlers.append(SysLogHandler("/dev/log", config.syslog))
-    for handler in handlers:
-        handler.setFormatter(JsonFormatter() if config.as_json else TextFormatter())
-        handler.addFilter(WarningRateLimitFilter())
-    logging.basicConfig(handlers=handlers)
+    logging.basicConfig(handlers=[configure_handler(one, config) for one in handlers])
     logging.getLogger("asyncio").setLevel(logging.WARNING)
+
+
+def configure_handler(handler: logging.Handler, config: LogConfig) -> logging.Handler:
+    """Give the handler the configured format and the limit on warnings, and return it."""
+    handler.setFormatter(JsonFormatter() if config.as_json else TextFormatter())
+    handler.addFilter(WarningRateLimitFilter())
+    return handler
 
 
 def set_level(level: str) -> None:

@@ -218,6 +218,8 @@ class SimCluster(metaclass=KeepsOldNames):
             self._log_crash(process, error)
             process.exit(_get_exit_code(error))
             return
+        if hasattr(program, "create_log_handler"):
+            process.log_handler = program.create_log_handler()
         at.watch = self._get_invariant_checker(program)
         if at.watch is not None:
             at.watch.on_process_start(node, program)

@@ -113,7 +113,11 @@ class _NodeLogHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         process = self._loop.get_calling_process()
-        if process is not None and process.alive:
+        if process is None or not process.alive:
+            return
+        if process.log_handler is not None:
+            process.log_handler.handle(record)
+        else:
             process.log(self._format_line(process, record))
 
     def _format_line(self, process: Process, record: logging.LogRecord) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import logging
 from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING, Any
@@ -63,6 +64,8 @@ class Process:
         """The directory of the files that the harness wrote for the process. It may read them at any time."""
         self.log: Callable[[str], None] = lambda text: None
         """A function that appends text to the node's log."""
+        self.log_handler: logging.Handler | None = None
+        """The program's own handler for its log records, if it has one."""
         self.ended: Callable[[str], None] = lambda status: None
         """A function that is called with the exit status, as text, when the process exits by itself."""
         self.context = contextvars.copy_context()

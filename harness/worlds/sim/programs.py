@@ -27,7 +27,7 @@ have a method
 
 which is called once for all programs of that type in a cluster. The `InvariantChecker` checks invariants
 after every step of their processes. If it is a `ledger.WriteReporter`, failed operations are also checked for
-effects.
+effects. With `create_log_handler() -> logging.Handler`, a `Program` formats its own log records.
 
 `ports` has the attributes of `ProcessInterfaces`. The program uses asyncio for everything else.
 
