@@ -127,7 +127,7 @@ def _guess_state(state: State, invocation: Op, completion: Op) -> State:
     with suppress(ModelFailed):  # the checker reports it
         for response in completion, None:
             if states := execute_call(state, build_call(invocation, response)).states:
-                return states[0]
+                return next(iter(states))
     return state
 
 

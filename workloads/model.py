@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from inspect import signature
 from typing import Any
 from weakref import WeakKeyDictionary
+
+from msgspec import to_builtins
 
 from splitbrain.checkers.state_machine import MatchesModel
 from splitbrain.checkers.state_machine.execution import State
@@ -14,7 +17,7 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.test import Checker, Client, Test, Workload
-from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes
+from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._model_generator import LIST_KEYS, PROBE, FinalReads, ModelGenerator
 
@@ -80,6 +83,7 @@ class ModelWorkload(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         client = await self.open_client(test, cluster, node)
+        self._require_rule_methods(client)
         test.require_methods(client, *list_rules(self.model), "close")
         run = f"splitbrain-{cluster.run_name}-" if isinstance(cluster, ClusterOfExistingNodes) else ""
         return _RuleClient(client, run, self._list_final_reads()[0], _USED_KEYS.setdefault(cluster, {}))
@@ -91,6 +95,18 @@ class ModelWorkload(Workload):
     def list_functions(self) -> tuple[str, ...]:
         """Return the functions that the workload's operations may have."""
         return (*list_rules(self.model), PROBE, LIST_KEYS)
+
+    def _require_rule_methods(self, client: Any) -> None:
+        for f in list_rules(self.model):
+            _, *parameters = signature(getattr(self.model, f)).parameters.values()
+            names = [one.name for one in parameters if one.kind != one.VAR_KEYWORD]
+            try:
+                signature(getattr(client, f)).bind_partial("prefix", **dict.fromkeys(names))
+            except (AttributeError, TypeError):
+                method = f"{f}({', '.join(['self', 'prefix', *names])})"
+                raise SetupError(
+                    f"the client of the workload {self.name} needs the method `{method}`"
+                ) from None
 
     def _list_final_reads(self) -> tuple[str, ...]:
         return tuple(f for f, one in list_rules(self.model).items() if one.final)
@@ -111,7 +127,11 @@ class _RuleClient:
             return list(self.used_keys) if operation.f == LIST_KEYS else None
         self.used_keys[operation.key] = None
         prefix = f"{self.run_prefix}m{operation.key}-"
-        return await getattr(self.client, operation.f)(prefix, **operation.value or {})
+        response = await getattr(self.client, operation.f)(prefix, **operation.value or {})
+        # The history would store bytes as Base64, and the system would be blamed for the difference.
+        if to_builtins([response], builtin_types=(bytes,)) != to_builtins([response]):
+            raise TypeError(f"the client's `{operation.f}` returned bytes: decode them to text")
+        return response
 
     async def close(self) -> None:
         await self.client.close()

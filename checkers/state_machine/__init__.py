@@ -6,11 +6,12 @@ Verifies
     (`VersionedValue`), equal reads with the same version must have the same response.
 
 Does not verify
-    anything across keys, or how old the response is of a call that may be stale.
+    anything across keys, or how old the response is of a call that may be stale. A version number
+    in such a response, or within a set, is compared only with the numbers that were known at that state.
 
 Algorithm and source
     G. Lowe, "Testing for Linearizability", CCPE 29(4), 2017; see `search`. Version numbers in responses, such
-    as Raft indexes, rule out the wrong orders of concurrent writes.
+    as Raft indexes, show which write a read has seen; see `versions`.
 
 Complexity
     Linear in the number of instances, and exponential in the concurrent operations on one. `ModelWorkload`
@@ -21,7 +22,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -31,20 +32,16 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability.models import ModelFailed
 from splitbrain.checkers.state_machine.execution import State, build_call
 from splitbrain.checkers.state_machine.machine import ModelCall, StateMachine, list_rules
-from splitbrain.checkers.state_machine.responses import (
-    ANY,
-    Mismatch,
-    VersionNumbers,
-    find_mismatch,
-    format_value,
-)
+from splitbrain.checkers.state_machine.responses import ANY, Mismatch, format_value
 from splitbrain.checkers.state_machine.search import DeadEnd, Search, SearchTooLarge
 from splitbrain.harness.faults.kinds import CLOCK
-from splitbrain.harness.history import History
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 EVIDENCE_MAX = 3
 SHOWN_WRITES_MAX = 12
+UNANSWERED_CALLS_MAX = 4
+"""How often a rule may be called without any response, in a run without faults."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,10 +100,11 @@ class MatchesModel:
         return instances
 
     def _check_instance(self, history: History, initial: State, calls: Sequence[ModelCall]) -> list[Evidence]:
-        if dead_end := Search(initial, calls, self.steps_max).find_dead_end():
+        search = Search(initial, calls, self.steps_max)
+        if dead_end := search.find_dead_end():
             return [self._explain_dead_end(history, dead_end)]
         rules = list_rules(initial.model)
-        return _find_unchanged_version(history, (call for call in calls if rules[call.f].read_only))
+        return _find_unchanged_version(history, search, (call for call in calls if rules[call.f].read_only))
 
     def _explain_dead_end(self, history: History, dead_end: DeadEnd) -> Evidence:
         call, mismatch, order = dead_end
@@ -134,9 +132,11 @@ class MatchesModel:
             evidence.sort(key=lambda one: one.accused or 0)
             valid, summary = "invalid", evidence[0].summary
         elif undecided:
-            summary = f"The search gave up on key {undecided[0]} after {self.steps_max:,} steps."
+            summary = f"The search gave up on instance {undecided[0]} after {self.steps_max:,} steps."
         elif all(rules[f].read_only for f in answered):
             summary = "No write got a response, so the model was not tested."
+        elif not history.nemesis and (broken := _find_broken_rule(events, answered)):
+            summary = f"No call of {broken.f} got a response, even without faults: {broken.error}"
         else:
             valid = "valid"
             summary = f"{answered.total():,} responses to {len(answered)} kinds of operation match the model."
@@ -146,6 +146,13 @@ class MatchesModel:
         if undecided:
             details["undecided keys"] = list(undecided)
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
+
+
+def _find_broken_rule(events: Iterable[Op], answered: Container[str]) -> Op | None:
+    """Return a failed call of a rule that was called often, and never got a response."""
+    failed = [op for op in events if op.type != "invoke" and op.f not in answered]
+    counts = Counter(op.f for op in failed)
+    return next((op for op in failed if counts[op.f] > UNANSWERED_CALLS_MAX), None)
 
 
 def _list_concurrent(call: ModelCall, writes: Iterable[ModelCall]) -> frozenset[str]:
@@ -162,7 +169,7 @@ def _find_first_clock_fault_seconds(history: History) -> float:
     return next(times, math.inf)
 
 
-def _find_unchanged_version(history: History, reads: Iterable[ModelCall]) -> list[Evidence]:
+def _find_unchanged_version(history: History, search: Search, reads: Iterable[ModelCall]) -> list[Evidence]:
     """Find a response that changed while its version did not. A watch or a cache would miss that change."""
     seen: dict[bytes, ModelCall] = {}
     for read in reads:
@@ -170,7 +177,7 @@ def _find_unchanged_version(history: History, reads: Iterable[ModelCall]) -> lis
         if version is None:
             continue
         first = seen.setdefault(msgspec.json.encode([read.f, read.arguments, version]), read)
-        if mismatch := find_mismatch(first.response, read.response, VersionNumbers()):
+        if mismatch := search.compare_responses(first, read):
             summary = (
                 f"{_describe_response(history, read, mismatch)} in version {version}, but at "
                 f"{first.ended:.3f} s that version had {format_value(mismatch.expected)}."
@@ -184,7 +191,9 @@ def _describe_response(history: History, call: ModelCall, mismatch: Mismatch) ->
     arguments = ", ".join(f"{name}={format_value(value)}" for name, value in call.arguments.items())
     node = f" on {invocation.node}" if invocation.node else ""
     response = format_value(mismatch.actual) + (f" at {mismatch.path}" if mismatch.path else "")
-    return f"On key {invocation.key}, {call.f}({arguments}){node} at {call.began:.3f} s returned {response}"
+    return (
+        f"In instance {invocation.key}, {call.f}({arguments}){node} at {call.began:.3f} s returned {response}"
+    )
 
 
 def _build_evidence(

@@ -15,7 +15,8 @@ import msgspec
 
 from splitbrain.checkers.linearizability.models import ModelFailed
 from splitbrain.checkers.state_machine.machine import ModelCall, StateMachine, list_rules
-from splitbrain.checkers.state_machine.responses import ANY, Mismatch, Version, VersionNumbers, find_mismatch
+from splitbrain.checkers.state_machine.responses import ANY, Mismatch, find_mismatch
+from splitbrain.checkers.state_machine.versions import NO_FACTS, Version, VersionFacts, VersionNumbers
 from splitbrain.harness.history import Op
 
 CHOICES_MAX = 10_000
@@ -30,10 +31,10 @@ class State:
     attributes: bytes = field(compare=False)
     fingerprint: bytes
     """A pickle without shared references, so that it does not depend on the identity of equal strings."""
-    numbers: frozenset[tuple[Version, int]]
+    numbers: VersionFacts
 
     @staticmethod
-    def capture(model: StateMachine, numbers: VersionNumbers | None = None) -> State:
+    def capture(model: StateMachine, numbers: VersionFacts = NO_FACTS) -> State:
         """Take a snapshot. Raises ModelFailed if the attributes cannot be pickled."""
         fingerprint = io.BytesIO()
         pickler = pickle.Pickler(fingerprint)
@@ -44,8 +45,7 @@ class State:
             raise ModelFailed(
                 f"the state of {type(model).__name__} cannot be copied ({error}): keep only plain data in it"
             ) from error
-        known = frozenset(numbers.known.items() if numbers else ())
-        return State(type(model), pickle.dumps(vars(model)), fingerprint.getvalue(), known)
+        return State(type(model), pickle.dumps(vars(model)), fingerprint.getvalue(), numbers)
 
     def restore(self) -> StateMachine:
         """Return a new model in this state."""
@@ -69,15 +69,15 @@ def build_call(invocation: Op, completion: Op | None) -> ModelCall:
 class Transitions(NamedTuple):
     """The result of executing a call in one state."""
 
-    states: list[State]
-    """The states after the choices that give the recorded response."""
+    states: dict[State, Any]
+    """The state and the expected response after each of the choices that match the recorded response."""
     mismatch: Mismatch | None
     """The difference under the first choices that do not."""
 
 
 def execute_call(state: State, call: ModelCall) -> Transitions:
     """Execute the call once for each combination of the model's choices. Raises ModelFailed."""
-    states: dict[State, None] = {}
+    states: dict[State, Any] = {}
     first_mismatch = None
     for choices in _enumerate_choices(call.f):
         model, numbers = state.restore(), VersionNumbers(state.numbers)
@@ -90,11 +90,11 @@ def execute_call(state: State, call: ModelCall) -> Transitions:
         if mismatch:
             first_mismatch = first_mismatch or mismatch
             continue
-        after = State.capture(model, numbers)
+        after = State.capture(model, numbers.freeze())
         if list_rules(state.model)[call.f].read_only and _has_changed(state, after):
             raise ModelFailed(f"{state.model.__name__}.{call.f} is declared as a read, but changes the state")
-        states[after] = None
-    return Transitions(list(states), first_mismatch)
+        states[after] = expected
+    return Transitions(states, first_mismatch)
 
 
 def _has_changed(before: State, after: State) -> bool:

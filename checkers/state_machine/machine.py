@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, MutableMapping, MutableSequence, MutableSet, Sequence
+from copy import deepcopy
 from dataclasses import dataclass
 from functools import cache
 from inspect import Parameter, iscoroutinefunction, signature
 from random import Random
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
-from splitbrain.checkers.state_machine.responses import Version, VersionNumbers
+from splitbrain.checkers.state_machine.versions import Version, VersionNumbers
 
 Item = TypeVar("Item")
 Method = TypeVar("Method", bound=Callable[..., Any])
+
+_CONTAINERS = MutableMapping, MutableSequence, MutableSet
 
 
 class NothingToPick(Exception):
@@ -148,8 +151,8 @@ class StateMachine:
                 return self.items
 
     A response is a JSON value. In it, `ANY` matches every value, and a set matches a list in any order.
-    The attributes must be picklable, and the methods deterministic apart from `choose`.
-    A `ModelWorkload` runs the model against a system.
+    The attributes must be picklable, and must not hold one mutable object in two places. The methods must be
+    deterministic apart from `choose`. A `ModelWorkload` runs the model against a system.
     """
 
     # Slots keep the checker's bookkeeping out of `vars(self)`, which is the state.
@@ -160,13 +163,24 @@ class StateMachine:
     _choose: Callable[[int], int]
     _numbers: VersionNumbers
 
+    def __new__(cls, *arguments: Any, **keywords: Any) -> Self:
+        # A default such as `items = []` in the class would otherwise be shared by all states of the search.
+        model = super().__new__(cls)
+        for name in dir(cls):
+            is_constant = name.isupper() or name.startswith("__")
+            if not is_constant and isinstance(value := getattr(cls, name), _CONTAINERS):
+                vars(model)[name] = deepcopy(value)
+        return model
+
     def choose(self, *options: Item) -> Item:
         """Return any one of the options. The checker tries each, so the system is free to choose."""
         return options[self._choose(len(options))]
 
     def is_version(self, version: Version, number: int) -> bool:
         """Return whether the system's number for `version` is `number`, as a conditional write asks."""
-        if version not in self._numbers.known and self.choose(True, False):
+        is_open = version not in self._numbers.known and self._numbers.is_possible(version, number)
+        if is_open and self.choose(True, False):
+            self._numbers.exclude(version, number)
             return False
         return self._numbers.assign(version, number)
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import enum
 import json
-from collections.abc import Iterable
+from collections.abc import Collection, Sequence
 from itertools import takewhile
 from typing import Any, Final, NamedTuple
+
+from splitbrain.checkers.state_machine.versions import Version, VersionNumbers
 
 SHOWN_CHARACTERS_MAX = 400
 
@@ -17,41 +19,6 @@ class _Wildcard(enum.Enum):
 
 ANY: Final = _Wildcard.ANY
 """The part of an expected response that matches every value."""
-
-
-class Version(NamedTuple):
-    """A placeholder for the number that a system gave to one write, such as a Raft index or a revision.
-
-    The fields are the positions of the write's invocation and completion in the history.
-    """
-
-    invoked: int
-    completed: float
-
-
-class VersionNumbers:
-    """The numbers that responses have shown for versions.
-
-    A version keeps its number, and shares it with no other. A write that began after another had completed
-    has a greater number.
-    """
-
-    def __init__(self, known: Iterable[tuple[Version, int]] = ()) -> None:
-        self.known = dict(known)
-
-    def assign(self, version: Version, number: Any) -> bool:
-        """Record the version's number, or return False if it contradicts the known ones."""
-        if version in self.known:
-            return bool(self.known[version] == number)
-        if not isinstance(number, int) or any(
-            number == taken
-            or (other.completed < version.invoked and number < taken)
-            or (version.completed < other.invoked and number > taken)
-            for other, taken in self.known.items()
-        ):
-            return False
-        self.known[version] = number
-        return True
 
 
 class Mismatch(NamedTuple):
@@ -79,8 +46,7 @@ def find_mismatch(expected: Any, actual: Any, numbers: VersionNumbers, path: str
         equal = len([*takewhile(lambda pair: not find_mismatch(pair[0], pair[1], numbers), pairs)])
         return Mismatch(f"{path}[{equal}:]" if equal else path, expected[equal:], actual[equal:])
     elif isinstance(expected, set | frozenset) and isinstance(actual, list):
-        is_equal = len(expected) == len(actual) and all(_to_json(one) in actual for one in expected)
-        return None if is_equal else Mismatch(path, expected, actual)
+        return None if _matches_in_any_order(expected, actual, numbers) else Mismatch(path, expected, actual)
     elif expected == actual:
         return None
     elif expected is None or isinstance(expected, str | int | float | dict | list | tuple | set | frozenset):
@@ -91,6 +57,28 @@ def find_mismatch(expected: Any, actual: Any, numbers: VersionNumbers, path: str
         if mismatch := find_mismatch(one, other, numbers, place):
             return mismatch
     return None
+
+
+def _matches_in_any_order(expected: Collection[Any], actual: Sequence[Any], numbers: VersionNumbers) -> bool:
+    """Return whether the items match in pairs. Several pairings may work, so no number is recorded."""
+    if len(expected) != len(actual):
+        return False
+    if all(_to_json(one) in actual for one in expected):
+        return True
+    facts = numbers.freeze()
+    partners: dict[int, Any] = {}
+
+    def find_partner(item: Any, tried: set[int]) -> bool:
+        """Pair the item, and move others if necessary (Kuhn's algorithm)."""
+        for at, candidate in enumerate(actual):
+            if at not in tried and not find_mismatch(item, candidate, VersionNumbers(facts)):
+                tried.add(at)
+                if at not in partners or find_partner(partners[at], tried):
+                    partners[at] = item
+                    return True
+        return False
+
+    return all(find_partner(one, set()) for one in expected)
 
 
 def format_value(value: Any) -> str:

@@ -18,7 +18,8 @@ from typing import NamedTuple
 
 from splitbrain.checkers.state_machine.execution import State, Transitions, execute_call
 from splitbrain.checkers.state_machine.machine import ModelCall
-from splitbrain.checkers.state_machine.responses import Mismatch
+from splitbrain.checkers.state_machine.responses import Mismatch, find_mismatch
+from splitbrain.checkers.state_machine.versions import VersionNumbers
 
 
 class SearchTooLarge(Exception):
@@ -80,6 +81,18 @@ class Search:
         mismatch = self._execute(path[-1].state, furthest).mismatch
         assert mismatch is not None
         return DeadEnd(self._calls[furthest], mismatch, [one.write for one in path if one.write])
+
+    def compare_responses(self, first: ModelCall, second: ModelCall) -> Mismatch | None:
+        """Return a difference in the parts that the model predicts. Call it after finding a legal order."""
+        if first.response == second.response:
+            return None
+        after, expected = next(
+            match
+            for (_, at), transitions in self._transitions.items()
+            if self._calls[at] is first
+            for match in transitions.states.items()
+        )
+        return find_mismatch(expected, second.response, VersionNumbers(after.numbers))
 
     def _place_stale_calls(self, node: _Node) -> _Node:
         placed = node.placed

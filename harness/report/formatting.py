@@ -199,7 +199,10 @@ def format_operation(invoke: Op, complete: Op | None, outcome: int) -> str:
         return f"cas {format_value(argument[0], 20)} → {format_value(argument[1], 20)}"
     if argument is None:
         return f"{f} {format_value(result)}" if outcome == OK else f"{f} …"
-    if result is None or result == argument:
+    is_echo = result is None or result == argument
+    if isinstance(argument, dict):
+        argument = ", ".join(f"{name}={format_value(one, 20)}" for name, one in argument.items()) or "()"
+    if is_echo:
         return f"{f} {format_value(argument)}"
     return f"{f} {format_value(argument)} → {format_value(result)}"
 

@@ -12,8 +12,7 @@ from tests.support import campaigns
 
 
 class Stack(StateMachine):
-    def __init__(self):
-        self.items = []
+    items = []  # noqa: RUF012 - each state must get its own copy
 
     @rule(value=[1, 2])
     def push(self, value):
@@ -50,6 +49,10 @@ class Revisions(StateMachine):
     @rule(final=True)
     def read(self):
         return self.version
+
+    @rule(read_only=True)
+    def list_all(self):
+        return {("a", ANY), ("a", self.version), ("a", 0)}
 
     @rule(number=[1], read_only=True)
     def compare(self, number):
@@ -90,6 +93,8 @@ PUSH = call("push", 1, value=7)
         ([call("push", 2, value=8), call("describe", {"values": [8, 7], "uptime": 5})], "valid"),
         ([call("push", 2, value=8), call("describe", {"values": [8, 8], "uptime": 5})], "invalid"),
         ([call("describe", {"values": [7]})], "invalid"),
+        ([call("describe", {"values": [7], "uptime": at}, version=3) for at in (1, 2)], "valid"),
+        ([call("pop_any", None, "fail")] * 5, "unknown"),
         ([call("read", [7], version=3), call("pop_any", 7), call("read", [], version=4)], "valid"),
         ([call("read", [7], version=3), call("pop_any", 7), call("read", [], version=3)], "invalid"),
     ],
@@ -103,6 +108,13 @@ def test_responses_after_a_push(calls, valid):
     [
         ([call("read", 5), call("write"), call("read", 9)], "valid"),
         ([call("read", 6)], "invalid"),
+        ([call("write"), call("compare", False, number=6), call("read", 6)], "invalid"),
+        ([call("write"), call("compare", False, number=6), call("read", 7)], "valid"),
+        (
+            [call("list_all", [["a", at] for at in order], version=1) for order in permutations((5, 0, 9))],
+            "valid",
+        ),
+        ([call("list_all", [["a", 6], ["a", 0], ["a", 9]])], "invalid"),
         ([call("write"), call("read", 5)], "invalid"),
         ([call("write"), call("read", 4)], "invalid"),
         ([call("compare", False, number=5)], "invalid"),

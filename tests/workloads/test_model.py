@@ -1,12 +1,16 @@
 """A `ModelWorkload` exercises its rules, survives faults, and reads every instance at the end."""
 
+import asyncio
+import re
 import subprocess
 import sys
 from collections import Counter
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from splitbrain import ModelWorkload, Op, StateMachine
+from splitbrain import ModelWorkload, Op, Operation, SetupError, StateMachine, rule
 from splitbrain.checkers.state_machine.execution import State
 from splitbrain.checkers.state_machine.machine import list_rules
 from splitbrain.harness import store
@@ -67,6 +71,47 @@ def test_an_instance_gets_few_writes_with_an_unknown_outcome():
 def test_an_incomplete_workload_is_refused(model, message):
     with pytest.raises(UnknownName, match=message):
         type("Mine", (ModelWorkload,), {"model": model})()
+
+
+class EchoModel(StateMachine):
+    @rule(text=["a"], final=True)
+    def echo(self, text=""):
+        return text
+
+
+class Echo(ModelWorkload):
+    name = "echo-model"
+    model = EchoModel
+
+    async def open_client(self, test, cluster, node):
+        return SimpleNamespace(**self.methods)
+
+
+async def echo_without_prefix(text):
+    return text
+
+
+async def echo_bytes(prefix, text):
+    return [text.encode()]
+
+
+@pytest.mark.parametrize(
+    ("methods", "error", "message"),
+    [
+        ({}, SetupError, "needs the method `echo(self, prefix, text)`"),
+        ({"echo": echo_without_prefix}, SetupError, "needs the method `echo(self, prefix, text)`"),
+        ({"echo": echo_bytes}, TypeError, "returned bytes: decode them"),
+    ],
+)
+def test_a_mistake_in_the_client_names_its_remedy(methods, error, message):
+    async def call():
+        workload = Echo()
+        workload.methods = methods
+        client = await workload.open(Mock(spec=["require_methods"]), Mock(spec=[]), "n1")
+        await client.invoke(Operation("echo", {"text": "a"}, 0))
+
+    with pytest.raises(error, match=re.escape(message)):
+        asyncio.run(call())
 
 
 @needs_consul

@@ -39,6 +39,7 @@ class ConsulModel(ModelWorkload):
         ("put_key", "cas_key", "cas_delete_key", "delete_tree", "transact", "get_tree"),
         ("put_key", "put_policy", "put_token", "list_keys", "delete_tree", "transact_reads"),
         ("register", "put_query", "delete_query", "execute_query", "get_service_health", "list_services"),
+        ("put_policy", "put_role", "put_token", "delete_policy", "delete_role", "delete_token", "get_tree"),
         (),
     )
     sweep_weight = 12

@@ -2,6 +2,13 @@
 
 A response is `{"body": ...}` or `{"error": ...}`. After a conditional write, it also has the indexes that the
 client sent, under "sent".
+
+Three kinds of response are not compared in full:
+
+1. That to a request with a token, while a write is open that could change the token's permissions. A write
+   with an unknown outcome stays open. The workload `tokens` checks permissions under such faults.
+2. The error of a request that is both forbidden and invalid. Either error is right.
+3. Consul's response to an ACL write beside other writes, because Consul reads the row again for it.
 """
 
 from __future__ import annotations
@@ -54,20 +61,21 @@ class ConsulApi(Transactions):
         arguments.pop("stale", None)
         token = arguments.pop("token", None)
         actual = {} if self.call.response is ANY else self.call.response
-        if token and self._may_permissions_have_changed(f):
+        if self._may_permissions_have_changed(f, token):
             if "error" not in actual and not list_rules(type(self))[f].read_only:
                 self._respond(f, arguments, None)
             return ANY
         expected = self._respond(f, arguments, token)
-        # If a request is both forbidden and invalid, either error is right.
         if token and "error" in expected and "error" in actual:
             return ANY
         if self.is_consul and "body" in expected and _is_acl_write(f) and self.call.concurrent:
-            return {"body": ANY}  # Consul reads the row again for its response
+            return {"body": ANY}
         return expected | ({"sent": ANY} if "sent" in actual else {})
 
-    def _may_permissions_have_changed(self, f: str) -> bool:
+    def _may_permissions_have_changed(self, f: str, token: str | None) -> bool:
         """Return whether a write may have come between a request's authorization and its execution."""
+        if token not in self.tokens and token not in self.deleted_ids:
+            return False
         depends_on_rows = f not in list_rules(Keys) and not list_rules(type(self))[f].read_only
         return any(depends_on_rows or _is_acl_write(other) for other in self.call.concurrent)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from splitbrain.checkers.state_machine.responses import Version
+from splitbrain.checkers.state_machine.versions import Version
 from splitbrain.workloads.consul_model.state import INDEXES
 
 _MAPS = frozenset({"Meta", "NodeMeta", "ServiceMeta"})

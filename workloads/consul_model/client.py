@@ -29,7 +29,8 @@ _VALIDATION_ERROR = re.compile(
     r"|doesn't match register request|does not match node|No such (policy|role) with|already exists"
     r"|aliases an existing|non-existent prepared query|only be resolved up by"
     r"|failed compiling template|No such ACL|[Cc]annot find (policy|role|token)|Failed to parse ACL rules"
-    r"|Invalid acl policy|has an invalid name|operation not permitted on|ExpirationTime cannot|strconv\.ParseUint"
+    r"|Invalid acl policy|has an invalid name|operation not permitted on|ExpirationTime cannot"
+    r"|strconv\.ParseUint"
 )
 """The errors with status 500 that blame the request. Any other may come from a fault."""
 _MISSING_ROW = re.compile(r"(token|policy|role) does not exist|Cannot find \w+ to (delete|clone)")

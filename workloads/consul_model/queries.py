@@ -56,8 +56,11 @@ def _draw_query(draw: Draw) -> Row:
 
 
 def _draw_lookup(draw: Draw) -> str:
-    id_, query = draw.pick(draw.model.queries.items())
-    return str(draw.pick((id_, query["Name"], query["Name"], draw.pick(_LOOKUPS), draw.pick(_LOOKUPS))))
+    return str(draw.pick(draw.model.queries)) if draw.flip(0.2) else _draw_name(draw)
+
+
+def _draw_name(draw: Draw) -> str:
+    return str(draw.pick((draw.pick(draw.model.queries.values())["Name"], draw.pick(_LOOKUPS))))
 
 
 class Queries(Discovery):
@@ -129,7 +132,7 @@ class Queries(Discovery):
         instances = self.list_instances(service, [tag] if tag else [])
         return _list_records([one for one in instances if is_healthy(one, only_passing=False)], record_type)
 
-    @rule(name=_LOOKUPS, record_type=["A", "SRV"], read_only=True)
+    @rule(name=_draw_name, record_type=["A", "SRV"], read_only=True, weight=2)
     def resolve_query(self, name: str, record_type: str) -> list[Any]:
         return _list_records(self.execute_query(name)["Nodes"], record_type)
 
