@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
+from splitbrain.checkers._common import describe
 from splitbrain.harness.history import Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -26,7 +27,9 @@ class RuleResults:
             last = events[-1]
             summary = f"At {last.time / 1e9:.3f} s, {last.node} {violation}."
             operations = sorted({event.index for event in events})
-            self._evidence.append(Evidence(kind=kind, summary=summary, operations=operations, key=last.key))
+            self._evidence.append(
+                Evidence(kind=describe.slugify(kind), summary=summary, operations=operations, key=last.key)
+            )
 
     def build_verdict(self, checker: str, needed: Iterable[str]) -> Verdict:
         """Return the verdict. It is unknown if a rule in `needed` was never applied."""

@@ -141,7 +141,7 @@ def configuration(value):
     slots = [name for kind in type(value).__mro__ for name in getattr(kind, "__slots__", ())]
     names = [name for name in [*getattr(value, "__dict__", ()), *slots] if not name.startswith("__")]
     if names or hasattr(value, "__dict__"):
-        return type(value), {name: configuration(getattr(value, name)) for name in names}
+        return type(value), {name: configuration(getattr(value, name, None)) for name in names}
     return value
 
 
