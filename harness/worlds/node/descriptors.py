@@ -5,9 +5,10 @@ writable data file in the program's place, and installs it at `FIRST_HIGH` or ab
 
 Rules
 -----
-1. Only Go programs are treated so. They open files with `openat`, and seldom duplicate them. Other programs
-   may rely on getting the lowest free descriptor.
-2. The init opens a file only for a thread that has the init's credentials, umask and root directory.
+1. Only Go programs are treated so, with any programs that they start. Go opens files with `openat`, and
+   seldom duplicates them. Other programs may rely on getting the lowest free descriptor.
+2. The init opens a file only for a thread that has the init's credentials, umask and root directory, and
+   whose limit allows the descriptor. An open that fails with EMFILE must not create or truncate the file.
 3. If the init's attempt fails, the thread makes the call itself, and gets the kernel's own error.
 4. The init must not serve the directory through FUSE. If it were killed while it waited for its own response,
    it would never exit.
@@ -19,6 +20,7 @@ import errno
 import fcntl
 import os
 import re
+import resource
 import shutil
 import struct
 from itertools import count
@@ -56,7 +58,9 @@ def choose_high_descriptor(thread: int) -> int | None:
     if is_redirecting or _read_identity(str(thread)) != _read_identity("self"):
         return None
     free = (number for number in count() if number not in used)
-    return next(one for below, one in enumerate(free) if one >= FIRST_HIGH and below >= _FREE_BELOW_MIN)
+    number = next(one for below, one in enumerate(free) if one >= FIRST_HIGH and below >= _FREE_BELOW_MIN)
+    limit, _ = resource.prlimit(thread, resource.RLIMIT_NOFILE)
+    return number if number < limit else None
 
 
 def _read_identity(process: str) -> tuple[object, ...]:
@@ -68,8 +72,8 @@ def _read_identity(process: str) -> tuple[object, ...]:
 def move_descriptor(listener: int, notification: int, own: int, number: int, flags: int) -> int:
     """Move the descriptor `own` to the thread that waits for a notification's response. Raises OSError.
 
-    Return its number there: `number`, or the lowest free one if the process's limit forbids that. `flags` are
-    those of `openat`.
+    Return its number there: `number`, or the lowest free one if the process has just lowered its limit.
+    `flags` are those of `openat`.
     """
 
     def install(options: int, wanted: int) -> int:

@@ -232,7 +232,8 @@ class _InitProcess:
                 self._await_thread_states("running", lambda state: state not in "T")
                 self._limiter.paused = False
             case "starve":
-                self._limiter.set_limits(resources.ResourceLimits(**request["scarcity"]))
+                with self._suspend_opens():  # an open in progress relies on the old limit
+                    self._limiter.set_limits(resources.ResourceLimits(**request["scarcity"]))
             case "clock":
                 skew = Skew(**request["skew"])
                 self._call_clock_controller(lambda clock: clock.set_skew(skew))
@@ -296,6 +297,9 @@ class _InitProcess:
             and request["user"] is None
             and descriptors.is_go_program(request["argv"][0], request["env"].get("PATH"))
         )
+
+    def _suspend_opens(self) -> AbstractContextManager[None]:
+        return nullcontext() if self._syscalls is None else self._syscalls.suspend_opens()
 
     def _get_or_start_syscall_supervisor(self, calls: list[str]) -> SyscallSupervisor:
         """Return the node's `SyscallSupervisor`, and start it on first use.
@@ -447,8 +451,8 @@ class _InitProcess:
         # Orphans are reparented to the init, so when it has no children, the node has no processes.
         while self._reap_one_child(0):
             pass
-        if self._syscalls is not None:
-            self._syscalls.await_pending_open()
+        with self._suspend_opens():
+            pass  # the node's files must not change after the kill
         self._limiter = resources.ResourceLimiter(
             self._signal_all_processes
         )  # limits and a pause end with the processes

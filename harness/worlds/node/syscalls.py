@@ -221,10 +221,11 @@ class SyscallSupervisor:
         with self._lock:
             self._release_held_call()
 
-    def await_pending_open(self) -> None:
-        """Wait until the thread is not opening a file, so that a killed node's files no longer change."""
+    @contextmanager
+    def suspend_opens(self) -> Iterator[None]:
+        """Wait for any file that the thread is opening for the node, and open no other during the block."""
         with self._lock:
-            pass
+            yield
 
     def list_file_call_counts(self) -> list[FileCallCount]:
         with self._lock:
@@ -305,7 +306,7 @@ class SyscallSupervisor:
         own = number = None
         with suppress(OSError, OverflowError):
             path = _read_path(thread, arguments[0], arguments[1])
-            is_data = os.path.realpath(path).startswith(self._prefix)
+            is_data = not flags & os.O_PATH and os.path.realpath(path).startswith(self._prefix)
             if is_data and (os.path.isfile(path) or not os.path.exists(path)):  # opening a FIFO may block
                 number = descriptors.choose_high_descriptor(thread)
                 if _is_syscall_still_blocked(listener, notification):

@@ -31,13 +31,25 @@ reader = os.open("data/a", os.O_RDONLY)
 fcntl.flock(reader, fcntl.LOCK_EX | fcntl.LOCK_NB)
 assert os.read(reader, 9) == b"xy"
 os.mkfifo("data/pipe"), os.symlink("a", "data/link")
-assert max(reader, create("outside"), create("data/pipe")) < HIGH
+assert max(reader, create("outside"), create("data/pipe"), create("data/a", os.O_PATH)) < HIGH
 os.write(create("data/pipe"), b"not trapped, so not counted")
 for path, flags, number in ("data/b", os.O_EXCL, 17), ("data/no/c", 0, 2), ("data/link", os.O_NOFOLLOW, 40):
     try:
         raise SystemExit(create(path, flags) and path)
     except OSError as error:
         assert error.errno == number
+"""
+
+OUT_OF_DESCRIPTORS = """
+os.write(create("data/a"), b"x")
+os.close(lowest := os.dup(0))
+resource.setrlimit(resource.RLIMIT_NOFILE, (lowest, lowest))
+for path, flags in ("data/a", os.O_TRUNC), ("data/b", os.O_EXCL):
+    try:
+        raise SystemExit(create(path, flags) and path)
+    except OSError as error:
+        assert error.errno == 24
+assert os.path.getsize("data/a") == 1 and not os.path.exists("data/b")
 """
 
 
@@ -74,6 +86,10 @@ def test_only_writable_data_files_get_high_descriptors_and_are_watched(tmp_path)
 def test_a_file_that_needs_a_low_descriptor_is_watched_from_the_next_start(obstacle, tmp_path):
     program = f"{obstacle}\nos.write(create('data/a', os.O_EXCL), b'x'), os.unlink('data/a')"
     assert count_writes(tmp_path, program, starts=2) == {"a": 1}
+
+
+def test_an_open_that_lacks_a_descriptor_neither_truncates_nor_creates(tmp_path):
+    assert count_writes(tmp_path, OUT_OF_DESCRIPTORS) == {"a": 1}
 
 
 @pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
