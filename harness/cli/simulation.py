@@ -343,9 +343,12 @@ def _check_sweep_options(options: argparse.Namespace) -> None:
 
 
 def _report_coverage(tally: SweepTotals, directory: Path) -> bool:
-    """Print the coverage table, and return whether the details could be written to `directory`."""
+    """Print the coverage table, and write the details to `directory`. Return False if writing fails."""
     from splitbrain.harness.simulation.coverage import LCOV_FILE, MISSED_FILE
 
+    if not tally.coverage.runs:
+        _print_line(f"coverage: no function of the program was loaded, so {directory} is unchanged")
+        return True
     for line in tally.coverage.format_table():
         _print_line(line)
     try:

@@ -108,6 +108,14 @@ def test_an_unusable_directory_is_refused_before_the_sweep(capsys):
     assert "cannot create the directory" in capsys.readouterr().err
 
 
+def test_a_sweep_that_measures_nothing_keeps_the_last_report(tmp_path, capsys):
+    (tmp_path / "missed.txt").write_text("earlier")
+    options = ["--budget=0.000000001", "--jobs=1", "--workload=set", "--nodes=3", f"--coverage={tmp_path}"]
+    assert main(["sweep", *options]) == 64
+    assert "no function of the program was loaded" in capsys.readouterr().out
+    assert (tmp_path / "missed.txt").read_text() == "earlier"
+
+
 @pytest.mark.nightly
 def test_coverage_changes_no_run_and_is_the_same_with_several_jobs(tmp_path):
     def sweep(name: str, *options: str) -> list[bytes]:
