@@ -39,7 +39,9 @@ CHANGES = ("replace", "restart", "hand-over", "rename", "move", "clone")
 ONLY_BY_NAME = {"replace-minority": "minority", "restart-minority": "minority", "leave": "leader"}
 """The target of each change that is made only on request."""
 OF_SERVERS = frozenset({"hand-over", "move", "clone", "leave"})
+"""The changes that never apply to a client agent."""
 OF_SEVERAL = frozenset({"restart", "replace-minority", "restart-minority"})
+"""The changes that apply to every node of their target."""
 OF_TWO = frozenset({"move", "clone"})
 LOSES_A_DISK = frozenset({"replace", "clone", "replace-minority"})
 

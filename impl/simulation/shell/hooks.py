@@ -2,7 +2,7 @@
 
 An observer is a generator function with the method's parameters. It runs up to its only `yield` before the
 call. The `yield` then returns the method's result, or raises its exception. The caller gets that result or
-exception whatever the observer does, so an observer cannot change a run.
+exception even if the observer catches it. An observer changes a run only by raising an error of its own.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ Observation = Generator[None, Any, None]
 
 
 def get_method(target: object, name: str) -> Callable[..., Any]:
-    """Return the method `name` of `target`. It follows a later change of class, as known bugs make them."""
+    """Return the method `name` of `target`. Each call looks it up, as a known bug may swap the class."""
     own: Callable[..., Any] | None = vars(target).get(name)
     return own or (lambda *arguments, **named: getattr(type(target), name)(target, *arguments, **named))
 

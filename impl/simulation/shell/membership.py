@@ -50,7 +50,7 @@ class MembershipObserver:
         observe_before(driver, "commit_configuration", self._ordered.append)
         observe(driver, "propose_configuration_change", self._observe_change)
         observe_before(
-            subject.agent._router, "on_members_changed", lambda *_: self._seen.update(self._find())
+            subject.agent._router, "on_members_changed", lambda *_: self._seen.update(self._find_in_pool())
         )
         subject.obligations.append(self._list_obligations)
 
@@ -58,14 +58,14 @@ class MembershipObserver:
     def _settings(self) -> ClusterSettings:
         return get_cluster_settings(self._driver.machine.store)
 
-    def _find(self, status: str = "") -> set[str]:
+    def _find_in_pool(self, status: str = "") -> set[str]:
         """Return the ids of the servers in the pool, or of those with `status`."""
         return {one.tags["id"] for one in self._subject.list_servers() if status in ("", one.status)}
 
     def _find_responding(self, within_ns: int) -> set[str]:
         since_ns = self._subject.now_ns() - within_ns
         heard = {server for server, at_ns in self._quorums.heard_ns.items() if at_ns >= since_ns}
-        return {self._core.id, *heard} - (self._find("failed") - self._find("alive"))
+        return {self._core.id, *heard} - (self._find_in_pool("failed") - self._find_in_pool("alive"))
 
     def _measure_silence_ns(self, server: str) -> int:
         return self._subject.now_ns() - self._quorums.heard_ns.get(server, self._quorums.followed_ns)
@@ -108,7 +108,7 @@ class MembershipObserver:
         if old.voter or not new.voter:
             return "" if old.voter == new.voter else "is a voter"
         autopilot, now_ns = self._settings.autopilot, self._subject.now_ns()
-        if new.id not in self._find("alive"):
+        if new.id not in self._find_in_pool("alive"):
             return "is not alive"
         if self._quorums.acknowledged.get(new.id, 0) < max(
             1, self._core.commit_index - autopilot.max_trailing_logs
@@ -121,8 +121,8 @@ class MembershipObserver:
         return ""
 
     def _explain_wrong_removal(self, server: Server, before: Configuration) -> str:
-        alive = self._find("alive")
-        gone = (self._find("left") | (self._seen - self._find())) - alive
+        alive = self._find_in_pool("alive")
+        gone = (self._find_in_pool("left") | (self._seen - self._find_in_pool())) - alive
         if server.id in gone:
             return ""
         if server.id in alive or self._measure_silence_ns(server.id) < SILENT_NS:
@@ -140,14 +140,14 @@ class MembershipObserver:
         core = self._core
         if not (self._duties.is_on_duty and self._settings.id and self._is_settled()) or core.transfer_target:
             return
-        alive, configuration = self._find("alive"), core.configuration
+        alive, configuration = self._find_in_pool("alive"), core.configuration
         for server in (one for one in configuration.servers if one.id not in alive):
             others = {*configuration.voters} - {server.id}
             if not others or not others <= self._find_responding(SECOND_NS):
                 continue
             where = f"among its {len(configuration.servers)} servers"
             # The leader may wait 2 s for a new server's identity, and looks for dead servers every 3 s.
-            if server.id in self._find("left"):
+            if server.id in self._find_in_pool("left"):
                 yield Obligation("Removals Happen", f"keeps {server.id}, which has left, {where}", 3)
             elif self._measure_silence_ns(server.id) > SILENT_NS and self._is_dispensable(
                 server, configuration
