@@ -2,9 +2,14 @@
 
 import pytest
 
+from splitbrain.harness.generator import Operation
 from splitbrain.harness.simulation.scenario import simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
+from splitbrain.harness.systems.clients import Refused
 from splitbrain.impl.server.guard import AclGuard
+from splitbrain.workloads._consul_api import ConsulApi
+from splitbrain.workloads.agent import AgentWorkload
+from splitbrain.workloads.tokens import TokensWorkload
 
 
 def run(workload, nodes=1, seed=1, **plan):
@@ -57,3 +62,36 @@ def test_a_token_that_stays_cached_is_found(monkeypatch):
 
     monkeypatch.setattr(AclGuard, "_fetch_and_cache_token", fetch_once)
     assert {"late-revocation", "expired-token"} <= list_kinds(run("tokens", nodes=2, time_limit=40.0))
+
+
+TOKEN = {"rights": {"key": "write"}, "role": False, "scope": "", "expires": 0}
+
+
+@pytest.mark.parametrize(
+    ("workload", "refused", "operations"),
+    [
+        (AgentWorkload, "GET kv/handled", [Operation("example", "x", "watches of keys")]),
+        (
+            TokensWorkload,
+            "GET agent/host",
+            [
+                Operation("create", TOKEN, 0),
+                Operation("use", ["PUT kv/guarded", "GET agent/host"], 0, time=10**9),
+            ],
+        ),
+    ],
+)
+def test_a_refusal_after_a_write_is_no_violation(monkeypatch, workload, refused, operations):
+    send = ConsulApi.send
+
+    async def send_or_refuse(self, request, *rest):
+        if request.startswith(refused):
+            raise Refused("the agent is down")
+        return await send(self, request, *rest)
+
+    monkeypatch.setattr(ConsulApi, "send", send_or_refuse)
+    monkeypatch.setattr(workload, "generator", lambda self, test: operations)
+    monkeypatch.setattr(workload, "get_seconds_to_run_after_heal", lambda self, test: 0.0)
+    outcome = run(workload.name, time_limit=2.0)
+    assert any("the agent is down" in str(op.error) for op in outcome.history.ops)
+    assert outcome.results.outcome == "unknown", outcome.results.summary

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
 from splitbrain.checkers.agent.examples import is_match
+from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._consul_api import ConsulApi, decode_body
@@ -58,10 +59,18 @@ class ExampleRun:
         self._last_step: dict[str, Any] = {}
 
     async def perform(self, example: Example) -> dict[str, Any]:
-        """Run the example up to its first mismatch, and return the last step."""
+        """Run the example up to its first mismatch, and return the last step.
+
+        Raises `Indeterminate` if a request is refused, because earlier ones may have had effects. An example
+        that needs "nothing" changes nothing, so it raises `Refused`.
+        """
         try:
             with suppress(_Mismatch):
                 await example.steps(self)
+        except Refused as error:
+            if example.needs == "nothing":
+                raise
+            raise Indeterminate(f"the example is incomplete: {error}") from error
         finally:
             await self._api.close()
         return {"needs": example.needs, **self._last_step}

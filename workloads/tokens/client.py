@@ -11,6 +11,7 @@ from typing import Any
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpResponse
+from splitbrain.harness.worlds.attempts import exclude_from_current_attempt
 from splitbrain.workloads._consul_api import ConsulApi
 from splitbrain.workloads.tokens.endpoints import BY_AUTHORIZER, ENDPOINTS
 
@@ -41,7 +42,8 @@ class TokensClient:
             case "revoke":
                 return await self._revoke_during_query(number, *operation.value)
             case "use":
-                return [row for request in operation.value if (row := await self._try(number, request))]
+                with exclude_from_current_attempt():  # one request may write a key, and the next be refused
+                    return [row for request in operation.value if (row := await self._try(number, request))]
             case "ping":
                 await self._api.call("GET catalog/nodes?consistent")
             case _:
