@@ -29,6 +29,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from splitbrain.checkers._common.findings import RuleResults
 from splitbrain.harness.faults.kinds import MEMBERSHIP
 from splitbrain.harness.history import History, Op
@@ -42,7 +44,7 @@ ACCESS = {
     **dict.fromkeys(("client", "remote"), "agent"),
     **dict.fromkeys(("plaintext", "anonymous", "foreign", "expired"), "none"),
 }
-"""Each credential's most access. "remote" is a server of another datacenter, "foreign" of another CA."""
+"""The highest access of each credential. "remote" is from another datacenter, "foreign" from another CA."""
 _LEVELS = ("none", "agent", "server")
 
 
@@ -70,7 +72,17 @@ class Security:
                 keys.check_list(begun, ended, self.nodes)
             elif begun.f == "ping":
                 keys.check_ping(begun, ended)
-        return findings.build_verdict(self.name, ("plaintext", "certificate", "removed-key"))
+        verdict = findings.build_verdict(self.name, ("plaintext", "certificate", "removed-key"))
+        # A probe that the agent does not understand looks like a refusal.
+        opened = {
+            op.key for op in history.ops if op.f == "connect" and op.type == "ok" and op.value != "none"
+        }
+        if verdict.valid == "valid" and (closed := [port for port in ("rpc", "https") if port not in opened]):
+            note = f"No credential got access over {' or '.join(closed)}, so refusals there prove nothing."
+            return replace(
+                verdict, summary=f"{verdict.summary} {note}", details={**verdict.details, "untested": note}
+            )
+        return verdict
 
 
 class _KeyTracker:

@@ -129,6 +129,13 @@ class AnomalyChecker(ABC):
     ) -> Iterator[Anomaly]:
         """Yield the anomalies in `calls`, the operations that did not fail. Add each check to `counts`."""
 
+    def list_untested(self, history: History, counts: Counter[str]) -> list[str]:
+        """Return what the run should have checked, and did not."""
+        return [what for what in self.expected_counts if what not in counts]
+
+    def describe_counts(self, counts: Counter[str]) -> str:
+        return ", ".join(f"{count} {what}" for what, count in sorted(counts.items()))
+
     def check(self, history: History) -> Verdict:
         calls = [
             Call(begun, ended if ended and ended.type == "ok" else None)
@@ -138,7 +145,7 @@ class AnomalyChecker(ABC):
         counts: Counter[str] = Counter()
         evidence = build_evidence_per_anomaly_kind(self.find_anomalies(history, calls, counts))
         valid: Validity = "valid"
-        summary = f"Checked {', '.join(f'{count} {what}' for what, count in sorted(counts.items()))}."
+        summary = f"Checked {self.describe_counts(counts)}."
         if evidence:
             valid, summary = "invalid", evidence[0].summary
         elif not counts and calls and self.function not in history.fs:
@@ -149,7 +156,7 @@ class AnomalyChecker(ABC):
             "checked": dict(counts),
             **build_lateness_excuse_details(evidence, self.timed_kinds, NEEDS_QUORUM),
         }
-        if valid == "valid" and (missed := [what for what in self.expected_counts if what not in counts]):
+        if valid == "valid" and (missed := self.list_untested(history, counts)):
             details["untested"] = f"No {' or '.join(missed)} could be checked."
             summary += f" {details['untested']}"
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)

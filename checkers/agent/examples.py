@@ -8,7 +8,8 @@ Verifies
     that the response matches. Until the cluster has settled, a response may also be missing, or have a status
     that reports an unavailable server.
 Does not verify
-    an example whose need was not met; the verdict counts those that were checked.
+    an example whose need was not met, or that follows an unfinished run of itself. The verdict names the
+    examples that were tried and never checked.
 Algorithm and source
     Pattern matching (`is_match`). Consul: api-docs, docs/dynamic-app-config/watches, api/watch/plan.go.
 Complexity
@@ -21,10 +22,11 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from math import inf
 from typing import Any
 
 from splitbrain.checkers._common.calls import Anomaly, Call
-from splitbrain.checkers.agent._common import AnomalyChecker, Disturbances, get_span
+from splitbrain.checkers.agent._common import AnomalyChecker, Disturbances, Span, get_span
 from splitbrain.harness.history import History
 
 _UNAVAILABLE = (None, 403, 429, 500, 503)
@@ -48,7 +50,7 @@ def is_match(pattern: Any, value: Any) -> bool:
         case {"$size": size}:
             return isinstance(value, list | dict) and len(value) == size
         case {"$text": expression}:
-            return re.search(expression, str(value)) is not None
+            return value is not None and re.search(expression, str(value)) is not None
         case {"$range": [least, most]}:
             return isinstance(value, int | float) and bool(least <= value <= most)
         case dict():
@@ -75,6 +77,12 @@ def compute_watch_deadline(settled: float) -> float:
     return settled + pause
 
 
+def _get_span_of_effects(example: Call) -> Span:
+    """Return when an example's keys and services may exist. One that stops early never removes them."""
+    is_finished = example.ended and is_match(example.ended.value["expected"], example.ended.value["observed"])
+    return get_span(example) if is_finished else Span(get_span(example).begin, inf)
+
+
 @dataclass
 class Examples(AnomalyChecker):
     """Checks the responses of examples against their patterns."""
@@ -85,6 +93,13 @@ class Examples(AnomalyChecker):
     function = "example"
     expected_counts = ("examples of watches",)
     timed_kinds = ("failed-example",)
+
+    def list_untested(self, history: History, counts: Counter[str]) -> list[str]:
+        tried = {f"example {op.key!r}" for op in history.ops if op.f == "example"}
+        return super().list_untested(history, counts) + sorted(tried - counts.keys())
+
+    def describe_counts(self, counts: Counter[str]) -> str:
+        return f"{counts['examples']} examples, {counts['examples of watches']} examples of watches"
 
     def find_anomalies(
         self, history: History, calls: Sequence[Call], counts: Counter[str]
@@ -97,14 +112,15 @@ class Examples(AnomalyChecker):
             step, span = call.ended.value, get_span(call)
             settled = disturbances.find_settling_time(span.end)
             holds_always = step["needs"] == "nothing" and step["observed"].get("status") not in _UNAVAILABLE
-            # Two runs of one example may use the same key or setting.
-            twins = (get_span(one) for one in examples if one.begun.key == call.begun.key and one is not call)
+            twins = (one for one in examples if one.begun.key == call.begun.key and one is not call)
+            is_disturbed = step["needs"] != "nothing" and span.overlaps_any(map(_get_span_of_effects, twins))
             is_due = span.begin >= (
                 compute_watch_deadline(settled) if step["needs"] == "watches" else settled
             )
-            if not holds_always and (not is_due or span.overlaps_any(twins)):
+            if not holds_always and (not is_due or is_disturbed):
                 continue
             counts["examples of watches" if step["needs"] == "watches" else "examples"] += 1
+            counts[f"example {call.begun.key!r}"] += 1
             if not is_match(step["expected"], step["observed"]):
                 text = (
                     f"in {call}, {call.begun.key!r}, {step['request']} returned {step['observed']!s:.600}, "

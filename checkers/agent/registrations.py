@@ -161,30 +161,32 @@ class _Agent:
         key, value, span = str(call.begun.key), call.begun.value, get_span(call)
         if call.ended is None:
             span = Span(span.begin, compute_deadline(span.begin, CHANGE_SECONDS_MAX, self._stalls))
-        removal = _Write(span, None, call.ended is not None, call)
+
+        def write(written: Any) -> _Write:
+            return _Write(span, written, call.ended is not None, call)
 
         def add_check(check_id: str, check: Mapping[str, Any]) -> None:
-            self._checks[check_id].append(removal._replace(value=check))
-            self._statuses[check_id].append(removal._replace(value=_RESET))
+            self._checks[check_id].append(write(check))
+            self._statuses[check_id].append(write(_RESET))
 
         match call.begun.f:
             case "register":
-                self._services[key].append(removal._replace(value=value["service"]))
+                self._services[key].append(write(value["service"]))
                 self._registrations.append(get_span(call))
                 for check_id, check in value["checks"].items():
                     add_check(check_id, check)
                 if value["replace"]:
-                    self._removals.append((key, value["checks"], removal))
+                    self._removals.append((key, value["checks"], write(None)))
             case "deregister":
-                self._remove_service(key, removal)
+                self._remove_service(key, write(None))
             case "add-check":
                 add_check(key, value)
             case "maintain" if value:
                 add_check(key, MAINTENANCE_CHECK)
             case "remove-check" | "maintain":
-                self._checks[key].append(removal)
+                self._checks[key].append(write(None))
             case "update":
-                self._statuses[key].append(removal._replace(value=value))
+                self._statuses[key].append(write(value))
             case "tamper":
                 settled = compute_deadline(span.begin, CHANGE_SECONDS_MAX, self._unsettled)
                 self._tamperings.append(span if call.ended else Span(span.begin, settled))

@@ -79,7 +79,11 @@ class Tokens(AnomalyChecker):
 
     name = "tokens"
     function = "use"
-    expected_counts = ("decisions for late revocation", "decisions for expired token")
+    expected_counts = (
+        "decisions for late revocation",
+        "decisions for expired token",
+        "decisions for wrongful denial",
+    )
     timed_kinds = ("late-revocation", "wrongful-denial", "ignored-down-policy")
 
     def find_anomalies(

@@ -64,6 +64,7 @@ class Views(AnomalyChecker):
 
     name = "views"
     function = "view"
+    expected_counts = ("DNS answers", "lists")
 
     def find_anomalies(
         self, history: History, calls: Sequence[Call], counts: Counter[str]

@@ -140,11 +140,41 @@ def test_examples(find, at, needs, status, kind):
         ({"a": [1]}, {"a": [1], "b": 2}, {"a": [1, 1]}),
         ({"$has": {"$text": "^a"}}, ["b", "ab"], ["ba"]),
         ({"$all": [{"$size": 1}, {"$not": [1]}]}, [2], [1]),
+        ({"a": {"$text": "."}}, {"a": "b"}, {}),
         ({"$range": [1, 2]}, 2, None),
     ],
 )
 def test_patterns(pattern, right, wrong):
     assert is_match(pattern, right) and not is_match(pattern, wrong)
+
+
+def example(at, status, needs="settled", name="a", outcome="ok"):
+    step = {"needs": needs, "request": "GET a", "expected": {"status": 200}, "observed": {"status": status}}
+    return call(at, "example", name, result=step, outcome=outcome)
+
+
+@pytest.mark.parametrize(
+    ("rows", "kind"),
+    [
+        (example(1, 200) + example(6, 404), "failed-example"),
+        (example(1, 500) + example(6, 404), ""),
+        (example(1, None, "nothing", outcome="info") + example(6, 500, "nothing"), "failed-example"),
+    ],
+)
+def test_only_the_leftovers_of_an_unfinished_run_excuse_an_example(find, rows, kind):
+    assert find(Examples(SETTLE), rows) == kind
+
+
+@pytest.mark.parametrize("outcome", ["fail", "info"])
+def test_an_example_without_a_response_is_reported(recorded, outcome):
+    history = recorded(*example(30, 200, "watches"), *example(31, None, name="b", outcome=outcome))
+    assert Examples(SETTLE).check(history).details["untested"] == "No example 'b' could be checked."
+
+
+def test_views_report_that_dns_never_answered(recorded):
+    result = {"instances": [], "shown": [], "indexes": [1, 1], "changed": False}
+    rows = call(1, "view", "web", {"via": "health"}, result) + call(2, "view", "web", DNS, outcome="fail")
+    assert "DNS answers" in Views(SETTLE, ["n1"], [], {}).check(recorded(*rows)).details["untested"]
 
 
 def test_the_pause_of_a_watch_grows_up_to_its_limit():
@@ -185,3 +215,8 @@ CUT = fault(
 def test_tokens(find, rows, kind):
     create = call(1, "create", 0, {"rights": {"key": "read"}, "scope": "", "expires": 60})
     assert find(Tokens(SETTLE, 2, ("n1",), dict.fromkeys(POLICIES, ("n1",)), POLICIES), create + rows) == kind
+
+
+def test_tokens_report_that_no_request_had_to_be_allowed(recorded):
+    verdict = Tokens(SETTLE, 2, ("n1",), {"n1": ("n1",)}, POLICIES).check(recorded(*use(7, "n1", False)))
+    assert "wrongful denial" in verdict.details["untested"]

@@ -83,3 +83,12 @@ def test_snapshot_rules(valid, last):
 def test_expectations(valid, f, port):
     history = build_history(step(f, {"expected": {"port": 1}, "observed": {"port": port}}))
     assert Expectations(("a",)).check(history).valid == valid
+
+
+@pytest.mark.parametrize("access", ["none", "server"])
+def test_a_port_that_refuses_every_credential_is_reported(access):
+    https = step("connect", "agent", value="client", key="https")
+    rpc = step("connect", access, value="server", key="rpc")
+    verdict = Security(3).check(build_history(*INSTALLED, REMOVE, listing(0), ping(KEY, False), https, rpc))
+    assert verdict.valid == "valid"
+    assert ("over rpc," in verdict.details.get("untested", "")) == (access == "none")
