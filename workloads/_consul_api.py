@@ -23,8 +23,10 @@ class ConsulApi:
                 f"the workload {test.workload.name} needs Consul's API, which {test.system.name} lacks: "
                 "use --system=proconsul"
             )
-        self._http: HttpClient = open_client(cluster, test.options, node)
-        self.close = self._http.close
+        self.http: HttpClient = open_client(cluster, test.options, node)
+
+    async def close(self) -> None:
+        await self.http.close()
 
     async def send(
         self, request: str, body: Any = b"", headers: Mapping[str, str] | None = None
@@ -32,7 +34,7 @@ class ConsulApi:
         """Return the response, whatever its status. A body other than bytes is sent as JSON."""
         method, path = request.split(" ", 1)
         encoded = body if isinstance(body, bytes) else msgspec.json.encode(body)
-        return await self._http.request(method, f"/v1/{path.replace(' ', '%20')}", encoded, headers)
+        return await self.http.request(method, f"/v1/{path.replace(' ', '%20')}", encoded, headers)
 
     async def call(self, request: str, body: Any = b"") -> Any:
         """Return the response's decoded body. Raises Refused or Indeterminate unless the status is 200."""

@@ -2,38 +2,26 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-import msgspec
-
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.systems.consul_client import check_response
 from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.workloads._consul_api import ConsulApi
 
 
-class OperatorClient:
-    """The base class of a client that uses one agent's HTTP API directly."""
+class OperatorClient(ConsulApi):
+    """The base class of a client that needs the adapter's keys and files, besides one agent's API."""
 
     def __init__(self, test: Test, cluster: Cluster, node: str) -> None:
         if not isinstance(test.system, Proconsul) or test.options.adopted:
             raise SetupError(
                 f"the workload {test.workload.name} needs proconsul agents that the harness starts"
             )
+        super().__init__(test, cluster, node)
         self.system, self.options = test.system, test.options
         self.cluster, self.node = cluster, node
         self.is_server = node in test.nodes[: test.options.servers]
-        self.http = self.system.open_http_client(cluster, test.options, node)
-
-    async def call(self, method: str, path: str, body: Any = None) -> Any:
-        """Send JSON, and return the decoded response. Raises `Refused` or `Indeterminate` on errors."""
-        response = await self.http.request(method, path, b"" if body is None else msgspec.json.encode(body))
-        return msgspec.json.decode(check_response(response).body or b"null")
-
-    async def close(self) -> None:
-        await self.http.close()
 
 
 def perform_in_order(*operations: Operation) -> Source:

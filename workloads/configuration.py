@@ -94,14 +94,14 @@ class ConfigurationClient(OperatorClient):
 
     async def invoke(self, operation: Operation) -> Any:
         if operation.f == "read":
-            await self.call("GET", "/v1/agent/self")
+            await self.call("GET agent/self")
             return None
         if operation.f not in _WEIGHTS:
             raise ValueError(f"no such operation on configurations: {operation.f}")
         files = self.system.files
         async with files.editing[self.node]:
             self._version = files.versions[self.node]
-            await self.call("GET", "/v1/agent/self")  # the agent has read its files
+            await self.call("GET agent/self")  # the agent has read its files
             try:
                 found: _Comparisons = await getattr(self, f"_{operation.f}")(Random(operation.value))
             except (Refused, OSError) as error:
@@ -116,13 +116,13 @@ class ConfigurationClient(OperatorClient):
     async def _apply(self, files: Mapping[str, bytes]) -> list[str] | str:
         """Reload with these files. Return the settings that wait for a restart, or the agent's refusal."""
         await self.system.files.write_overlay(self.cluster, self.node, files, self._version)
-        response = await self.http.request("PUT", "/v1/agent/reload", headers={TOKEN_HEADER: RECOVERY_TOKEN})
+        response = await self.send("PUT agent/reload", headers={TOKEN_HEADER: RECOVERY_TOKEN})
         if _REFUSAL in response.text() and "[Errno" not in response.text():  # a disk fault may refuse any
             return response.text().replace(self.cluster.get_home_directory(self.node), "~")
         return sorted(msgspec.json.decode(check_response(response).body)["AfterRestart"])
 
     async def _list_services(self) -> list[dict[str, Any]]:
-        services = (await self.call("GET", "/v1/agent/services")).values()
+        services = (await self.call("GET agent/services")).values()
         return [
             {"name": one["Service"], "port": one["Port"], "tags": one["Tags"], "meta": one["Meta"]}
             for one in sorted(services, key=lambda one: one["Service"])
@@ -165,30 +165,30 @@ class ConfigurationClient(OperatorClient):
         found: _Comparisons = {}
         for rate in (0, -1):
             await self._apply(draw_overlay({"limits": {"rpc_rate": rate, "rpc_max_burst": 0}}, random))
-            response = await self.http.request("GET", "/v1/status/leader")
+            response = await self.send("GET status/leader")
             found[f"a refusal at rate {rate}"] = rate == 0, response.status == 429
         return found
 
     async def _token(self, random: Random) -> _Comparisons:
         found: _Comparisons = {}
-        path = f"/v1/agent/token/{random.choice(('default', 'acl_token'))}"
+        request = f"PUT agent/token/{random.choice(('default', 'acl_token'))}"
         for token, status in (("anonymous", 403), (RECOVERY_TOKEN, 200)):
-            await self.call("PUT", path, {"Token": token})
+            await self.call(request, {"Token": token})
             if random.random() < 0.5:  # the files' token must not replace it
                 await self._apply({})
-            response = await self.http.request("GET", "/v1/agent/self", headers={TOKEN_HEADER: ""})
+            response = await self.send("GET agent/self", headers={TOKEN_HEADER: ""})
             found[f"with the default token {token} the status"] = status, response.status
-        await self.call("PUT", path, {"Token": MANAGEMENT_TOKEN})
+        await self.call(request, {"Token": MANAGEMENT_TOKEN})
         return found
 
     async def _inspect(self, random: Random) -> _Comparisons:
-        config = (await self.call("GET", "/v1/agent/self"))["Config"]
-        samples = (await self.call("GET", "/v1/agent/metrics"))["Samples"]
+        config = (await self.call("GET agent/self"))["Config"]
+        samples = (await self.call("GET agent/metrics"))["Samples"]
         before = sum(one["Count"] for one in samples if one["Labels"].get("path") == "v1_agent_version")
         requests = random.randint(1, 3)
         for _ in range(requests):
-            await self.call("GET", "/v1/agent/version")
-        text = check_response(await self.http.request("GET", "/v1/agent/metrics?format=prometheus")).text()
+            await self.call("GET agent/version")
+        text = check_response(await self.send("GET agent/metrics?format=prometheus")).text()
         after = sum(map(int, re.findall(r'consul_api_http_count\{.*"v1_agent_version"\} (\d+)', text)))
         return {
             "the server flag": (self.is_server, config["Server"]),

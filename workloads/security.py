@@ -27,7 +27,7 @@ from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._operated import OperatorClient, perform_in_order
 
-KEYRING = "/v1/operator/keyring"
+KEYRING = "operator/keyring"
 QUERY_INTERVAL_NS = gen.nanoseconds(0.2)
 """The least time between two keyring requests. Each is broadcast, and more would crowd out other gossip."""
 SPARE_KEYS_MAX = 5
@@ -76,9 +76,8 @@ class SecurityClient(OperatorClient):
         rotation = self.system.operator.rotation
         match operation.f, operation.key:
             case "install" | "remove", int(key):
-                await self.call(
-                    "POST" if operation.f == "install" else "DELETE", KEYRING, {"Key": format_gossip_key(key)}
-                )
+                method = "POST" if operation.f == "install" else "DELETE"
+                await self.call(f"{method} {KEYRING}", {"Key": format_gossip_key(key)})
             case "rotate", _:
                 try:
                     return await rotation.rotate(self.cluster, self.options, self.node)
@@ -94,13 +93,13 @@ class SecurityClient(OperatorClient):
                 probe = consul_probes.probe_rpc_access if port == "rpc" else consul_probes.probe_https_access
                 return await probe(self.cluster, self.node, _make_context(operation.value))
             case "read", _:
-                await self.call("GET", "/v1/catalog/services?consistent")
+                await self.call("GET catalog/services?consistent")
             case _:
                 raise ValueError(f"no such operation on keys: {operation.f}")
         return None
 
     async def _count_keys(self, keys: Sequence[int]) -> dict[str, Any]:
-        (ring,) = await self.call("GET", f"{KEYRING}?local-only=true&relay-factor=1")
+        (ring,) = await self.call(f"GET {KEYRING}?local-only=true&relay-factor=1")
         if ring.get("Messages"):
             raise Refused(f"the list is incomplete: {ring['Messages']}")
         return {

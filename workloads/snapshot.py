@@ -78,7 +78,7 @@ class SnapshotClient(OperatorClient):
         value = operation.value
         match operation.f:
             case "read":
-                response = await self.http.request("GET", "/v1/kv/state/?recurse&consistent")
+                response = await self.send("GET kv/state/?recurse&consistent")
                 entries = [] if response.status == 404 else msgspec.json.decode(check_response(response).body)
                 state = _parse_state(b"".join(b64decode(entry["Value"]) for entry in entries))
                 return VersionedValue(state, int(response.headers["x-consul-index"]))
@@ -89,19 +89,19 @@ class SnapshotClient(OperatorClient):
                     {"Verb": "set", "Key": f"state/{key}", "Value": marker}
                     for key in ("shared", f"only-{value}")
                 ]
-                await self.call("PUT", "/v1/txn", [{"KV": step} for step in steps])
+                await self.call("PUT txn", [{"KV": step} for step in steps])
             case "save":
                 await self._create_quiet_key()
-                archive = check_response(await self.http.request("GET", "/v1/snapshot")).body
+                archive = check_response(await self.send("GET snapshot")).body
                 if isinstance(value := _parse_state(gzip.decompress(archive)), int):
                     await self.cluster.write(self.options.nodes[0], f"backups/{value}.snap", archive)
             case "restore":
-                response = await self.http.request("PUT", "/v1/snapshot", await self._read_archive(value))
+                response = await self.send("PUT snapshot", await self._read_archive(value))
                 if response.status != 200:  # parts of it may be in the log
                     raise Indeterminate(f"{response.status} {response.text()}")
             case "damage":
                 archive = _damage_archive(await self._read_archive(value[0]), value[1])
-                response = await self.http.request("PUT", "/v1/snapshot", archive)
+                response = await self.send("PUT snapshot", archive)
                 return (
                     "failed to read snapshot" not in response.text()
                     and check_response(response).status == 200
@@ -120,9 +120,9 @@ class SnapshotClient(OperatorClient):
 
     async def _create_quiet_key(self) -> None:
         # Only if it is missing: a write before each save would hide a save by a deposed leader.
-        if (await self.http.request("GET", "/v1/kv/quiet?stale")).status == 404:
+        if (await self.send("GET kv/quiet?stale")).status == 404:
             with exclude_from_current_attempt():
-                await self.http.request("PUT", "/v1/kv/quiet?cas=0")
+                await self.send("PUT kv/quiet?cas=0")
 
     async def _watch_quiet_key(self) -> bool:
         """Block on a key that only restores change, and return whether the query slept through a change."""

@@ -29,6 +29,9 @@ _COMPRESSED = b"\x09"
 _COMPRESSED_ACK_BYTES_MAX = 55
 """Consul compresses its responses. An ack stays below this size, and an error with its text exceeds it."""
 
+_TLS_GREETINGS = {SERVER_PORT: b"\x03"}
+"""The byte that switches a connection to TLS, for the ports that need one."""
+
 _IDENTIFY = msgspec.msgpack.encode([0, 1, {"type": "Membership.Identify", "cluster": ""}, {}])
 """A call of proconsul's RPC that has no effect, and that only a server may make."""
 
@@ -47,8 +50,9 @@ async def send_bytes(
         if tls is None:
             transport, _ = await cluster.connect(lambda: protocol, node, port)
         else:
-            greeting = b"\x03" if port == SERVER_PORT else b""
-            transport = await connect_with_tls(cluster, protocol, node, port, tls, greeting)
+            transport = await connect_with_tls(
+                cluster, protocol, node, port, tls, _TLS_GREETINGS.get(port, b"")
+            )
     except OSError as error:
         raise Refused(f"{node}, port {port}: {error}") from error
     try:
@@ -111,7 +115,8 @@ async def probe_https_access(cluster: Cluster, node: str, tls: ssl.SSLContext | 
 
 async def fetch_certificate_serial(cluster: Cluster, node: str, port: int, tls: ssl.SSLContext) -> int:
     """Return the serial number of the certificate that a node's port presents. Raises OSError."""
-    greeting = b"\x03" if port == SERVER_PORT else b""
-    connection = await connect_with_tls(cluster, asyncio.Protocol(), node, port, tls, greeting)
+    connection = await connect_with_tls(
+        cluster, asyncio.Protocol(), node, port, tls, _TLS_GREETINGS.get(port, b"")
+    )
     connection.abort()
     return int(str((connection.session.getpeercert() or {})["serialNumber"]), 16)
