@@ -83,8 +83,9 @@ class ModelWorkload(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         client = await self.open_client(test, cluster, node)
-        self._require_rule_methods(client)
-        test.require_methods(client, *list_rules(self.model), "close")
+        if cluster not in _USED_KEYS:  # clients are reopened often, and reading signatures is slow
+            self._require_rule_methods(client)
+            test.require_methods(client, *list_rules(self.model), "close")
         run = f"splitbrain-{cluster.run_name}-" if isinstance(cluster, ClusterOfExistingNodes) else ""
         return _RuleClient(client, run, self._list_final_reads()[0], _USED_KEYS.setdefault(cluster, {}))
 

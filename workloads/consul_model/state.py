@@ -97,7 +97,7 @@ def require(condition: object, error: object = INVALID) -> None:
 
 def draw_id(draw: Draw, kind: str, table: Mapping[str, Row]) -> str:
     """Draw the ID of a row that exists, or at times of one that was deleted or never existed."""
-    deleted = [one for one in draw.model.deleted_ids if one.startswith(f"#{kind}-")]
+    deleted: list[str] = [one for one in draw.model.deleted_ids if one.startswith(f"#{kind}-")]
     if deleted and draw.flip(0.2):
         return draw.pick(deleted)
     return NO_SUCH_ID if draw.flip(0.03) else draw.pick(table)
@@ -105,7 +105,8 @@ def draw_id(draw: Draw, kind: str, table: Mapping[str, Row]) -> str:
 
 def draw_index(draw: Draw, name: str) -> str | int:
     """Draw the index of a conditional write: 0, or the last or previous one that a client saw for `name`."""
-    return draw.pick((0, f"last index of {name}", f"last index of {name}", f"previous index of {name}"))
+    age = draw.pick(("", "last", "last", "previous"))
+    return f"{age} index of {name}" if age else 0
 
 
 def draw_some(draw: Draw, probability: float, **options: tuple[Any, ...]) -> Row:
