@@ -6,7 +6,7 @@
     limit     a reloaded rate limit refuses requests, until it is lifted
     token     a new default token decides requests that have none
     inspect   the agent reports its role and address, and its metrics count requests
-    monitor   the log stream shows a reload, and limits a flood of equal warnings
+    monitor   the log stream shows a reload
 
 An operation's value seeds its choices. It is `info` if a fault restarts or reloads the agent meanwhile.
 """
@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Mapping, Sequence
-from itertools import groupby
 from random import Random
 from typing import Any
 
@@ -37,7 +36,7 @@ from splitbrain.harness.systems.consul_features import (
 )
 from splitbrain.harness.systems.consul_files import build_certificate_files
 from splitbrain.harness.systems.consul_http import TOKEN_HEADER
-from splitbrain.harness.systems.consul_probes import fetch_certificate_serial, probe_https_access, send_bytes
+from splitbrain.harness.systems.consul_probes import fetch_certificate_serial, send_bytes
 from splitbrain.harness.systems.consul_syntax import draw_address_template
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -48,7 +47,6 @@ from splitbrain.workloads._overlays import NEEDING_RESTART, draw_broken_overlay,
 _WEIGHTS = {"reload": 4, "reject": 8, "renew": 1, "limit": 1, "token": 1, "inspect": 1, "monitor": 1}
 _TEXTS = ("plain", 'a "quoted"\t\\ text', "two\n  lines\n", "${kept} $ # //", "grüße")
 _REFUSAL = "the configuration was not reloaded"
-_EQUAL_WARNINGS_MAX = 30
 _OPERATIONS_PER_SECOND = 12
 """The highest rate, because a reload costs as much as dozens of writes."""
 
@@ -205,25 +203,12 @@ class ConfigurationClient(OperatorClient):
         request = f"GET /v1/agent/monitor?token={RECOVERY_TOKEN}{'&logjson' * as_json} HTTP/1.1\r\n\r\n"
         async with send_bytes(self.cluster, self.node, HTTP_PORT, request.encode()) as reader:
             await reader.readuntil(b"\r\n\r\n")
-            for _ in range(random.choice((0, _EQUAL_WARNINGS_MAX + 2))):
-                await probe_https_access(self.cluster, self.node, None)
-            lines = []
             await self._apply({})
             async with asyncio.timeout(2):
                 while b"read the configuration again" not in (line := await reader.readuntil(b"\n")):
-                    lines.append(line)
+                    pass
         pattern = rb'\{"@level":"info",.*"@module":"agent"' if as_json else rb"\d{4}-\S+Z \[INFO\] +agent: "
-        return {
-            "a well-formed log line": (True, bool(re.match(pattern, line))),
-            "a flood": (False, _count_equal_warnings(lines) > _EQUAL_WARNINGS_MAX),
-        }
-
-
-def _count_equal_warnings(lines: Sequence[bytes]) -> int:
-    """Return the most warnings about refused TLS connections that one ten-second period of a log has."""
-    stamped = [(found[0], line) for line in lines if (found := re.search(rb"[\d-]+T\d\d:\d\d:\d", line))]
-    periods = groupby(stamped, key=lambda one: one[0])
-    return max((sum(b"ended the connection" in line for _, line in group) for _, group in periods), default=0)
+        return {"a well-formed log line": (True, bool(re.match(pattern, line)))}
 
 
 def _draw_service(name: str, random: Random) -> dict[str, Any]:

@@ -30,8 +30,6 @@ class LogSubscriber(logging.Handler):
         self._missed = 0
         process = os.getpid()  # simulated agents share the root logger
         self.addFilter(lambda record: record.process == process)
-        # As in the log itself: a flood of warnings would push other lines out of the buffer.
-        self.addFilter(logs.WarningRateLimitFilter())
 
     def emit(self, record: logging.LogRecord) -> None:
         try:

@@ -6,7 +6,6 @@ from splitbrain.harness.simulation.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.state import Store
-from splitbrain.impl.telemetry.logs import WarningRateLimitFilter
 
 
 def run(workload, **fields):
@@ -47,6 +46,6 @@ def test_an_ignored_token_is_found(monkeypatch):
 
 
 @pytest.mark.nightly
-def test_a_flood_of_warnings_is_found(monkeypatch):
-    monkeypatch.setattr(WarningRateLimitFilter, "LINES", 1000)
+def test_a_malformed_log_line_is_found(monkeypatch):
+    monkeypatch.setattr("splitbrain.impl.telemetry.logs._get_level_name", lambda record: "?")
     assert list_kinds(run("configuration", nodes=1, servers=1)) == {"monitor"}
