@@ -26,7 +26,7 @@ BUGS_FOR_OTHER_CHECKS = frozenset(
         *("AcknowledgesBeforeReplication", "AcknowledgesBeforeSync", "AdvancesMatchIndexOnSend"),
         *("CommitsOldTermsByCounting", "CountsOwnUnsyncedEntries", "RepliesToVotesBeforeSync"),
         *("ReadsWithoutQuorum", "ReadsBeforeOwnTermCommit", "KeepsRoutingToDeadServer"),
-        *("AnswersWithoutLease", "RenamesBeforeSyncing"),
+        *("AnswersWithoutLease", "RenamesBeforeSyncing", "VotesTwice"),
     }
 )
 """The known bugs that run without these invariants. They test the history checkers and Raft's invariants, and

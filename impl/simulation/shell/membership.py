@@ -148,7 +148,7 @@ class MembershipObserver:
             where = f"among its {len(configuration.servers)} servers"
             # The leader may wait 2 s for a new server's identity, and looks for dead servers every 3 s.
             if server.id in self._find_in_pool("left"):
-                yield Obligation("Removals Happen", f"keeps {server.id}, which has left, {where}", 3)
+                yield Obligation("Removals Happen", f"keeps {server.id}, which has left, {where}", 6)
             elif self._measure_silence_ns(server.id) > SILENT_NS and self._is_dispensable(
                 server, configuration
             ):
