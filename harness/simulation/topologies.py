@@ -6,6 +6,8 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any, NamedTuple
 
+import msgspec
+
 from splitbrain.harness import registry
 from splitbrain.harness.store.spec import generate_node_names
 
@@ -44,7 +46,12 @@ WAN_LATENCIES_MS = (5.0, 20.0, 40.0)
 def list_topologies(system: str) -> list[Topology]:
     """Return the shapes that sweeps try: the adapter's `topologies`, as (datacenters, servers, clients)."""
     declared = getattr(registry.create_system(system), "topologies", _BUILT_IN.get(system, ()))
-    return [Topology(*one) for one in declared]
+    try:
+        return msgspec.convert(declared, list[Topology])
+    except msgspec.ValidationError as error:
+        raise ValueError(
+            f"the `topologies` of {system} must be a list of (datacenters, servers, clients): {error}"
+        ) from None
 
 
 def draw_candidates(topologies: Sequence[Topology], random: Random) -> list[dict[str, Any]]:

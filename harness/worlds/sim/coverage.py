@@ -67,7 +67,7 @@ def measure_coverage() -> Iterator[LineCoverage]:
 
     result: LineCoverage = {}
     measurement = _measurement = _Measurement()
-    SourceFileLoader.get_code = get_code  # type: ignore[method-assign]
+    SourceFileLoader.get_code = get_code  # type: ignore[method-assign,assignment]
     try:
         yield result
     finally:

@@ -8,6 +8,7 @@ import pytest
 from splitbrain.harness.cli import main
 from splitbrain.harness.simulation import budget, dask
 from splitbrain.harness.simulation.sweep import SeedResult, SweepPlan, sweep
+from splitbrain.harness.simulation.topologies import list_topologies
 from splitbrain.workloads.set import Set
 
 SECONDS = {"register": 1.0, "set": 1.0, "gossip": 10.0}
@@ -105,3 +106,9 @@ def test_another_adapter_gets_only_the_topologies_that_it_declares(monkeypatch):
     assert draw_shapes(monkeypatch, "set", f"--system={system}") == {(1, 5, 5, "consistent")}
     monkeypatch.setattr(f"{system.replace(':', '.')}.topologies", [(1, 1, 2)], raising=False)
     assert draw_shapes(monkeypatch, "set", f"--system={system}", "--reads=stale") == {(1, 1, 3, "stale")}
+
+
+def test_malformed_topologies_are_refused(monkeypatch):
+    monkeypatch.setattr("splitbrain.harness.systems.proconsul.Proconsul.topologies", [(1, 3)], raising=False)
+    with pytest.raises(ValueError, match="datacenters, servers, clients"):
+        list_topologies("proconsul")
