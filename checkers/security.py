@@ -13,7 +13,7 @@ Verifies
     - *certificate*: no credential gets more access than `ACCESS` allows.
 
 Does not verify
-    datagrams, the WAN pool, or lost keys after a membership change, which may wipe a disk.
+    datagrams, the WAN pool, or lost keys after a fault that may wipe or damage a disk.
 
 Crashed operations
     An installation may reach a node at any time, so a key counts as removed only if all nodes held it before.
@@ -28,11 +28,13 @@ Complexity
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import inf
 
 from msgspec.structs import replace
 
 from splitbrain.checkers._common.findings import RuleResults
 from splitbrain.harness.faults.kinds import MEMBERSHIP
+from splitbrain.harness.faults.timeline import find_unsurvivable_fault_times
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Verdict
 
@@ -91,6 +93,7 @@ class _KeyTracker:
     def __init__(self, history: History, findings: RuleResults) -> None:
         self._findings = findings
         self._first = {(op.f, op.key): op.index for op in reversed(history.ops)}
+        self._damaged_from = min(find_unsurvivable_fault_times(history).values(), default=inf)
         self._everywhere: dict[object, Op] = {}
         self._gone: dict[object, Op] = {}
 
@@ -131,10 +134,12 @@ class _KeyTracker:
             require(
                 not is_accepted, "unknown-key", f"accepted key {key}, which was not installed", begun, ended
             )
-        elif (held := _find_earlier(self._everywhere, key, begun)) and not self._has_begun(
-            MEMBERSHIP.start_operation_name, None, ended
-        ):
+        elif (held := _find_earlier(self._everywhere, key, begun)) and not self._may_have_lost_disk(ended):
             require(is_accepted, "lost-key", f"refused key {key}, which it had installed", held, begun, ended)
+
+    def _may_have_lost_disk(self, before: Op) -> bool:
+        is_damaged = self._damaged_from <= before.time / 1e9
+        return is_damaged or self._has_begun(MEMBERSHIP.start_operation_name, None, before)
 
     def _has_begun(self, f: str, key: int | str | None, before: Op) -> bool:
         return self._first.get((f, key), before.index) < before.index

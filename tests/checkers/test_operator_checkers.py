@@ -20,8 +20,8 @@ def step(f, result=None, *, value=None, key=None, version=None):
 
 
 def build_history(*steps):
-    events = [event for pair in steps for event in pair]
-    return History([Op(index=at, time=at, process=0, node="n1", **event) for at, event in enumerate(events)])
+    events = [{"process": 0} | event for pair in steps for event in pair]
+    return History([Op(index=at, time=at, node="n1", **event) for at, event in enumerate(events)])
 
 
 def ping(key, accepted, encrypted=True):
@@ -33,6 +33,10 @@ def listing(holders, members=3, responses=3):
 
 
 INSTALLED = (step("install", key=KEY), listing(3))
+ROT = [
+    {"type": kind, "process": "nemesis", "f": "start-disk", "value": {"condition": "rotten", "nodes": ["n1"]}}
+    for kind in ("invoke", "info")
+]
 REMOVE = step("remove", key=KEY)
 
 
@@ -42,6 +46,7 @@ REMOVE = step("remove", key=KEY)
         (["removed-key"], [*INSTALLED, REMOVE, listing(0), ping(KEY, True)]),
         (["removed-key"], [*INSTALLED, REMOVE, listing(0), listing(1)]),
         (["lost-key"], [*INSTALLED, ping(KEY, False)]),
+        ([], [*INSTALLED, ROT, ping(KEY, False)]),
         (["unknown-key"], [ping(KEY, True), *INSTALLED]),
         (["plaintext"], [ping(None, True)]),
         (["plaintext"], [ping(0, True, encrypted=False)]),
