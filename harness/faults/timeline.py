@@ -299,7 +299,8 @@ def find_unsurvivable_fault_times(history: History) -> dict[str, float]:
     """Map each node to the time, in seconds, of its first fault that the system is not required to survive.
 
     The time is that of the fault's invocation. A fault is listed under the key `ANY_NODE` if its victims are
-    unknown, if its kind is unknown, or if the operation that started it did not succeed.
+    unknown, if its kind is unknown, or if the operation that started it did not succeed. Damage follows the
+    data when an operator moves it to another node.
     """
     times: dict[str, float] = {}
     for begun, completed in history.nemesis:
@@ -310,11 +311,18 @@ def find_unsurvivable_fault_times(history: History) -> dict[str, float]:
             nodes = None
         elif get_fault_kind(kind, completed.value).safety_only:
             nodes = _read_node_names(completed.value, "nodes")
-        else:
+        elif not (nodes := _read_nodes_with_swapped_disks(completed.value)) & times.keys():
             continue
         for node in [ANY_NODE] if nodes is None else sorted(nodes):
             times.setdefault(node, begun.time / 1e9)
     return times
+
+
+def _read_nodes_with_swapped_disks(value: Any) -> frozenset[str]:
+    """Return the nodes whose disks a fault has swapped."""
+    if isinstance(value, Mapping) and value.get("change") == "move":
+        return _read_node_names(value, "nodes") or frozenset()
+    return frozenset()
 
 
 def is_node_exit_excused_by_fault(fault_times: Mapping[str, float], node: str, at: float) -> bool:

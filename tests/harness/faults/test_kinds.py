@@ -136,6 +136,19 @@ def test_a_history_with_jepsens_partitions_is_checked(tmp_path, capsys):
     assert "invalid" in capsys.readouterr().out
 
 
+@pytest.mark.parametrize(
+    ("change", "nodes", "excused"),
+    [("move", ["n1", "n2"], {"n1", "n2"}), ("move", ["n2", "n3"], {"n1"}), ("restart", ["n1", "n2"], {"n1"})],
+)
+def test_damage_follows_the_data(change, nodes, excused):
+    rot = "start-disk", None, {"condition": "rotten", "nodes": ["n1"]}
+    moved = "start-membership", None, {"change": change, "nodes": nodes}
+    history = History(
+        [Op(at, at, "info", "nemesis", *one) for at, one in enumerate([rot, rot, moved, moved])]
+    )
+    assert timeline.find_unsurvivable_fault_times(history).keys() == excused
+
+
 def test_every_nemesis_has_a_record():
     assert {*nemesis.list_nemesis_factories(), *nemesis.list_unsurvivable_fault_factories()} == set(KINDS)
 
