@@ -58,7 +58,7 @@ CHANGE_SECONDS_MAX = 10.0
 TIMER_RESOLUTION = 0.05
 """How early a timer may fire, because an event loop reads the clock only once per iteration."""
 
-MAINTENANCE_CHECK = {"notes": "maintenance", "status": "critical"}
+MAINTENANCE_CHECK = {"notes": "planned", "status": "critical"}
 
 _ANYTHING = object()
 """The value of every register of a node that has lost its disk."""

@@ -34,8 +34,13 @@ def listing(holders, members=3, responses=3):
 
 INSTALLED = (step("install", key=KEY), listing(3))
 ROT = [
-    {"type": kind, "process": "nemesis", "f": "start-disk", "value": {"condition": "rotten", "nodes": ["n1"]}}
-    for kind in ("invoke", "info")
+    {
+        "type": "info",
+        "process": "nemesis",
+        "f": "start-disk",
+        "value": {"condition": "rotten", "nodes": ["n1"]},
+    }
+    for _ in range(2)
 ]
 REMOVE = step("remove", key=KEY)
 

@@ -65,7 +65,7 @@ def test_a_paused_leader_wakes_before_its_paused_successor(tmp_path):
 
 def test_a_fault_follows_an_action_on_its_node_within_the_delay(tmp_path):
     words = ["--moment=action+0.2", "--interval=2", "--fault-duration=0.5", "--time-limit=12"]
-    faults = list_effective_faults(run(tmp_path, "maintenance,pause:one", *words))
+    faults = list_effective_faults(run(tmp_path, "maintenance:reload,pause:one", *words))
     pairs = [(action, fault) for action, fault in pairwise(faults) if fault.kind == "pause"]
     assert len(pairs) >= 2
     for action, fault in pairs:

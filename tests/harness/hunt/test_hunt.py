@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.assembly import new_test_record
 from splitbrain.harness.cli import main
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.index.nights import read_store
@@ -42,7 +43,9 @@ def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
     assert {"report.html", "history.jsonl", "scenario.json"} <= {path.name for path in run.iterdir()}
     stored = read_test_record(run)
     again = resolve.build_spec(parse_options(shlex.split(cause.command)[2:]), stored.workload, stored.nemesis)
-    assert all(getattr(again, name) == getattr(stored, name) for name in again.__struct_fields__)
+    record = new_test_record(again)  # it adds the features that the faults need
+    for name in again.__struct_fields__:
+        assert getattr(record, name) == getattr(stored, name)
     for page in ("index.html", "summary.md"):
         assert cause.description in Path("store", page).read_text()
     assert "run that could show it" not in Path("store/index.html").read_text()

@@ -244,7 +244,7 @@ def test_every_variant_is_valid_and_fewer_nodes_keep_the_victims() -> None:
     variants = [one for group in list_script_variants(best).values() for one in group]
     for one in variants:
         validate(one, Path("variant"))
-    [smaller] = [one for one in variants if one.nodes < 5]
+    [smaller] = [one for one in variants if one.nodes < 5 and get_script(one).faults]
     assert [step.victims for step in get_script(smaller).faults] == [["n3"], ["n2", "n3"], ["n2"]]
     assert get_script(smaller).steps[0].leader == "n3"
 

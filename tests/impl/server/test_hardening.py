@@ -10,6 +10,7 @@ import pytest
 from hostile.sandbox import Sandbox
 from hostile.targets import HTTP, LAN, LOCKED, request
 
+from splitbrain.impl.commands.agent import _read_runtime_gauges
 from splitbrain.impl.config import BrokenConfig
 from splitbrain.impl.gossip import wire
 from splitbrain.impl.server.pool import EXCHANGES_MAX
@@ -58,7 +59,8 @@ def test_a_new_cluster_takes_autopilots_settings_from_the_configuration(server: 
     )
 
 
-def test_the_documented_metrics_are_those_of_a_leader(server: Sandbox) -> None:
+def test_the_documented_metrics_are_those_of_a_leader(server: Sandbox, monkeypatch) -> None:
+    monkeypatch.setattr("splitbrain.impl.features.metrics.PROCESS_GAUGE_READERS", {_read_runtime_gauges})
     request(server, f"PUT /v1/kv/a?token={TOKEN}\n\n".encode())
     request(server, f"PUT /v1/txn?token={TOKEN}\n\n".encode() + b'[{"KV": {"Verb": "set", "Key": "b"}}]')
     answer = request(server, f"GET /v1/agent/metrics?token={TOKEN}\n\n".encode()).decode()

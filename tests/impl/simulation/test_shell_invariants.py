@@ -13,7 +13,7 @@ from splitbrain.harness.simulation.scenario import Fault, Scenario, simulate, si
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.impl.simulation import watch
-from tests.impl.simulation.test_shell_rules import list_invariants
+from tests.impl.simulation.docstrings import list_invariants
 
 
 def build(*faults, nodes=3, seconds=6.0, **fields):

@@ -1,10 +1,8 @@
 """Every numbered rule in a docstring of `impl/server/` has an invariant, or a test and a reason for that."""
 
-import ast
 import re
-from pathlib import Path
 
-ROOT = Path(__file__).parents[3]
+from tests.impl.simulation.docstrings import ROOT, list_invariants, read_docstrings
 
 INVARIANTS = {
     "driver 2": ["Synced Before Sent"],
@@ -59,18 +57,6 @@ TESTS = {
     "Invariants do not see the logs.": {"keyring 4": "test_who_has_no_key_or_another_one_stays_outside"},
 }
 """For each reason why no invariant checks a rule, or all of it, the tests in `tests/impl/server/` that do."""
-
-
-def read_docstrings(directory):
-    return {
-        path.stem: ast.get_docstring(ast.parse(path.read_text())) for path in (ROOT / directory).glob("*.py")
-    }
-
-
-def list_invariants():
-    return set(
-        re.findall(r"^- ([\w ]+):", "\n".join(read_docstrings("impl/simulation/shell").values()), re.M)
-    )
 
 
 def test_every_rule_has_a_check():
