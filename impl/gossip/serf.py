@@ -258,6 +258,10 @@ class Gossip(SerfMembership):
             clock.advance_past(time - 1)
         left = dict.fromkeys(remote.left)
         for name in left:
+            # The peer may have missed a return. If the member is really gone, memberlist finds that out.
+            record = self._records.get(name)
+            if name != self.name and (record is None or record.status == "alive"):
+                continue
             # The leave intent must have been newer than the member's status time.
             time = min(remote.status_times.get(name, 0) + 1, serf_messages.LAMPORT_MAX)
             self._handle_leave_intent(LeaveIntent(time, name))
@@ -265,7 +269,11 @@ class Gossip(SerfMembership):
         for name, time in remote.status_times.items():
             record = get(name)
             known = record is not None and time <= record.status_time and time < now
-            if not known and name not in left:
+            if known or name in left:
+                continue
+            if name == self.name and self._phase == "member" and not self._joins_pending:
+                self._handle_leave_intent(LeaveIntent(time, name))  # one may have set that time: refute it
+            else:
                 self._handle_join_intent(JoinIntent(time, name))
         if join and self._joins_pending:
             self._event_time_min = max(self._event_time_min, remote.event_time)

@@ -12,7 +12,11 @@ Rules
    left.
 5. Acks carry network coordinates, and their round-trip times update this agent's: see `coordinates`.
 
-Difference from Serf 0.9: a member that announces its own death has left, even if its leave intent was lost.
+Differences from Serf 0.9:
+
+- A member that announces its own death has left, even if its leave intent was lost.
+- A peer's list of left members does not make a live member leaving, and an agent also refutes a status time
+  that it did not announce. Otherwise a member that has returned could be listed as leaving forever.
 
 Source: serf.go (`handleNodeJoin`, `handleNodeLeave`, `handleNodeLeaveIntent`, `reconnect`, `reap`, `Leave`),
 ping_delegate.go, lamport.go.

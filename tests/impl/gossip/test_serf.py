@@ -54,6 +54,29 @@ def test_who_leaves_has_left_everywhere_and_was_never_doubted() -> None:
     assert not pool.list_member_changes("suspected")
 
 
+def test_an_outdated_list_of_left_members_does_not_affect_a_live_one():
+    pool = Pool(1)
+    pool.start_and_join_agents(3)
+    pool.run(5 * SECOND)
+
+    def merge(core, now_ns):
+        state = replace(serf_messages.decode_state(core._encode_user_state(False)), left=("n3",))
+        core._merge_user_state(serf_messages.encode_state(state), join=False)
+
+    pool.deliver_input("n1", merge)
+    assert pool.is_status_seen_by_all("n3", "alive")
+
+
+def test_a_member_refutes_a_leave_intent_that_never_reached_it():
+    pool = Pool(1)
+    pool.start_and_join_agents(3)
+    pool.run(5 * SECOND)
+    pool.deliver_input("n1", lambda core, now_ns: core._handle_leave_intent(LeaveIntent(50, "n3")))
+    assert not pool.is_status_seen_by_all("n3", "alive")
+    pool.run(120 * SECOND)
+    assert pool.is_status_seen_by_all("n3", "alive")
+
+
 def test_who_is_alone_has_left_at_once() -> None:
     pool = Pool(1)
     pool.start("n1")
