@@ -228,9 +228,9 @@ class Interpreter:
         """Cancel all workers, and close all clients."""
         for handle in self._sleeps.values():
             handle.cancel()
-        for worker in self._workers:
-            worker.cancel()
-        await asyncio.gather(*self._workers, return_exceptions=True)
+        # A client may swallow a cancellation, so it is repeated.
+        while running := [worker for worker in self._workers if worker.cancel()]:
+            await asyncio.wait(running, timeout=PATIENCE)
         if self._closing:
             await asyncio.wait(self._closing)
 

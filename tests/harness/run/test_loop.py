@@ -649,6 +649,26 @@ def test_cancellation_heals_and_takes_the_world_down(bench: Bench) -> None:
     assert len(bench.history()) > 0
 
 
+def test_a_client_that_swallows_its_cancellation_does_not_block_the_end(bench):
+    async def main():
+        async def swallow(kv, operation):
+            try:
+                if not run.cancelling():
+                    run.cancel()
+                await asyncio.sleep(60)
+            except asyncio.CancelledError:
+                return None
+
+        bench.workload.perform = swallow
+        run = asyncio.ensure_future(bench.start())
+        await asyncio.wait([run], timeout=30)
+        assert run.cancelled()
+
+    bench.change(operation_timeout=60.0)
+    asyncio.run(main())
+    assert bench.world.closed
+
+
 def test_a_history_that_cannot_be_written_stops_the_run_after_healing(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
