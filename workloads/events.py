@@ -20,6 +20,8 @@ EVENTS_MAX = 200
 """The most events that a run fires. Agents keep only the latest ones (Consul: 256)."""
 PAUSE_SECONDS = 0.4
 """The average time between two events."""
+BURST_SIZE = 3
+"""The average number of events that are fired at once. On different nodes, they get equal logical times."""
 
 
 class Events(Workload):
@@ -31,7 +33,11 @@ class Events(Workload):
     rate = 50.0
 
     def generator(self, test: Test) -> Source:
-        fire = gen.stagger(PAUSE_SECONDS, [Operation("fire", f"e{number}") for number in range(EVENTS_MAX)])
+        random, seconds, fire = test.make_random_generator("events"), 0.0, []
+        for number in range(EVENTS_MAX):
+            if random.random() < 1 / BURST_SIZE:
+                seconds += random.uniform(0, 2 * BURST_SIZE * PAUSE_SECONDS)
+            fire.append(Operation("fire", f"e{number}", time=gen.nanoseconds(seconds)))
         return gen.any_of(fire, gen.repeat(Operation("events")))
 
     def make_probe_operation(self) -> Operation:

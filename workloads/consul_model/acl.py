@@ -52,7 +52,9 @@ def format_rules(rules: Sequence[AclRule], syntax: str) -> str:
 
 def _draw_policy(draw: Draw) -> Row:
     rules = {
-        (f"{kind}_prefix", "@"): draw.pick(("read", "write", "write")) for kind in _NAMES if draw.flip(0.8)
+        (f"{kind}_prefix", "@"): "deny" if draw.flip(0.12) else draw.pick(("read", "write", "write"))
+        for kind in _NAMES
+        if draw.flip(0.8)
     }
     for _ in range(draw.pick((1, 3, 5))):
         kind = draw.pick(("key", "key", *_NAMES))
@@ -80,7 +82,9 @@ def _draw_id_and_name(draw: Draw, kind: str, table: dict[str, Row]) -> Row:
 
 
 def _draw_grants(draw: Draw) -> Row:
-    policies = dict.fromkeys(draw_id(draw, "policy", draw.model.policies) for _ in range(draw.pick((1, 2))))
+    policies = dict.fromkeys(
+        draw_id(draw, "policy", draw.model.policies) for _ in range(draw.pick((1, 2, 3)))
+    )
     return {"policies": list(policies), **draw_some(draw, 0.15, service=SERVICES, node=NODES)}
 
 

@@ -21,7 +21,15 @@ from splitbrain.workloads.consul_model.acl import Acls, draw_token_id
 from splitbrain.workloads.consul_model.bodies import simplify_body
 from splitbrain.workloads.consul_model.keys import Keys
 from splitbrain.workloads.consul_model.requests import DNS_QUESTIONS, MALFORMED_REQUESTS
-from splitbrain.workloads.consul_model.state import DENIED, INVALID, UNKNOWN_TOKEN, Rejected, Row, require
+from splitbrain.workloads.consul_model.state import (
+    DENIED,
+    INVALID,
+    UNKNOWN_TOKEN,
+    Rejected,
+    Row,
+    draw_some,
+    require,
+)
 from splitbrain.workloads.consul_model.transactions import Transactions
 
 TOKEN_SHARE = 0.4
@@ -44,7 +52,9 @@ class ConsulApi(Transactions):
         if self.tokens and draw.flip(TOKEN_SHARE / 4 if _is_acl_write(f) else TOKEN_SHARE):
             return arguments | {"token": draw_token_id(draw)}
         if list_rules(type(self))[f].read_only and draw.flip(STALE_SHARE):
-            return arguments | {"stale": True}
+            # Consul applies `max_stale` only to some endpoints.
+            bound = {} if self.is_consul else draw_some(draw, 0.4, max_stale_ms=(5, 500))
+            return arguments | {"stale": True} | bound
         return arguments
 
     def may_be_stale(self, call: ModelCall) -> bool:
@@ -59,6 +69,7 @@ class ConsulApi(Transactions):
 
     def execute_rule(self, f: str, arguments: Row) -> Any:
         arguments.pop("stale", None)
+        arguments.pop("max_stale_ms", None)
         token = arguments.pop("token", None)
         actual = {} if self.call.response is ANY else self.call.response
         if self._may_permissions_have_changed(f, token):

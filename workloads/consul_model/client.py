@@ -53,7 +53,14 @@ class ConsulApiClient:
         return partial(self._resolve_name if f in DNS_QUESTIONS else self._send_request, f)
 
     async def _send_request(
-        self, f: str, prefix: str, /, token: str = "", stale: bool = False, **arguments: Any
+        self,
+        f: str,
+        prefix: str,
+        /,
+        token: str = "",
+        stale: bool = False,
+        max_stale_ms: int = 0,
+        **arguments: Any,
     ) -> Row | VersionedValue:
         aliases = self._aliases.setdefault(prefix, Aliases(prefix))
         sent: dict[str, int] = {}
@@ -61,6 +68,8 @@ class ConsulApiClient:
         parameters["dc"] = "dc1"
         if list_rules(ConsulApi)[f].read_only:
             parameters["stale" if stale else "consistent"] = True
+        if max_stale_ms:
+            parameters["max_stale"] = f"{max_stale_ms}ms"
         query = urlencode({name: "" if one is True else one for name, one in parameters.items()}, doseq=True)
         response = await self._http.request(
             method,
@@ -69,6 +78,8 @@ class ConsulApiClient:
             {"X-Consul-Token": aliases.get_secret(token)} if token else None,
         )
         result: Row = {"sent": sent} if sent else {}
+        if 0 < max_stale_ms < (age_ms := int(response.headers.get("x-consul-lastcontact", 0))):
+            return {"error": f"a result that is {age_ms} ms old"}  # the model never expects this
         if error := _classify_error(response):
             if error in (DENIED, UNKNOWN_TOKEN) and not token:  # a new server does not know the token yet
                 raise Refused(f"{response.status} {response.text()}")
