@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
+from zlib import crc32
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.impl.config import NODE_ID_FILE, AgentConfig
@@ -19,6 +20,7 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.server import bootstrap, recovery
 from splitbrain.impl.server.agent import Agent
+from splitbrain.impl.server.watch_runner import WatchRunner
 from splitbrain.impl.simulation.effects import WriteObserver, WriteTrackerLike
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
@@ -38,6 +40,7 @@ class AgentRunnerLike(Protocol):
     config: AgentConfig
     make: Callable[[AgentConfig, Ports], Agent]
     agent: Agent | None
+    _watches: WatchRunner
 
 
 class InvariantViolated(Exception):
@@ -96,7 +99,9 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
             program.make = self._effects.wrap_agent(program.make, node)
         if checks_shell:
             raft = self._raft[program.config.datacenter]
-            program.make = self._shell.wrap_agent(program.make, node, lambda: raft.committed_index)
+            program.make = self._shell.wrap_agent(
+                program.make, node, lambda: raft.committed_index, lambda: program._watches
+            )
 
     def _instrument_cores(self, node: str, program: AgentRunnerLike) -> None:
         parts: dict[str, Any] = getattr(program.make, "keywords", {})
@@ -169,7 +174,10 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
 
     def _check_digest(self, datacenter: str, node: str, machine: StateMachine) -> None:
         """Check a state machine's digest against those of other servers at the same index."""
-        self._raft[datacenter].check_state_digest(node, machine.last_applied, machine.compute_digest())
+        # The digest hashes a snapshot, so it is blind to whatever snapshots leave out.
+        tables = ",".join(f"{len(table)}@{table.index}" for table in machine.store.tables)
+        digest = f"{machine.compute_digest()}-{crc32(tables.encode()):08x}"
+        self._raft[datacenter].check_state_digest(node, machine.last_applied, digest)
 
 
 def _instrument_state_machine(state: type[StateMachine]) -> Any:

@@ -11,6 +11,9 @@ Verifies
   incarnation (SWIM section 4.2), unless it was forgotten meanwhile or has moved to another address.
 - Sane Changes: a present member does not join, only a suspect is cleared, and a member that left does not
   fail. No running agent considers itself failed.
+- Changes Are Announced: the members that an agent will reap as failed or left are those that it last
+  reported as such.
+- Events Arrive Once: a running agent never delivers a user event twice.
 - Probes in Turn: an agent probes every live member within 2n-1 of its probes, where n is the largest pool
   size that it has known (SWIM section 4.3).
 - Suspicions End: a suspicion's timeout counts from its start, and is no longer than its confirmations allow
@@ -40,8 +43,8 @@ caller might catch that exception with its other errors, so the first one is als
 
 Cost
 ----
-Every observation costs a comparison, and O(1) for each MemberChanged, probe and accusation. Some changes have
-no effect to observe, such as a higher incarnation of a member that is already suspect.
+Every observation costs a comparison for each failed or left member, and O(1) for each MemberChanged, probe
+and accusation. Some changes have no effect to observe, such as a higher incarnation of a suspect.
 `check_all_member_incarnations` finds those too, in O(members). Memory is O(agents × members).
 """
 
@@ -52,7 +55,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
 
 from splitbrain.impl.gossip import formulas
-from splitbrain.impl.gossip.effects import Address, Effect, Member, MemberChanged
+from splitbrain.impl.gossip.effects import Address, Effect, Member, MemberChanged, UserEvent
 from splitbrain.impl.gossip.serf import Gossip
 from splitbrain.impl.gossip.suspicion import Suspicion
 from splitbrain.impl.gossip.wire import Suspect
@@ -112,6 +115,7 @@ class GossipInvariants:
         self._beliefs: dict[str, dict[str, _ReportedMemberState]] = {}
         """The last reported member states, by observer and then by member."""
         self._probes: dict[str, _ProbeHistory] = {}
+        self._events: dict[str, set[UserEvent]] = {}
         self._suspicions: dict[tuple[str, str], tuple[Suspicion, int]] = {}
         """For each (observer, suspect), the suspicion and the pool size when it began."""
 
@@ -127,6 +131,7 @@ class GossipInvariants:
         self._highest[core.name] = max(self._highest.get(core.name, 0), core.incarnation)
         self._beliefs[core.name] = {}
         self._probes[core.name] = _ProbeHistory()
+        self._events[core.name] = set()
 
     def check_core_state(self, core: Gossip, effects: Sequence[Effect]) -> None:
         """Check an agent's incarnation and the member changes in its `effects`."""
@@ -136,6 +141,17 @@ class GossipInvariants:
         for effect in effects:
             if isinstance(effect, MemberChanged):
                 self._check_and_record_member_change(core, beliefs, effect)
+            elif isinstance(effect, UserEvent):
+                if effect in self._events[core.name]:
+                    raise self._record_violation(
+                        "Events Arrive Once", "delivered again", core.name, effect.name
+                    )
+                self._events[core.name].add(effect)
+        for status, names in ("failed", core._failed), ("left", core._left):
+            for name in names:
+                if name in beliefs and (reported := beliefs[name].status) != status:
+                    text = f"will reap it as {status}, but last reported it as {reported}"
+                    raise self._record_violation("Changes Are Announced", text, core.name, name)
 
     def check_probe_fairness(self, core: Gossip, name: str) -> None:
         """Record that the agent `core` has started to probe the member `name`, and check that probes go round

@@ -11,13 +11,16 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.bootstrap import Bootstrapper
 from splitbrain.impl.server.driver import Driver
+from splitbrain.impl.server.watch_runner import WatchRunner
 from splitbrain.impl.simulation.shell.bootstrap import BootstrapObserver
+from splitbrain.impl.simulation.shell.caches import observe_token_cache, observe_watches
 from splitbrain.impl.simulation.shell.driver import DriverObserver, DutyObserver
 from splitbrain.impl.simulation.shell.forwarding import ForwardingObserver
 from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_async
 from splitbrain.impl.simulation.shell.local import observe_local_state
 from splitbrain.impl.simulation.shell.membership import MembershipObserver
 from splitbrain.impl.simulation.shell.pools import PoolObserver
+from splitbrain.impl.simulation.shell.queries import QueryObserver
 from splitbrain.impl.simulation.shell.quorums import QuorumObserver
 from splitbrain.impl.simulation.shell.subject import Subject
 
@@ -26,7 +29,7 @@ BUGS_FOR_OTHER_CHECKS = frozenset(
         *("AcknowledgesBeforeReplication", "AcknowledgesBeforeSync", "AdvancesMatchIndexOnSend"),
         *("CommitsOldTermsByCounting", "CountsOwnUnsyncedEntries", "RepliesToVotesBeforeSync"),
         *("ReadsWithoutQuorum", "ReadsBeforeOwnTermCommit", "KeepsRoutingToDeadServer"),
-        *("AnswersWithoutLease", "RenamesBeforeSyncing", "VotesTwice"),
+        *("AnswersWithoutLease", "RenamesBeforeSyncing", "VotesTwice", "LowersIndexOnLastDeregistration"),
     }
 )
 """The known bugs that run without these invariants. They test the history checkers and Raft's invariants, and
@@ -49,7 +52,11 @@ class ShellInvariants:
         self._bootstraps: defaultdict[str, BootstrapObserver] = defaultdict(BootstrapObserver)
 
     def wrap_agent(
-        self, make: Callable[[AgentConfig, Ports], Agent], node: str, committed: Callable[[], int]
+        self,
+        make: Callable[[AgentConfig, Ports], Agent],
+        node: str,
+        committed: Callable[[], int],
+        get_watches: Callable[[], WatchRunner],
     ) -> Callable[[AgentConfig, Ports], Agent]:
         """Wrap the agent factory `make` so that its agent is checked.
 
@@ -58,7 +65,7 @@ class ShellInvariants:
 
         def make_checked_agent(config: AgentConfig, ports: Ports) -> Agent:
             subject = self._subjects[node] = Subject(make(config, ports), ports, self._record_violation)
-            self._attach_observers(subject, committed)
+            self._attach_observers(subject, committed, get_watches)
             return subject.agent
 
         return make_checked_agent
@@ -72,12 +79,15 @@ class ShellInvariants:
         if (subject := self._subjects.pop(node, None)) is not None:
             subject.close()
 
-    def _attach_observers(self, subject: Subject, committed: Callable[[], int]) -> None:
+    def _attach_observers(
+        self, subject: Subject, committed: Callable[[], int], get_watches: Callable[[], WatchRunner]
+    ) -> None:
         agent, forwarding = subject.agent, ForwardingObserver(subject)
 
         def attach_to_server(driver: Driver, bootstrapper: Bootstrapper, pool: object) -> Observation:
             yield
             forwarding.attach(driver)
+            QueryObserver(subject, driver.machine)
             self._bootstraps[agent.config.datacenter].attach(subject, driver, bootstrapper)
             quorums = QuorumObserver(subject, driver, DriverObserver(subject, driver), committed)
             MembershipObserver(subject, driver, quorums, DutyObserver(subject, driver))
@@ -86,11 +96,14 @@ class ShellInvariants:
             yield
             PoolObserver(subject)
             observe_local_state(subject)
+            observe_watches(subject, get_watches())
 
         def end_obligations() -> Observation:
             yield
             subject.obligations.clear()
 
+        if agent._guard is not None:
+            observe_token_cache(subject, agent._guard)
         observe(agent._router, "become_server", attach_to_server)
         observe_async(agent, "start", attach_to_started_agent)
         observe(agent._router, "close", end_obligations)

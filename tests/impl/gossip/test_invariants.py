@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.gossip import LAN, Gossip, Member, MemberChanged, formulas
+from splitbrain.impl.gossip import LAN, Gossip, Member, MemberChanged, UserEvent, formulas
 from splitbrain.impl.gossip.config import SECOND
 from splitbrain.impl.gossip.effects import Change
 from splitbrain.impl.gossip.suspicion import Suspicion
@@ -189,3 +189,15 @@ def test_nothing_is_wrong_in_a_pool_under_faults(seed: int) -> None:
             invariants.check_all_member_incarnations(pool.get_core(name))
     assert invariants.violation is None
     assert pool.list_member_changes("failed")
+
+
+def test_a_live_member_on_the_list_of_failed_ones_is_seen(core, invariants):
+    core._failed["n2"] = None
+    with pytest.raises(PropertyViolated, match="Changes Are Announced"):
+        invariants.check_core_state(core, [])
+
+
+def test_a_repeated_event_is_seen(core, invariants):
+    invariants.check_core_state(core, [UserEvent(time, "deploy", b"", False) for time in (1, 2)])
+    with pytest.raises(PropertyViolated, match="Events Arrive Once"):
+        invariants.check_core_state(core, [UserEvent(1, "deploy", b"", False)])

@@ -57,6 +57,14 @@ SCENARIOS = {
         Fault(0.5, "start-maintenance", {"nodes": ["n1"], "condition": "key-rotation"}),
         extra={"features": "encrypt"},
     ),
+    "watching": build(
+        Fault(6.0, "start-kill", {"nodes": ["n1"]}),
+        Fault(12.0, "stop-kill"),
+        nodes=2,
+        servers=1,
+        seconds=40.0,
+        extra={"features": "discovery"},
+    ),
     "unjoined": build(extra={"retry_join_wan": "[]"}, **WAN),
     "forming": build(startup=[Fault(0.0, "start-crash-point", PROMISED), Fault(2.0, "stop-crash-point")]),
 }
@@ -252,6 +260,22 @@ CASES = [
         "file(changed)",
         "file(self._keyring)",
     ),
+    ("Changes Raise the Index", "model", "features.kv:DeleteTree.apply", "if self.prefix:", "if False:"),
+    ("Changes Wake Queries", "quiet", "state:StateMachine.apply", "self.store.wake_triggered_watches()", ""),
+    (
+        "Cached Tokens Expire",
+        "tokens",
+        "server.guard:AclGuard._resolve_token_with_cache",
+        "< self",
+        "< 9 * self",
+    ),
+    (
+        "Watches Skip Repeats",
+        "watching",
+        "watches.plan:RunningWatchState.record_failure_and_get_delay",
+        "+= 1",
+        "+= 1; self._index = 0",
+    ),
 ]
 """The invariant, a scenario or a workload, and the function with its old and new text."""
 
@@ -268,9 +292,8 @@ def plant(monkeypatch, place, old, new):
 def run(name):
     if name in SCENARIOS:
         return simulate(SCENARIOS[name])
-    return simulate_seed(
-        SweepPlan(workloads=(name,), nemesis="none", nodes=3, servers=3).build_test_record(name, 0)
-    )
+    plan = SweepPlan(workloads=(name,), nemesis="none", nodes=3, servers=1 if name == "tokens" else 3)
+    return simulate_seed(plan.build_test_record(name, 0))
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case[0])
