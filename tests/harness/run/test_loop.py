@@ -657,7 +657,7 @@ def test_a_client_that_swallows_its_cancellation_does_not_block_the_end(bench):
                     run.cancel()
                 await asyncio.sleep(60)
             except asyncio.CancelledError:
-                return None
+                return
 
         bench.workload.perform = swallow
         run = asyncio.ensure_future(bench.start())
