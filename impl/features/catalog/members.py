@@ -10,6 +10,7 @@ from typing import Any
 from splitbrain.impl.features.catalog.changes import Deregister, Register
 from splitbrain.impl.features.catalog.rows import (
     MEMBER_CHECK,
+    NODE_IDS,
     NODES,
     Node,
     get_check,
@@ -118,6 +119,10 @@ def make_catalog_sync_command(store: Store, member: Member) -> Command[Any] | No
     elif node is not None and node.id and node.id != member.tags.get("id"):
         # A new node id means a wiped disk: a different node has taken the name.
         return Deregister(member.name, only_id=node.id)
+    elif node is not None and not node.id and (former := store[NODE_IDS].get(member.tags.get("id", ""))):
+        # A client has registered the new name of a renamed agent. Once that row is healthy, the catalog
+        # refuses the rename, but it accepts an id that is not in use.
+        return Deregister(former.name, only_id=member.tags["id"])
     else:
         change = _make_member_registration(node, member)
     return None if _is_already_in_catalog(store, change) else change

@@ -12,7 +12,11 @@ import pytest
 
 from splitbrain.harness.simulation.scenario import read, simulate
 
-FOUND = sorted((Path(__file__).parent / "found").glob("*.json"))
+SHORT_BYTES_MAX = 10_000
+FOUND = [
+    pytest.param(path, marks=[pytest.mark.nightly] if path.stat().st_size > SHORT_BYTES_MAX else [])
+    for path in sorted((Path(__file__).parent / "found").glob("*.json"))
+]
 
 
 @pytest.mark.parametrize("path", FOUND, ids=lambda path: path.stem)

@@ -192,3 +192,14 @@ def test_tags_of_a_member_may_be_anything() -> None:
     member = Member("odd", ("10.0.0.9", 8301), tags, "alive", False, 1, (1, 5, 2, 2, 5, 4), 0)
     change = make_catalog_sync_command(states.empty().store, member)
     assert isinstance(change, Register) and change.services == ()
+
+
+def test_a_renamed_agent_takes_over_a_healthy_row_without_an_id():
+    store = states.empty().store
+    healthy = Check("new", "serfHealth", "Serf Health Status", "passing")
+    Register(Node("old", "x", "10.0.0.9")).apply(store, 1)
+    Register(Node("new", "", "10.0.0.9"), checks=(healthy,)).apply(store, 2)
+    member = Member("new", ("10.0.0.9", 8301), {"id": "x"}, "alive", False, 1, (1, 5, 2, 2, 5, 4), 0)
+    for index in 3, 4:
+        make_catalog_sync_command(store, member).apply(store, index)
+    assert [(node.name, node.id) for node in store[catalog.NODES]] == [("new", "x")]
