@@ -42,7 +42,7 @@ def _draw_query(draw: Draw) -> Row:
     selection = {
         "Service": "" if draw.flip(0.03) else draw.pick((SERVICES[0], *SERVICES)),
         **draw_some(draw, 0.3, OnlyPassing=(True,), IgnoreCheckIDs=tuple([one] for one in CHECK_IDS)),
-        **draw_some(draw, 0.3, Tags=(["blue"], ["!blue"], ["blue", "!green"])),
+        **draw_some(draw, 0.3, Tags=(["blue"], ["!blue"], ["blue", "!green"], list(TAGS))),
         **draw_some(draw, 0.15, NodeMeta=RACKS, ServiceMeta=({"stage": "live"},)),
     }
     session = draw_session_id(draw) if draw.flip(0.3) else ""
