@@ -62,7 +62,7 @@ def test_long_structures_do_not_push_the_wrong_answer_out_of_sight() -> None:
     drawn = evidence.lay_out_diagram(polled, Evidence(summary="", operations=[0, 1, 2, 3]))
     assert drawn is not None
     assert [(bar.label, bar.culprit) for bar in drawn.bars] == [
-        ('watch {"from": 1}', False),
+        ("watch from=1", False),
         ("poll …", True),
     ]
     assert '{"events"' in drawn.bars[1].title

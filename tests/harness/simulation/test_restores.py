@@ -29,4 +29,6 @@ def test_a_restore_is_a_write_like_others_whatever_happens_meanwhile(play: Play)
 def test_a_restore_that_lets_indexes_fall_is_found(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
     """Who compares and sets then overwrites what he has never seen."""
     monkeypatch.setattr(snapshot, "STAMPS", frozenset())
+    # The shell's invariants would end the run before the history shows the bug.
+    monkeypatch.setattr("splitbrain.impl.simulation.watch.is_left_to_other_checks", lambda make: True)
     assert any((run(play, "none", seed) or "").startswith("invalid: linearizable") for seed in range(6))
