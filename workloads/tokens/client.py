@@ -66,6 +66,9 @@ class TokensClient:
             **({"ExpirationTTL": f"{token['expires']}s"} if token["expires"] else {}),
         }
         await self._api.call("PUT acl/token?dc=dc1", fields)
+        if fields.pop("ExpirationTTL", None) and number % 2:  # an update must keep the expiration time
+            with suppress(Refused, Indeterminate):
+                await self._api.call(f"PUT acl/token/{fields['AccessorID']}?dc=dc1", fields)
 
     async def _revoke(self, number: int, method: str, kind: str) -> None:
         """DELETE the token, its role or its policy, or PUT it back without rights."""

@@ -17,7 +17,7 @@ Verifies
 - Probes in Turn: an agent probes every live member within 2n-1 of its probes, where n is the largest pool
   size that it has known (SWIM section 4.3).
 - Suspicions End: a suspicion's timeout counts from its start, and is no longer than its confirmations allow
-  (Lifeguard section IV.B).
+  (Lifeguard section IV.B). Only a suspect has such a timeout.
 
 Does not verify
 ---------------
@@ -43,8 +43,8 @@ caller might catch that exception with its other errors, so the first one is als
 
 Cost
 ----
-Every observation costs a comparison for each failed or left member, and O(1) for each MemberChanged, probe
-and accusation. Some changes have no effect to observe, such as a higher incarnation of a suspect.
+Every observation costs a comparison for each member that is not alive, and O(1) for each MemberChanged,
+probe and accusation. Some changes have no effect to observe, such as a higher incarnation of a suspect.
 `check_all_member_incarnations` finds those too, in O(members). Memory is O(agents × members).
 """
 
@@ -58,7 +58,7 @@ from splitbrain.impl.gossip import formulas
 from splitbrain.impl.gossip.effects import Address, Effect, Member, MemberChanged, UserEvent
 from splitbrain.impl.gossip.serf import Gossip
 from splitbrain.impl.gossip.suspicion import Suspicion
-from splitbrain.impl.gossip.wire import Suspect
+from splitbrain.impl.gossip.wire import SUSPECT, Suspect
 
 Core = TypeVar("Core", bound=Gossip)
 
@@ -147,6 +147,12 @@ class GossipInvariants:
                         "Events Arrive Once", "delivered again", core.name, effect.name
                     )
                 self._events[core.name].add(effect)
+        self._check_member_lists(core, beliefs)
+
+    def _check_member_lists(self, core: Gossip, beliefs: dict[str, _ReportedMemberState]) -> None:
+        for name in core._suspicion_timers:
+            if (node := core._table.get(name)) is not None and node.state is not SUSPECT:
+                raise self._record_violation("Suspicions End", "its timer outlives it", core.name, name)
         for status, names in ("failed", core._failed), ("left", core._left):
             for name in names:
                 if name in beliefs and (reported := beliefs[name].status) != status:

@@ -201,3 +201,9 @@ def test_a_repeated_event_is_seen(core, invariants):
     invariants.check_core_state(core, [UserEvent(time, "deploy", b"", False) for time in (1, 2)])
     with pytest.raises(PropertyViolated, match="Events Arrive Once"):
         invariants.check_core_state(core, [UserEvent(1, "deploy", b"", False)])
+
+
+def test_a_suspicion_timer_of_a_live_member_is_seen(core, invariants):
+    core._suspicion_timers["n1"] = None
+    with pytest.raises(PropertyViolated, match="Suspicions End"):
+        invariants.check_core_state(core, [])
