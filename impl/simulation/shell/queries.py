@@ -13,8 +13,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from splitbrain.impl.features import catalog, health, kv, sessions
+from splitbrain.impl.features import health, kv, sessions
 from splitbrain.impl.features.acl import queries as acl
+from splitbrain.impl.features.catalog import queries as catalog
 from splitbrain.impl.features.query import rows
 from splitbrain.impl.requests import Options
 from splitbrain.impl.server.guard import FilteredQuery
