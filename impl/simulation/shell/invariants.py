@@ -30,7 +30,7 @@ BUGS_FOR_OTHER_CHECKS = frozenset(
         *("CommitsOldTermsByCounting", "CountsOwnUnsyncedEntries", "RepliesToVotesBeforeSync"),
         *("ReadsWithoutQuorum", "ReadsBeforeOwnTermCommit", "KeepsRoutingToDeadServer"),
         *("AnswersWithoutLease", "RenamesBeforeSyncing", "VotesTwice", "LowersIndexOnLastDeregistration"),
-        "RegistersWatchAfterRead",
+        *("RegistersWatchAfterRead", "AppliesBeforeCommit", "CountsModifyIndexPerKey"),
     }
 )
 """The known bugs that run without these invariants. They test the history checkers and Raft's invariants, and
