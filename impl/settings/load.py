@@ -591,6 +591,8 @@ async def assign_node_id(config: AgentConfig, ports: Ports) -> AgentConfig:
     except ValueError:
         where = "node_id" if config.node_id else f"{config.data_dir}/{NODE_ID_FILE}"
         raise BrokenConfig(f"{where}: {text!r} is not a UUID") from None
-    if node_id != kept:
+    # A server without other files may have been killed while it saved the id, which is then not durable.
+    is_first_start = config.server and [*ports.disk.list_file_names()] == [NODE_ID_FILE]
+    if node_id != kept or is_first_start:
         await ports.disk.replace(NODE_ID_FILE, f"{node_id}\n".encode())
     return replace(config, node_id=node_id)
