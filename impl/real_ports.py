@@ -154,6 +154,11 @@ class SystemDisk:
         self._temporary_numbers = itertools.count()
         for path in directory.glob(".*.tmp"):
             path.unlink()
+        # A killed process may have renamed a file without flushing the directory. This process would act on
+        # content that a power cut can still take back. A failing disk is reported by the first write.
+        for path in (directory, *directory.glob("*/")):
+            with contextlib.suppress(OSError):
+                _flush_directory(path)
 
     def close(self) -> None:
         """Close all files and release the lock. Unsynced data is not flushed."""

@@ -131,6 +131,14 @@ def test_a_file_made_again_under_an_old_name_is_new(disk: SystemDisk, kernel: li
     assert kernel == ["fdatasync file", "fsync directory"] * 2
 
 
+def test_opening_flushes_the_renames_of_a_killed_process(directory, monkeypatch):
+    (directory / "serf").mkdir(parents=True)
+    flushed = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: flushed.append(os.fstat(descriptor).st_ino))
+    SystemDisk(directory).close()
+    assert flushed == [path.stat().st_ino for path in (directory, directory / "serf")]
+
+
 def test_replace_flushes_the_file_before_the_rename_and_the_directory_after_it(
     disk: SystemDisk, kernel: list[str]
 ) -> None:
