@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import dns.exception
 import dns.message
 
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import Indeterminate
 from splitbrain.harness.systems.consul_features import DNS_PORT
+from splitbrain.harness.systems.consul_probes import send_bytes
 from splitbrain.harness.worlds import Cluster
 
 
@@ -19,18 +18,9 @@ async def query_dns(cluster: Cluster, node: str, name: str, record_type: str) ->
     There is no timeout.
     """
     query = dns.message.make_query(name, record_type, id=1).to_wire()
-    reader = asyncio.StreamReader()
+    async with send_bytes(cluster, node, DNS_PORT, len(query).to_bytes(2) + query) as reader:
+        response = await reader.readexactly(int.from_bytes(await reader.readexactly(2)))
     try:
-        transport, _ = await cluster.connect(lambda: asyncio.StreamReaderProtocol(reader), node, DNS_PORT)
-    except OSError as error:
-        raise Refused(f"{node}: no DNS on port {DNS_PORT}: {error}") from error
-    try:
-        if transport.is_closing():
-            raise Refused(f"{node}: the connection was closed at once")
-        transport.write(len(query).to_bytes(2) + query)
-        size = int.from_bytes(await reader.readexactly(2))
-        return dns.message.from_wire(await reader.readexactly(size))
-    except (OSError, asyncio.IncompleteReadError, dns.exception.DNSException) as error:
+        return dns.message.from_wire(response)
+    except dns.exception.DNSException as error:
         raise Indeterminate(f"{node}: no DNS response: {error}") from error
-    finally:
-        transport.abort()
