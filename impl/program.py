@@ -130,7 +130,7 @@ class AgentRunner:
             # once.
             api = await start_http_server(agent, ports)
             try:
-                names = await dns.start_dns_server(agent, ports)
+                names = await self._start_dns_server(agent, ports)
                 try:
                     await agent.start()
                     self._watches.set_watches(agent.config.watches, agent.tokens.default)
@@ -143,6 +143,9 @@ class AgentRunner:
                 await api.close()
         finally:
             await agent.stop(leave=False)
+
+    async def _start_dns_server(self, agent: Agent, ports: Ports) -> dns.DnsServer:
+        return await dns.start_dns_server(agent, ports)  # a method, so that an invariant can observe it
 
     async def reload_config(self) -> Sequence[str]:
         """Reload the configuration files, and return the changed keys that need a restart.

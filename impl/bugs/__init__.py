@@ -4,6 +4,10 @@ Each bug is a small override, which shows exactly what is broken. The agent itse
 (`tests/test_tidy.py`). "Bug N" at the start of a bug's docstring identifies it in `tests/support/mutants`.
 docs/reference/known-bugs.md lists the options with which a sweep finds each bug.
 
+A bug that sets `skips_shell_invariants` runs without `impl.simulation.shell`, which would stop the run before
+any damage is done. Such a bug tests a history checker or a core's invariants, and stored scenarios record
+that failure.
+
     python -m splitbrain.impl.bugs                   lists them
     python -m splitbrain.impl.bugs NAME agent ...    runs an agent with the bug NAME
 """

@@ -48,6 +48,8 @@ class WallAsMonotonicClock:
 class EndsSessionsByTheWallClock(Agent):
     """Session timeouts use the wall clock, which may jump."""
 
+    skips_shell_invariants = True
+
     async def start(self) -> None:
         await super().start()
         if self._leadership is not None:
@@ -69,6 +71,8 @@ class KeepsLocksOfDestroyedSession(StateMachine):
 class LowersIndexOnLastDeregistration(StateMachine):
     """Bug 59. A service's query index decreases when its last instance is deregistered."""
 
+    skips_shell_invariants = True
+
     def apply(self, index: int, data: bytes) -> Any:
         result = super().apply(index, data)
         if self.store[VERSIONS].get(GONE) is not None:
@@ -86,6 +90,8 @@ class _LocalStateWithoutRetry(LocalState):
 
 class NeverRetriesCatalogSync(Agent):
     """An agent does not retry a failed catalog sync (breaks anti-entropy)."""
+
+    skips_shell_invariants = True
 
     def __init__(self, *parts: Any, **others: Any) -> None:
         super().__init__(*parts, **others)

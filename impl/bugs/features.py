@@ -66,6 +66,8 @@ async def _expire_backdated_lock_delays(leader: LeaderContext) -> None:
 class CountsLockDelayFromCreation(Agent):
     """Bug 102. The lock-delay counts from the creation of the session, not from its end."""
 
+    skips_shell_invariants = True
+
     def __init__(self, *parts: Any, state: Any = StateMachine, **others: Any) -> None:
         def make_machine(*arguments: Any) -> Any:
             machine = state(*arguments)

@@ -52,6 +52,8 @@ class FailsOverToSameDatacenter(Agent):
 class KeepsRoutingToDeadServer(Agent):
     """All requests for another datacenter go to the server that was asked first, even after it has died."""
 
+    skips_shell_invariants = True
+
     async def start(self) -> None:
         await super().start()
         if self.wan is None:

@@ -21,12 +21,16 @@ from splitbrain.impl.gossip.wire import Ack, Alive, Dead, MessageKind, NodeState
 class NeverRefutes(Gossip):
     """An accused member never refutes (breaks SWIM section 4.2)."""
 
+    skips_shell_invariants = True
+
     def _refute_accusation(self, accused_incarnation: int) -> None:
         """Ignore the accusation."""
 
 
 class RefutesFromItsOwnIncarnation(Gossip):
     """Bug 63. A refutation increments the member's own incarnation and ignores the accusation's."""
+
+    skips_shell_invariants = True
 
     def _refute_accusation(self, accused_incarnation: int) -> None:
         super()._refute_accusation(self._me.incarnation)
@@ -35,6 +39,8 @@ class RefutesFromItsOwnIncarnation(Gossip):
 class IgnoresNewerDeadUpdates(Gossip):
     """Bug 64. A dead update for a member that is already dead is ignored, even if its incarnation is higher.
     An older alive update can then revive the member."""
+
+    skips_shell_invariants = True
 
     def _handle_dead_update(self, update: Dead) -> None:
         node = self._table.get(update.node)
@@ -46,12 +52,16 @@ class AcceptsStaleAliveUpdates(Gossip):
     """Bug 65. A member accepts an alive update with an unchanged incarnation, so a stale update revives a
     suspect or dead member (breaks SWIM section 4.2)."""
 
+    skips_shell_invariants = True
+
     def _is_alive_update_newer(self, node: Node, update: Alive) -> bool:
         return update.incarnation >= node.incarnation
 
 
 class MarksDeadWithoutSuspicion(Gossip):
     """Bug 71. A member that a push/pull peer reports dead is marked dead without being suspected first."""
+
+    skips_shell_invariants = True
 
     def _merge_dead_member_state(self, state: NodeState) -> None:
         self._handle_dead_update(Dead(state.incarnation, state.name, self.name))

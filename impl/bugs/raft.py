@@ -39,6 +39,8 @@ from splitbrain.impl.raft.progress import Progress
 class RepliesToVotesBeforeSync(Raft):
     """Bug 1. The reply to a vote request is sent before term and vote are on disk."""
 
+    skips_shell_invariants = True
+
     def _send_when_synced(self, message: Message) -> None:
         if isinstance(message, VoteReply):
             self._send_now.append(message)
@@ -63,6 +65,8 @@ class ForgetsVotes(Raft):
 
 class VotesTwice(Raft):
     """Bug 3. Votes are not recorded, so every candidate in a term gets one."""
+
+    skips_shell_invariants = True
 
     def _should_grant_vote(self, message: RequestVote) -> bool:
         return message.term == self.term and self._is_log_up_to_date(message)
@@ -146,6 +150,8 @@ class AppendsNoEntryWhenElected(Raft):
 class CommitsOldTermsByCounting(Raft):
     """Bug 15. An entry of an earlier term is committed because a quorum has it (figure 8)."""
 
+    skips_shell_invariants = True
+
     def _can_commit(self, index: int) -> bool:
         return True
 
@@ -153,6 +159,8 @@ class CommitsOldTermsByCounting(Raft):
 class AcknowledgesBeforeReplication(Raft):
     """The leader commits entries once they are on its own disk (breaks the commit rule of Raft section
     5.3)."""
+
+    skips_shell_invariants = True
 
     def _maybe_commit(self) -> None:
         index = self._get_own_match_index()
@@ -162,6 +170,8 @@ class AcknowledgesBeforeReplication(Raft):
 
 class AcknowledgesBeforeSync(Raft):
     """Bug 16. A follower acknowledges entries before they are on disk."""
+
+    skips_shell_invariants = True
 
     def _send_when_synced(self, message: Message) -> None:
         if isinstance(message, AppendReply):
@@ -183,6 +193,8 @@ class RejectsAppendBeforeSyncingTerm(Raft):
 
 class CountsOwnUnsyncedEntries(Raft):
     """Bug 17. The leader counts itself toward the quorum for entries that are not yet on its disk."""
+
+    skips_shell_invariants = True
 
     def _get_own_match_index(self) -> int:
         return self._log.last_index
@@ -207,6 +219,8 @@ class IgnoresPreviousTerm(Raft):
 class AdvancesMatchIndexOnSend(Raft):
     """Bug 22. matchIndex advances when entries are sent, not when they are acknowledged."""
 
+    skips_shell_invariants = True
+
     def _send_entries(self, progress: Progress, entries: tuple[Entry, ...]) -> None:
         super()._send_entries(progress, entries)
         if entries:
@@ -215,6 +229,8 @@ class AdvancesMatchIndexOnSend(Raft):
 
 class AppliesBeforeCommit(Raft):
     """Bug 24. Entries are applied before they are committed."""
+
+    skips_shell_invariants = True
 
     def take_effects(self) -> Effects:
         self._advance_commit_index(self._log.last_index)
@@ -323,6 +339,8 @@ class ReadsWithoutQuorumRound(Raft):
 
 class ReadsBeforeOwnTermCommit(Raft):
     """Bug 46. A read is confirmed before an entry of the leader's own term is committed."""
+
+    skips_shell_invariants = True
 
     @property
     def has_committed_in_own_term(self) -> bool:

@@ -37,6 +37,8 @@ class ReadsWithoutQuorum(Driver):
     """Bug 44. Any server that believes it leads answers consistent reads, and an isolated leader never steps
     down."""
 
+    skips_shell_invariants = True
+
     def __init__(self, core: Raft, *others: Any) -> None:
         super().__init__(core, *others)
         core._has_quorum_contact = lambda: True  # type: ignore[method-assign]
@@ -48,6 +50,8 @@ class ReadsWithoutQuorum(Driver):
 
 class AnswersWithoutLease(Driver):
     """Bug 51. A server answers default reads from local state without checking that it still leads."""
+
+    skips_shell_invariants = True
 
     def has_lease(self) -> bool:
         return True
@@ -201,6 +205,8 @@ class _DelayedWatchRegistry(WatchRegistry):
 class RegistersWatchAfterRead(StateMachine):
     """Bug 57. A blocking query reads before it registers its watch, so it misses a change in between."""
 
+    skips_shell_invariants = True
+
     def __init__(self, schemas: Any, commands: Any) -> None:
         super().__init__(schemas, commands)
         self.store[PAIRS].watches = _DelayedWatchRegistry(self.store.touched)
@@ -281,6 +287,8 @@ class _ChecksumIgnoringDisk(_DiskWrapper):
 
 class _AgentWithFaultyDisk(Agent):
     disk: type[_DiskWrapper]
+
+    skips_shell_invariants = True
 
     def __init__(self, config: AgentConfig, ports: Ports, **parts: Any) -> None:
         ports_with_it: Any = replace(ports, disk=self.disk(ports.disk))

@@ -27,6 +27,8 @@ class MergesSnapshotIntoOldState(StateMachine):
 class CountsModifyIndexPerKey(StateMachine):
     """Bug 60. ModifyIndex counts the writes to its key, so it restarts after a delete."""
 
+    skips_shell_invariants = True
+
     def apply(self, index: int, data: bytes) -> Any:
         pairs, command = self.store[PAIRS], self.decode_command(data)
         if not isinstance(command, Set | CompareAndSet):

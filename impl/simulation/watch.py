@@ -10,21 +10,22 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Protocol
+from typing import Any
 from zlib import crc32
 
 from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.impl.config import NODE_ID_FILE, AgentConfig
+from splitbrain.impl.config import NODE_ID_FILE
 from splitbrain.impl.gossip import Gossip
-from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.server import bootstrap, recovery
-from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.server.watch_runner import WatchRunner
 from splitbrain.impl.simulation.effects import WriteObserver, WriteTrackerLike
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
-from splitbrain.impl.simulation.shell.invariants import ShellInvariants, is_left_to_other_checks
+from splitbrain.impl.simulation.shell.invariants import (
+    AgentRunnerLike,
+    ShellInvariants,
+    is_left_to_other_checks,
+)
 from splitbrain.impl.simulation.steps import StepRecorder
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage.format import find_record_kinds
@@ -32,15 +33,6 @@ from splitbrain.impl.storage.replay import SNAPSHOT_FILE
 
 DIGEST_INTERVAL = 16
 """The number of entries between state comparisons. A digest costs as much as a snapshot."""
-
-
-class AgentRunnerLike(Protocol):
-    """The part of `impl.program.AgentRunner` that the invariant checker uses."""
-
-    config: AgentConfig
-    make: Callable[[AgentConfig, Ports], Agent]
-    agent: Agent | None
-    _watches: WatchRunner
 
 
 class InvariantViolated(Exception):
@@ -99,9 +91,7 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
             program.make = self._effects.wrap_agent(program.make, node)
         if checks_shell:
             raft = self._raft[program.config.datacenter]
-            program.make = self._shell.wrap_agent(
-                program.make, node, lambda: raft.committed_index, lambda: program._watches
-            )
+            self._shell.attach(program, node, lambda: raft.committed_index)
 
     def _instrument_cores(self, node: str, program: AgentRunnerLike) -> None:
         parts: dict[str, Any] = getattr(program.make, "keywords", {})

@@ -53,8 +53,10 @@ class AgentClient:
                 checks = await api.call(f"GET health/node/{name}?consistent")
                 return _summarize_node(node["Services"].values() if node else (), checks, ("Notes", "Status"))
             case "view":
-                first, instances = await self._list_instances(key)
                 is_dns = value["via"] == "dns"
+                if is_dns:  # so that DNS is also asked during an outage, in which the listing fails
+                    await self._resolve(key, value)
+                first, instances = await self._list_instances(key)
                 shown = await (
                     self._resolve(key, value) if is_dns else self._fetch_list(key, value, instances)
                 )

@@ -92,6 +92,9 @@ class DutyObserver:
     def __init__(self, subject: Subject, driver: Driver) -> None:
         self.started_ns = 0
         """When a duty last started."""
+        self.took_office_ns = 0
+        """When the first duty of the current term started."""
+        self._term = 0
         self._subject = subject
         self._driver = driver
         self._running: list[tuple[int, int]] = []
@@ -120,6 +123,8 @@ class DutyObserver:
         if self._driver.core.role is Role.LEADER and not self._has_applied_own_entry():
             self._subject.report("Duties Follow Leadership", "starts a duty before it has caught up")
         self.started_ns = self._subject.now_ns()
+        if self._term != self._driver.core.term:
+            self._term, self.took_office_ns = self._driver.core.term, self.started_ns
         self._running.append(epoch := self._get_epoch())
         try:
             yield

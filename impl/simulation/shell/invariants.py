@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Protocol
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.ports import Ports
@@ -14,33 +14,34 @@ from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.watch_runner import WatchRunner
 from splitbrain.impl.simulation.shell.bootstrap import BootstrapObserver
 from splitbrain.impl.simulation.shell.caches import observe_token_cache, observe_watches
+from splitbrain.impl.simulation.shell.discovery import observe_dns
 from splitbrain.impl.simulation.shell.driver import DriverObserver, DutyObserver
+from splitbrain.impl.simulation.shell.expiry import ExpiryObserver
 from splitbrain.impl.simulation.shell.forwarding import ForwardingObserver
 from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_async
 from splitbrain.impl.simulation.shell.local import observe_local_state
 from splitbrain.impl.simulation.shell.membership import MembershipObserver
 from splitbrain.impl.simulation.shell.pools import PoolObserver
-from splitbrain.impl.simulation.shell.queries import QueryObserver
+from splitbrain.impl.simulation.shell.queries import QueryObserver, WaitObserver
 from splitbrain.impl.simulation.shell.quorums import QuorumObserver
+from splitbrain.impl.simulation.shell.storage import StorageObserver, SyncedFiles
 from splitbrain.impl.simulation.shell.subject import Subject
+from splitbrain.impl.simulation.shell.updates import UpdateObserver
 
-BUGS_FOR_OTHER_CHECKS = frozenset(
-    {
-        *("AcknowledgesBeforeReplication", "AcknowledgesBeforeSync", "AdvancesMatchIndexOnSend"),
-        *("CommitsOldTermsByCounting", "CountsOwnUnsyncedEntries", "RepliesToVotesBeforeSync"),
-        *("ReadsWithoutQuorum", "ReadsBeforeOwnTermCommit", "KeepsRoutingToDeadServer"),
-        *("AnswersWithoutLease", "RenamesBeforeSyncing", "VotesTwice", "LowersIndexOnLastDeregistration"),
-        *("RegistersWatchAfterRead", "AppliesBeforeCommit", "CountsModifyIndexPerKey"),
-    }
-)
-"""The known bugs that run without these invariants. They test the history checkers and Raft's invariants, and
-stored scenarios record those failures. These invariants would stop the run before any damage is done."""
+
+class AgentRunnerLike(Protocol):
+    """The part of `impl.program.AgentRunner` that the invariants use."""
+
+    config: AgentConfig
+    make: Callable[[AgentConfig, Ports], Agent]
+    agent: Agent | None
+    _watches: WatchRunner
 
 
 def is_left_to_other_checks(make: Any) -> bool:
-    """Return whether the agent factory `make` plants one of `BUGS_FOR_OTHER_CHECKS`."""
+    """Return whether the agent factory `make` plants a bug that sets `skips_shell_invariants`."""
     parts = (getattr(make, "func", make), *getattr(make, "keywords", {}).values())
-    return any(getattr(part, "__name__", "") in BUGS_FOR_OTHER_CHECKS for part in parts)
+    return any(getattr(part, "skips_shell_invariants", False) for part in parts)
 
 
 class ShellInvariants:
@@ -52,24 +53,17 @@ class ShellInvariants:
         self._subjects: dict[str, Subject] = {}
         self._bootstraps: defaultdict[str, BootstrapObserver] = defaultdict(BootstrapObserver)
 
-    def wrap_agent(
-        self,
-        make: Callable[[AgentConfig, Ports], Agent],
-        node: str,
-        committed: Callable[[], int],
-        get_watches: Callable[[], WatchRunner],
-    ) -> Callable[[AgentConfig, Ports], Agent]:
-        """Wrap the agent factory `make` so that its agent is checked.
+    def attach(self, runner: AgentRunnerLike, node: str, committed: Callable[[], int]) -> None:
+        """Check the agent that `runner` is about to make.
 
         `committed()` returns the last index that any server of the node's datacenter has committed.
         """
 
-        def make_checked_agent(config: AgentConfig, ports: Ports) -> Agent:
-            subject = self._subjects[node] = Subject(make(config, ports), ports, self._record_violation)
-            self._attach_observers(subject, committed, get_watches)
-            return subject.agent
+        def observe_creation(config: AgentConfig, ports: Ports) -> Observation:
+            subject = self._subjects[node] = Subject((yield), ports, self._record_violation)
+            self._attach_observers(subject, runner, SyncedFiles(ports.disk), committed)
 
-        return make_checked_agent
+        observe(runner, "make", observe_creation)
 
     def check_obligations(self, node: str) -> None:
         """Check that the node's agent has no overdue work. Call this after each of its steps."""
@@ -81,7 +75,7 @@ class ShellInvariants:
             subject.close()
 
     def _attach_observers(
-        self, subject: Subject, committed: Callable[[], int], get_watches: Callable[[], WatchRunner]
+        self, subject: Subject, runner: AgentRunnerLike, files: SyncedFiles, committed: Callable[[], int]
     ) -> None:
         agent, forwarding = subject.agent, ForwardingObserver(subject)
 
@@ -91,13 +85,22 @@ class ShellInvariants:
             QueryObserver(subject, driver.machine)
             self._bootstraps[agent.config.datacenter].attach(subject, driver, bootstrapper)
             quorums = QuorumObserver(subject, driver, DriverObserver(subject, driver), committed)
-            MembershipObserver(subject, driver, quorums, DutyObserver(subject, driver))
+            duties = DutyObserver(subject, driver)
+            MembershipObserver(subject, driver, quorums, duties)
+            ExpiryObserver(subject, driver, duties)
+            WaitObserver(subject, driver)
+            StorageObserver(subject, driver._storage, files)
 
         def attach_to_started_agent() -> Observation:
             yield
             PoolObserver(subject)
             observe_local_state(subject)
-            observe_watches(subject, get_watches())
+            observe_watches(subject, runner._watches)
+            for pool in agent._list_pools():
+                UpdateObserver(subject, pool.gossip)
+
+        def attach_to_dns_server(*arguments: object) -> Observation:
+            observe_dns(subject, (yield))
 
         def end_obligations() -> Observation:
             yield
@@ -107,6 +110,7 @@ class ShellInvariants:
             observe_token_cache(subject, agent._guard)
         observe(agent._router, "become_server", attach_to_server)
         observe_async(agent, "start", attach_to_started_agent)
+        observe_async(runner, "_start_dns_server", attach_to_dns_server)
         observe(agent._router, "close", end_obligations)
 
     def _record_violation(self, invariant: str, text: str) -> None:

@@ -7,20 +7,26 @@ Verifies
 --------
 - Changes Raise the Index: if an entry changes a query's result, the query's index rises.
 - Changes Wake Queries: such an entry also wakes the watches of that query.
+- Blocked Queries Return: a query stops waiting when its result changes, when its wait is over, and, unless it
+  is stale, when its server stops leading.
 """
 
 from __future__ import annotations
 
-from typing import Any
+import asyncio
+from collections.abc import Iterator
+from typing import Any, NamedTuple
 
 from splitbrain.impl.features import health, kv, sessions
 from splitbrain.impl.features.acl import queries as acl
 from splitbrain.impl.features.catalog import queries as catalog
 from splitbrain.impl.features.query import rows
+from splitbrain.impl.raft import Role
 from splitbrain.impl.requests import Options
+from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.guard import FilteredQuery
-from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_before
-from splitbrain.impl.simulation.shell.subject import Subject
+from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_async, observe_before
+from splitbrain.impl.simulation.shell.subject import Obligation, Subject
 from splitbrain.impl.state import Query, StateMachine, Store
 
 FOLLOWED_MAX = 12
@@ -92,3 +98,59 @@ class QueryObserver:
             report("Changes Raise the Index", f"{change}, but its index goes from {before.index} to {index}")
         if not before.was_woken:
             report("Changes Wake Queries", f"{change}, but would not wake a query that blocks on it")
+
+
+class _Wait(NamedTuple):
+    """A blocking query, with its index and result when it began."""
+
+    query: Query[Any]
+    options: Options
+    began_ns: int
+    first: tuple[int, Any]
+
+
+class WaitObserver:
+    """The checks of the queries that block on one server. Each has its own task."""
+
+    def __init__(self, subject: Subject, driver: Driver) -> None:
+        self._subject = subject
+        self._driver = driver
+        self._waits: dict[object, _Wait] = {}
+        self._confirming: set[object] = set()
+        """The tasks that wait for a read barrier, which a slow disk may delay for long."""
+        observe_async(subject.agent._router._queries, "_execute_blocking_query", self._observe_wait)
+        observe_async(driver, "wait_for_read_barrier", self._observe_barrier)
+        subject.obligations.append(self._list_obligations)
+
+    def _observe_wait(self, asked: object, options: Options) -> Observation:
+        task, query = asyncio.current_task(), asked._query if isinstance(asked, FilteredQuery) else asked
+        if isinstance(query, _BLOCKING_QUERIES):
+            first = query.execute(self._driver.machine.store)
+            self._waits[task] = _Wait(query, options, self._subject.now_ns(), first)
+        try:
+            yield
+        finally:
+            self._waits.pop(task, None)
+
+    def _observe_barrier(self) -> Observation:
+        self._confirming.add(task := asyncio.current_task())
+        try:
+            yield
+        finally:
+            self._confirming.discard(task)
+
+    def _list_obligations(self) -> Iterator[Obligation]:
+        for task, wait in self._waits.items():
+            if task not in self._confirming and (reason := self._find_reason_to_return(wait)):
+                text = f"still blocks {wait.query}, although {reason}"
+                yield Obligation("Blocked Queries Return", text, 1, wait.began_ns)
+
+    def _find_reason_to_return(self, wait: _Wait) -> str:
+        options = wait.options
+        if options.consistency != "stale" and self._driver.core.role is not Role.LEADER:
+            return "it no longer leads"
+        if 0 < options.wait_ns * 17 // 16 < self._subject.now_ns() - wait.began_ns:  # with the jitter
+            return "its wait is over"
+        index, result = wait.query.execute(self._driver.machine.store)
+        has_changed = wait.first[0] == options.min_index < index and result != wait.first[1]
+        return "its result has changed" if has_changed else ""

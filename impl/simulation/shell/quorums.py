@@ -8,6 +8,7 @@ Verifies
   began, and after everything committed before it has been applied.
 - Lease Quorum: a lease needs the same answers to messages sent within the lease timeout, and no transfer.
 - Verified Reads: a query that is not stale is answered directly after a barrier, or by default under a lease.
+  The renewal of a session counts as a default query.
 - Queries Block: a blocking query returns only after its index has passed, or its wait is over.
 """
 
@@ -61,6 +62,7 @@ class QuorumObserver:
         observe_before(core, "receive", self._record_response)
         observe_before(core, "take_effects", self._check_core)
         observe_before(driver, "propose_configuration_change", lambda *_: self._check_core())
+        driver.observers.renewal.append(lambda session: self._check_verified("default", "renews a session"))
         observe(driver, "has_lease", self._observe_lease)
         observe_async(driver, "wait_for_read_barrier", self._observe_barrier)
         observe_async(subject.agent._router._queries, "execute", self._observe_query)
@@ -134,15 +136,18 @@ class QuorumObserver:
         began_ns = subject.now_ns()
         reply = yield
         now_ns = subject.now_ns()
-        if not (
-            mode == "stale"
-            or self._barrier_ns == now_ns
-            or (mode == "default" and is_majority(self._list_lease_grantors(), self._core.configuration))
-        ):
-            subject.report("Verified Reads", f"answers a {mode} query without confirming that it leads")
+        self._check_verified(mode, f"answers a {mode} query")
         wait_ns = min(options.wait_ns or DEFAULT_WAIT_NS, DEFAULT_WAIT_NS)
         if reply.index <= options.min_index and now_ns - began_ns < wait_ns:
             subject.report("Queries Block", f"ends a wait for an index after {options.min_index} early")
+
+    def _check_verified(self, mode: str, action: str) -> None:
+        if not (
+            mode == "stale"
+            or self._barrier_ns == self._subject.now_ns()
+            or (mode == "default" and is_majority(self._list_lease_grantors(), self._core.configuration))
+        ):
+            self._subject.report("Verified Reads", f"{action} without confirming that it leads")
 
     def _report(self, invariant: str, action: str, servers: Collection[str]) -> None:
         support, voters = (

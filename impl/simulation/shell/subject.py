@@ -21,6 +21,8 @@ class Obligation(NamedTuple):
     invariant: str
     text: str
     seconds: float
+    instance: object = None
+    """A value that distinguishes successive obligations with the same text."""
 
 
 class Subject:

@@ -11,7 +11,7 @@ INVARIANTS = {
     "guard 1": ["Faithful Forwarding"],
     "keyring 2": ["Durable Keyring"],
     "keyring 3": ["Durable Keyring"],
-    "local 1": ["Changes Wake the Sync"],
+    "local 1": ["Changes Wake the Sync", "Changes Are Synced"],
     "local 2": ["Durable Registrations"],
     "local 3": ["Changes Wake the Sync"],
     "reconciling 1": ["Changes Keep a Quorum"],

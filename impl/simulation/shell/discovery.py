@@ -1,0 +1,44 @@
+"""Invariants of service discovery while servers cannot be reached.
+
+Verifies
+--------
+- Outages Are Not Absences: a DNS lookup whose first query fails gets SERVFAIL, unless its datacenter is
+  unknown. A resolver would cache any other response.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from splitbrain.impl.dns.server import DnsServer
+from splitbrain.impl.requests import RequestFailed
+from splitbrain.impl.simulation.shell.hooks import Observation, observe_async
+from splitbrain.impl.simulation.shell.subject import Subject
+
+_FINAL_CODES = {0: "NOERROR", 3: "NXDOMAIN"}
+
+
+def observe_dns(subject: Subject, server: DnsServer) -> None:
+    """Check the response codes of `server`. Each lookup has its own task."""
+    errors: dict[object, list[str]] = {}
+
+    def observe_query(*request: object, **options: object) -> Observation:
+        outcomes = errors.get(asyncio.current_task(), [])
+        try:
+            yield
+            outcomes.append("")
+        except RequestFailed as error:
+            outcomes.append("" if str(error).endswith("No path to datacenter") else str(error))
+
+    def observe_lookup(*request: object, **options: object) -> Observation:
+        task = asyncio.current_task()
+        outcomes = errors[task] = []
+        try:
+            response = yield
+        finally:
+            del errors[task]
+        if outcomes and outcomes[0] and response and (code := _FINAL_CODES.get(response[3] & 15)):
+            subject.report("Outages Are Not Absences", f"responds {code} after the error {outcomes[0]!r}")
+
+    observe_async(subject.agent, "send_request", observe_query)
+    observe_async(server, "_build_response", observe_lookup)

@@ -1,0 +1,137 @@
+"""Invariants of what a power cut would leave of a server's log.
+
+A real power cut seldom lands between the two disk calls that expose a bug. So the observer keeps a copy of
+the synced bytes, and recovers from that copy whenever the files change in more than their length.
+
+Verifies
+--------
+- Syncs Survive: the synced files can always be opened. Their term, vote and last entry are those of the last
+  completed sync, or later ones. A server that starts makes the end of its log durable before it uses it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from typing import NamedTuple, cast
+
+from splitbrain.impl.ports import Disk
+from splitbrain.impl.raft import Entry, HardState, RestoredState
+from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_async
+from splitbrain.impl.simulation.shell.subject import Subject
+from splitbrain.impl.storage import CorruptData, Storage
+from splitbrain.impl.storage.replay import SNAPSHOT_FILE, ReplayResult, replay_snapshot_and_log
+
+
+class SyncedFiles:
+    """A copy of the log and the snapshot, as one process has read or synced them."""
+
+    def __init__(self, disk: Disk) -> None:
+        self.flushes = 0
+        self.on_file_change: Callable[[], None] = lambda: None
+        """Called after a file was replaced or removed."""
+        self._files: defaultdict[str, bytearray] = defaultdict(bytearray)
+        self._unsynced: defaultdict[str, bytes] = defaultdict(bytes)
+        observe(disk, "read", self._observe_read)
+        observe(disk, "append", self._observe_append)
+        observe(disk, "remove", self._observe_removal)
+        observe_async(disk, "sync", self._observe_sync)
+        observe_async(disk, "replace", self._observe_replacement)
+
+    def list_file_names(self) -> list[str]:
+        return sorted(self._files)
+
+    def read(self, name: str) -> bytes:
+        return bytes(self._files[name])
+
+    def replay(self) -> ReplayResult:
+        """Return what a server would recover from these files. Raises CorruptData."""
+        return replay_snapshot_and_log(cast(Disk, self), 0)
+
+    def _observe_read(self, name: str) -> Observation:
+        self._files.setdefault(name, bytearray((yield)))
+
+    def _observe_append(self, name: str, data: bytes) -> Observation:
+        yield
+        self._unsynced[name] += data
+
+    def _observe_sync(self, name: str) -> Observation:
+        data = self._unsynced.pop(name, b"")
+        yield
+        self._files[name] += data
+        self.flushes += bool(data)
+
+    def _observe_removal(self, name: str) -> Observation:
+        yield
+        if self._files.pop(name, None) is not None:
+            self.on_file_change()
+
+    def _observe_replacement(self, name: str, data: bytes) -> Observation:
+        yield
+        if name == SNAPSHOT_FILE or name.startswith("log-"):
+            self._files[name] = bytearray(data)
+            self.flushes += 1
+            self.on_file_change()
+
+
+class _Position(NamedTuple):
+    """A server's term and vote, with the index and term of its last entry."""
+
+    hard_state: HardState
+    end: tuple[int, int]
+
+    @classmethod
+    def of(cls, restored: RestoredState) -> _Position:
+        last = restored.entries[-1] if restored.entries else restored.snapshot
+        return cls(restored.hard_state, (0, 0) if last is None else (last.index, last.term))
+
+    def __str__(self) -> str:
+        (index, term), state = self.end, self.hard_state
+        return f"term {state.term}, a vote for {state.vote}, and entries up to {index} of term {term}"
+
+
+class StorageObserver:
+    """The checks of one server's synced files against what it has appended to its storage."""
+
+    def __init__(self, subject: Subject, storage: Storage, files: SyncedFiles) -> None:
+        self._subject = subject
+        self._files = files
+        self._positions = [_Position.of(files.replay().restored)]
+        """The position at the start, and after each append."""
+        self._synced = 0
+        """The index in `_positions` of the last completed sync."""
+        if not files.flushes:
+            subject.report("Syncs Survive", "starts from a log whose end may be only in the page cache")
+        files.on_file_change = self._check_recovery
+        observe(storage, "append", self._observe_append)
+        observe_async(storage, "sync", self._observe_sync)
+
+    def _observe_append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> Observation:
+        yield
+        last = self._positions[-1]
+        end = (entries[-1].index, entries[-1].term) if entries else last.end
+        self._positions.append(_Position(hard_state or last.hard_state, end))
+
+    def _observe_sync(self) -> Observation:
+        appended, flushes = len(self._positions) - 1, self._files.flushes
+        yield
+        old = self._positions[self._synced]
+        self._synced = max(self._synced, appended)
+        new = self._positions[self._synced]
+        has_only_grown = (old.hard_state, old.end[1]) == (new.hard_state, new.end[1])
+        if old != new and not (has_only_grown and self._files.flushes > flushes):
+            self._check_recovery()
+
+    def _check_recovery(self) -> None:
+        report, positions = self._subject.report, self._positions
+        try:
+            replayed = self._files.replay()
+        except CorruptData as error:
+            report("Syncs Survive", f"could not start after a power cut: {error}")
+            return
+        found, snapshot = _Position.of(replayed.restored), replayed.restored.snapshot
+        if replayed.restart is not None or (snapshot is not None and snapshot.index > positions[-1].end[0]):
+            # A received snapshot replaces the whole log.
+            positions[self._synced :] = [one._replace(end=found.end) for one in positions[self._synced :]]
+        if found not in positions[self._synced :]:
+            report("Syncs Survive", f"has synced {positions[self._synced]}, but would recover {found}")
