@@ -79,6 +79,16 @@ def pytest_runtest_teardown(item, nextitem):
             gc.collect()
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _compile_each_kernel_once(request, tmp_path_factory):
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        if hasattr(request.config, "workerinput"):
+            from tests.support.compilation import share_compilation  # a single small test needs no Numba
+
+            share_compilation(monkeypatch, tmp_path_factory.getbasetemp().parent)
+        yield
+
+
 @pytest.fixture(autouse=True)
 def _forget_temporary_modules(request):
     """Unload the modules in a test's `tmp_path`: a later test may write another one of the same name."""
