@@ -70,6 +70,8 @@ class MarksDeadWithoutSuspicion(Gossip):
 class MarksLeavingMemberAsFailed(Gossip):
     """Bug 73. A member that leaves is marked as failed."""
 
+    skips_shell_invariants = True
+
     def _handle_dead_update(self, update: Dead) -> None:
         super()._handle_dead_update(
             Dead(update.incarnation, update.node, self.name if update.node != self.name else update.node)

@@ -3,7 +3,7 @@
 Verifies
 --------
 - Outages Are Not Absences: a DNS lookup whose first query fails gets SERVFAIL, unless its datacenter is
-  unknown. A resolver would cache any other response.
+  unknown. Any other response tells the client that the name has no records.
 """
 
 from __future__ import annotations
@@ -15,12 +15,15 @@ from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.simulation.shell.hooks import Observation, observe_async
 from splitbrain.impl.simulation.shell.subject import Subject
 
-_FINAL_CODES = {0: "NOERROR", 3: "NXDOMAIN"}
+
+def _read_answer_code(response: bytes) -> str | None:
+    """Return the name of a response's RCODE (RFC 1035, section 4.1.1), or None if it reports a failure."""
+    return {0: "NOERROR", 3: "NXDOMAIN"}.get(response[3] & 0xF)
 
 
 def observe_dns(subject: Subject, server: DnsServer) -> None:
     """Check the response codes of `server`. Each lookup has its own task."""
-    errors: dict[object, list[str]] = {}
+    errors: dict[object, list[str]] = {}  # the error of each of a lookup's queries, or "" for an answer
 
     def observe_query(*request: object, **options: object) -> Observation:
         outcomes = errors.get(asyncio.current_task(), [])
@@ -37,7 +40,7 @@ def observe_dns(subject: Subject, server: DnsServer) -> None:
             response = yield
         finally:
             del errors[task]
-        if outcomes and outcomes[0] and response and (code := _FINAL_CODES.get(response[3] & 15)):
+        if outcomes and outcomes[0] and response and (code := _read_answer_code(response)):
             subject.report("Outages Are Not Absences", f"responds {code} after the error {outcomes[0]!r}")
 
     observe_async(subject.agent, "send_request", observe_query)

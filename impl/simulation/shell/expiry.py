@@ -48,13 +48,14 @@ class ExpiryObserver:
             self._subject.report("Timers Run in Full", f"renews the session {session} while it destroys it")
 
     def _observe_command(self, command: object) -> Observation:
+        # A duty may run once more between the end of its term and its cancellation.
+        if not (isinstance(command, sessions.EndLockDelays | sessions.Destroy) and self._duties.is_on_duty):
+            yield
+            return
         if isinstance(command, sessions.EndLockDelays):
             for delay in command.delays:
                 began_ns = self._applied_ns.get(delay.index, 0)
                 self._check_age(f"the lock delay of {delay.key}", began_ns, delay.delay_ns)
-        elif not isinstance(command, sessions.Destroy):
-            yield
-            return
         elif (session := self._store[sessions.SESSIONS].get(command.id)) is not None:
             began_ns = max(self._applied_ns.get(session.create_index, 0), self._renewed_ns.get(session.id, 0))
             self._check_age(f"the session {session.id}", began_ns, session.ttl_ns)

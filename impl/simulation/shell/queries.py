@@ -25,6 +25,7 @@ from splitbrain.impl.raft import Role
 from splitbrain.impl.requests import Options
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.guard import FilteredQuery
+from splitbrain.impl.server.queries import compute_max_blocking_ns
 from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_async, observe_before
 from splitbrain.impl.simulation.shell.subject import Obligation, Subject
 from splitbrain.impl.state import Query, StateMachine, Store
@@ -106,7 +107,8 @@ class _Wait(NamedTuple):
     query: Query[Any]
     options: Options
     began_ns: int
-    first: tuple[int, Any]
+    first_index: int
+    first_result: Any
 
 
 class WaitObserver:
@@ -126,7 +128,7 @@ class WaitObserver:
         task, query = asyncio.current_task(), asked._query if isinstance(asked, FilteredQuery) else asked
         if isinstance(query, _BLOCKING_QUERIES):
             first = query.execute(self._driver.machine.store)
-            self._waits[task] = _Wait(query, options, self._subject.now_ns(), first)
+            self._waits[task] = _Wait(query, options, self._subject.now_ns(), *first)
         try:
             yield
         finally:
@@ -149,8 +151,10 @@ class WaitObserver:
         options = wait.options
         if options.consistency != "stale" and self._driver.core.role is not Role.LEADER:
             return "it no longer leads"
-        if 0 < options.wait_ns * 17 // 16 < self._subject.now_ns() - wait.began_ns:  # with the jitter
+        if self._subject.now_ns() - wait.began_ns > compute_max_blocking_ns(wait.query, options):
             return "its wait is over"
+        if wait.first_index != options.min_index:  # the caller may have seen a later state than this server
+            return ""
         index, result = wait.query.execute(self._driver.machine.store)
-        has_changed = wait.first[0] == options.min_index < index and result != wait.first[1]
+        has_changed = index > options.min_index and result != wait.first_result
         return "its result has changed" if has_changed else ""

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, cast
 
 from splitbrain.impl.ports import Disk
-from splitbrain.impl.raft import Entry, HardState, RestoredState
+from splitbrain.impl.raft import Entry, HardState, RestoredState, Snapshot
 from splitbrain.impl.simulation.shell.hooks import Observation, observe, observe_async
 from splitbrain.impl.simulation.shell.subject import Subject
 from splitbrain.impl.storage import CorruptData, Storage
@@ -78,15 +78,19 @@ class _Position(NamedTuple):
     """A server's term and vote, with the index and term of its last entry."""
 
     hard_state: HardState
-    end: tuple[int, int]
+    last_index: int
+    last_term: int
 
     @classmethod
     def of(cls, restored: RestoredState) -> _Position:
         last = restored.entries[-1] if restored.entries else restored.snapshot
-        return cls(restored.hard_state, (0, 0) if last is None else (last.index, last.term))
+        return cls(restored.hard_state, 0, 0).ending_at(last)
+
+    def ending_at(self, last: Entry | Snapshot | None) -> _Position:
+        return self if last is None else _Position(self.hard_state, last.index, last.term)
 
     def __str__(self) -> str:
-        (index, term), state = self.end, self.hard_state
+        state, index, term = self
         return f"term {state.term}, a vote for {state.vote}, and entries up to {index} of term {term}"
 
 
@@ -108,9 +112,8 @@ class StorageObserver:
 
     def _observe_append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> Observation:
         yield
-        last = self._positions[-1]
-        end = (entries[-1].index, entries[-1].term) if entries else last.end
-        self._positions.append(_Position(hard_state or last.hard_state, end))
+        new = self._positions[-1].ending_at(entries[-1] if entries else None)
+        self._positions.append(new._replace(hard_state=hard_state or new.hard_state))
 
     def _observe_sync(self) -> Observation:
         appended, flushes = len(self._positions) - 1, self._files.flushes
@@ -118,20 +121,25 @@ class StorageObserver:
         old = self._positions[self._synced]
         self._synced = max(self._synced, appended)
         new = self._positions[self._synced]
-        has_only_grown = (old.hard_state, old.end[1]) == (new.hard_state, new.end[1])
-        if old != new and not (has_only_grown and self._files.flushes > flushes):
-            self._check_recovery()
+        is_routine = (old.hard_state, old.last_term) == (new.hard_state, new.last_term)
+        if is_routine and (old == new or self._files.flushes > flushes):
+            return  # replaying the log after every entry would take quadratic time
+        self._check_recovery()
 
     def _check_recovery(self) -> None:
-        report, positions = self._subject.report, self._positions
+        report = self._subject.report
         try:
             replayed = self._files.replay()
         except CorruptData as error:
             report("Syncs Survive", f"could not start after a power cut: {error}")
             return
-        found, snapshot = _Position.of(replayed.restored), replayed.restored.snapshot
-        if replayed.restart is not None or (snapshot is not None and snapshot.index > positions[-1].end[0]):
-            # A received snapshot replaces the whole log.
-            positions[self._synced :] = [one._replace(end=found.end) for one in positions[self._synced :]]
-        if found not in positions[self._synced :]:
-            report("Syncs Survive", f"has synced {positions[self._synced]}, but would recover {found}")
+        self._record_replaced_log(replayed)
+        found, allowed = _Position.of(replayed.restored), self._positions[self._synced :]
+        if found not in allowed:
+            report("Syncs Survive", f"has synced {allowed[0]}, but would recover {found}")
+
+    def _record_replaced_log(self, replayed: ReplayResult) -> None:
+        """End the expected log at the snapshot, if the log lacks the snapshot's last entry (Raft section 7)."""
+        snapshot, positions = replayed.restored.snapshot, self._positions
+        if snapshot is not None and (replayed.restart or snapshot.index > positions[-1].last_index):
+            positions[self._synced :] = [one.ending_at(snapshot) for one in positions[self._synced :]]

@@ -68,6 +68,7 @@ class UpdateObserver:
     def _observe_update(self, update: Alive | Suspect | Dead) -> Observation:
         core = self._core
         node = core._table.get(update.node)
+        # New members, capped incarnations and name conflicts have rules of their own.
         if (
             node is None
             or update.incarnation > node.incarnation + INCARNATION_STEP_MAX
@@ -82,7 +83,8 @@ class UpdateObserver:
         node, was_broadcast = core._table.get(update.node) or node, self._broadcasts > broadcasts
         message = f"the update {type(update).__name__} about {update.node} at {update.incarnation}"
         if update.node == core.name:
-            is_accused = update.incarnation >= incarnation + isinstance(update, Alive) and not core._leaving
+            is_echo = isinstance(update, Alive) and update.incarnation == incarnation
+            is_accused = update.incarnation >= incarnation and not (is_echo or core._leaving)
             if is_accused and not (core.incarnation > update.incarnation and was_broadcast):
                 self._report("Accusations Are Refuted", f"does not refute {message}")
             return
