@@ -139,7 +139,7 @@ class StorageObserver:
             report("Syncs Survive", f"has synced {allowed[0]}, but would recover {found}")
 
     def _record_replaced_log(self, replayed: ReplayResult) -> None:
-        """End the expected log at the snapshot, if the log lacks the snapshot's last entry (Raft section 7)."""
+        """End the expected log at the snapshot, if it lacks the snapshot's last entry (Raft section 7)."""
         snapshot, positions = replayed.restored.snapshot, self._positions
         if snapshot is not None and (replayed.restart or snapshot.index > positions[-1].last_index):
             positions[self._synced :] = [one.ending_at(snapshot) for one in positions[self._synced :]]
