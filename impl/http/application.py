@@ -1,4 +1,4 @@
-"""The ASGI application: routes each request to its handler, and turns errors into responses.
+"""Routes each request to its handler, and turns errors into responses.
 
 Rules (Consul: agent/http.go)
 -----------------------------
@@ -19,8 +19,8 @@ from urllib.parse import unquote_to_bytes
 from splitbrain.impl.acl.authority import PermissionDenied
 from splitbrain.impl.http import enterprise
 from splitbrain.impl.http.backend import Agent
-from splitbrain.impl.http.exchange import HttpExchange, Route
-from splitbrain.impl.http.response import TEXT, ClientDisconnected, HttpError, Response
+from splitbrain.impl.http.exchange import HttpExchange, Receive, Route
+from splitbrain.impl.http.response import TEXT, ClientDisconnected, Header, HttpError, Response
 from splitbrain.impl.requests import FailureCode, RequestFailed
 
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
@@ -40,7 +40,7 @@ class AgentWithRoutes(Agent, Protocol):
 
 
 class Application:
-    """The /v1 API of one agent, as an ASGI application."""
+    """The /v1 API of one agent."""
 
     def __init__(self, agent: AgentWithRoutes) -> None:
         self._agent = agent
@@ -49,24 +49,37 @@ class Application:
         self._prefixes = [(path, route) for path, route in routes if path.endswith(b"/")]
         config = agent.config.http
         policy = agent.config.acl.default_policy.encode()
-        self._always = [(b"x-consul-default-acl-policy", policy)]
-        self._always += [(name.lower().encode(), value.encode()) for name, value in config.headers.items()]
+        self.common_headers = [(b"x-consul-default-acl-policy", policy)]
+        """The headers that belong in every response, besides its own."""
+        self.common_headers += [
+            (name.lower().encode(), value.encode()) for name, value in config.headers.items()
+        ]
         self._blocked = tuple(prefix.encode() for prefix in config.blocked)
         self._writers = [ipaddress.ip_network(network) for network in config.writers]
 
-    async def __call__(self, scope: MutableMapping[str, Any], receive: Any, send: Send) -> None:
-        """Handle one HTTP request, and record its duration. uvicorn's protocol calls this."""
-        began_ns = self._agent.now_ns()
-        await self._serve_request(scope, receive, send)
-        taken_ms = (self._agent.now_ns() - began_ns) / 1e6
-        self._agent.timing_samples["api.http", (scope["method"], scope.get("pattern", b""))].add(taken_ms)
-
-    async def _serve_request(self, scope: MutableMapping[str, Any], receive: Any, send: Send) -> None:
-        path: bytes = scope["raw_path"]
+    async def respond(
+        self, method: str, path: bytes, query: bytes, headers: list[Header], receive: Receive, client: str
+    ) -> Response:
+        """Handle one request, and record its duration. Raises ClientDisconnected."""
+        agent, pattern = self._agent, b""
+        began_ns = agent.now_ns()
         try:
-            response = await self._dispatch_to_route(scope, path, receive)
+            if self._blocked and unquote_to_bytes(path).startswith(self._blocked):
+                raise HttpError(403, "Endpoint is blocked by agent configuration")
+            pattern, route = self._find_route(path)
+            if method not in route.methods:
+                return _respond_to_unsupported_method(method, route)
+            enterprise.reject_enterprise_parameters(path, query, headers)
+            if (
+                self._writers
+                and method not in ("GET", "HEAD")
+                and not self._is_client_allowed_to_write(client)
+            ):
+                raise HttpError(403, "Access is restricted")
+            rest = path[len(pattern) :]
+            response = await route.handler(HttpExchange(agent, method, rest, query, headers, receive, client))
         except ClientDisconnected:
-            return
+            raise
         except HttpError as error:
             response = Response(error.status, (TEXT, *error.headers), str(error).encode())
         except PermissionDenied as error:
@@ -74,15 +87,28 @@ class Application:
         except RequestFailed as error:
             response = Response(_STATUS.get(error.code, 500), (TEXT,), str(error).encode())
         except Exception as error:
-            log.exception("%s %s", scope["method"], path.decode("latin-1"))
+            log.exception("%s %s", method, path.decode("latin-1"))
             response = Response(500, (TEXT,), f"internal error: {type(error).__name__}: {error}".encode())
+        finally:
+            agent.timing_samples["api.http", (method, pattern)].add((agent.now_ns() - began_ns) / 1e6)
         if response.status == 403:
             # Only the route is logged: the rest of a URL may hold a token or a session's id.
-            route, client = scope.get("pattern", b"-").decode(), (scope.get("client") or ("local",))[0]
+            shown = pattern.decode() or "-"
             log.warning(
-                "denied %s %s from %s: %.300s", scope["method"], route, client, response.body.decode()
+                "denied %s %s from %s: %.300s", method, shown, client or "local", response.body.decode()
             )
-        headers = [*self._always, *response.headers]
+        return response
+
+    async def __call__(self, scope: MutableMapping[str, Any], receive: Any, send: Send) -> None:
+        """Handle one request as an ASGI application, for callers in the same process."""
+        client = (scope.get("client") or ("",))[0]
+        try:
+            response = await self.respond(
+                scope["method"], scope["raw_path"], scope["query_string"], scope["headers"], receive, client
+            )
+        except ClientDisconnected:
+            return
+        headers = [*self.common_headers, *response.headers]
         if response.stream is not None:
             await _send_streaming_response(response.status, headers, response.stream, send)
             return
@@ -93,32 +119,14 @@ class Application:
             await send({"type": "http.response.body", "body": piece, "more_body": True})
         await send({"type": "http.response.body", "body": response.body})
 
-    async def _dispatch_to_route(
-        self, scope: MutableMapping[str, Any], path: bytes, receive: Any
-    ) -> Response:
-        if self._blocked and unquote_to_bytes(path).startswith(self._blocked):
-            raise HttpError(403, "Endpoint is blocked by agent configuration")
-        route, rest = self._find_route(path)
-        scope["pattern"] = path[: len(path) - len(rest)]
-        method = scope["method"]
-        if method not in route.methods:
-            return _respond_to_unsupported_method(method, route)
-        enterprise.reject_enterprise_parameters(path, scope["query_string"], scope["headers"])
-        client = (scope.get("client") or ("",))[0]
-        if self._writers and method not in ("GET", "HEAD") and not self._is_client_allowed_to_write(client):
-            raise HttpError(403, "Access is restricted")
-        exchange = HttpExchange(
-            self._agent, method, rest, scope["query_string"], scope["headers"], receive, client
-        )
-        return await route.handler(exchange)
-
-    def _find_route(self, path: bytes) -> tuple[Route, bytes]:
+    def _find_route(self, path: bytes) -> tuple[bytes, Route]:
+        """Return the registered path or prefix that matches `path`, and its route."""
         exact = self._exact.get(path)
         if exact is not None:
-            return exact, b""
+            return path, exact
         for prefix, route in self._prefixes:
             if path.startswith(prefix):
-                return route, path[len(prefix) :]
+                return prefix, route
         if path.startswith(b"/v1/"):
             raise HttpError(404, "Invalid URL path: not a recognized HTTP API endpoint")
         raise HttpError(404, "404 page not found")

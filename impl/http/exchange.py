@@ -39,7 +39,7 @@ TOKEN_HEADERS = frozenset((b"x-consul-token", b"authorization"))
 FILTERED: Header = (b"x-consul-results-filtered-by-acls", b"true")
 
 
-class HttpExchange(NamedTuple):
+class HttpExchange(msgspec.Struct, frozen=True):
     """One HTTP request, with methods to query the cluster and to build the response."""
 
     agent: Agent
