@@ -165,6 +165,7 @@ def _make_server_context(settings: ProtocolTlsConfig, section: str) -> ssl.SSLCo
     if not (settings.cert_file and settings.key_file):
         return None
     context = _make_ssl_context(settings, section, ssl.PROTOCOL_TLS_SERVER)
+    context.num_tickets = 1  # OpenSSL sends two, and parses the client's certificate again for each.
     if settings.verify_incoming:
         context.verify_mode = ssl.CERT_REQUIRED
     return context

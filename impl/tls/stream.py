@@ -16,7 +16,8 @@ import logging
 import ssl
 from typing import Any, cast
 
-READ_BYTES = 256 * 1024
+READ_BYTES = 16 * 1024
+"""The most plaintext in a TLS record (RFC 8446, 5.1). One read returns one whole record."""
 
 log = logging.getLogger("agent.tls")
 
@@ -52,9 +53,13 @@ class TlsSession:
     def _read_plaintext(self) -> bytes:
         pieces = []
         try:
-            while piece := self._ssl.read(READ_BYTES):
+            # A read without input would raise, which costs more than decrypting a short record.
+            while self._incoming.pending:
+                piece = self._ssl.read(READ_BYTES)
+                if not piece:
+                    self.has_ended = True
+                    break
                 pieces.append(piece)
-            self.has_ended = True
         except ssl.SSLWantReadError:
             pass
         return b"".join(pieces)
