@@ -66,6 +66,9 @@ event."""
 
 _CLOSE_TIMEOUT = 1.0
 
+_CLEAN_UP_TIMEOUT = 10.0
+"""The seconds that a cancelled operation has for its clean-up, before it is cancelled again."""
+
 _log = logging.getLogger("splitbrain.harness.run")
 
 
@@ -228,9 +231,11 @@ class Interpreter:
         """Cancel all workers, and close all clients."""
         for handle in self._sleeps.values():
             handle.cancel()
-        # A client may swallow a cancellation, so it is repeated.
         while running := [worker for worker in self._workers if worker.cancel()]:
-            await asyncio.wait(running, timeout=PATIENCE)
+            # If a client swallows the cancellation, its worker ends when it asks for the next operation.
+            for inbox in self._inboxes.values():
+                inbox.cancel()
+            await asyncio.wait(running, timeout=_CLEAN_UP_TIMEOUT)
         if self._closing:
             await asyncio.wait(self._closing)
 

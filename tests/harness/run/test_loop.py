@@ -669,6 +669,31 @@ def test_a_client_that_swallows_its_cancellation_does_not_block_the_end(bench):
     assert bench.world.closed
 
 
+def test_a_cancelled_client_has_time_for_a_slow_clean_up(bench, monkeypatch):
+    monkeypatch.setattr("splitbrain.harness.run.interpreter.PATIENCE", 0.05)
+    begun, cleaned = [], []
+
+    async def main():
+        async def clean_up_slowly(kv, operation):
+            begun.append(operation)
+            try:
+                if not run.cancelling():
+                    run.cancel()
+                await asyncio.sleep(60)
+            finally:
+                await asyncio.sleep(0.2)
+                cleaned.append(operation)
+
+        bench.workload.perform = clean_up_slowly
+        run = asyncio.ensure_future(bench.start())
+        await asyncio.wait([run], timeout=30)
+        assert run.cancelled()
+
+    bench.change(operation_timeout=60.0)
+    asyncio.run(main())
+    assert len(cleaned) == len(begun) > 0
+
+
 def test_a_history_that_cannot_be_written_stops_the_run_after_healing(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
