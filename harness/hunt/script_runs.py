@@ -23,7 +23,7 @@ from splitbrain.harness.hunt.script_extraction import list_symptoms
 from splitbrain.harness.hunt.script_injection import build_script_test
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.simulation import pool
-from splitbrain.harness.simulation.candidates import get_script
+from splitbrain.harness.simulation.candidates import get_script, sum_step_delay_seconds
 from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.simulation.search import REPLAY_SECONDS, TrialResult
 from splitbrain.harness.store import Results
@@ -34,6 +34,7 @@ from splitbrain.nemesis import NemesisError
 _TRIALS_PER_CORE = 2
 """A trial mostly waits. Many more would saturate the machine, and change how often a script fails."""
 _TRIAL_MEMORY_BYTES = 1 << 30
+_ELAPSED_FACTOR_MAX = 3
 
 
 class _NeedsNormalSpeed(Exception):
@@ -98,15 +99,22 @@ def repeat_script(
 ) -> Iterator[ScriptRun]:
     """Yield runs of the scenario's script, each on a new cluster, until one has the script's symptom.
 
-    `seconds` is the time budget for all runs: after the first, a run starts only if its main phase fits into
-    the time that is left. A failed set-up also ends the runs. `root` and `command` are as in `run_script`.
+    `seconds` is the budget for the runs' main phases, so that a cluster that starts slowly gets as many
+    chances to fail. After the first, a run starts only if its main phase fits into that budget, and into
+    three times as much elapsed time. The last run may be cut by up to half to fit. A failed set-up also ends
+    the runs. `root` and `command` are as in `run_script`.
     """
-    deadline = time.monotonic() + seconds
+    deadline = time.monotonic() + _ELAPSED_FACTOR_MAX * seconds
+    one_round = sum_step_delay_seconds(get_script(scenario).steps)
+    shortest = min(scenario.time_limit, max(scenario.time_limit / 2, one_round))
     while True:
         yield (run := run_script(scenario, root, command))
-        is_over = time.monotonic() + scenario.wall_clock_seconds > deadline
+        seconds -= scenario.wall_clock_seconds
+        left = min(seconds, deadline - time.monotonic()) * scenario.speed
+        is_over = left < shortest
         if run.has_symptom or run.results.outcome == "setup failed" or is_over:
             return
+        scenario = msgspec.structs.replace(scenario, time_limit=min(scenario.time_limit, left))
 
 
 def can_inject_script_faults(scenario: Scenario) -> bool:

@@ -97,7 +97,10 @@ def list_initial_candidate_scripts(
         [windows[0], _build_stress_test(build_scenario_with_faults([])), *windows[1:4]],
         [build_scenario_with_faults([]), *windows[4:], *alone, *harsher, by_the_clock],
     )
-    if not recorded or began > recorded[-1].at:  # it showed only at the end, so any fault may be the cause
+    if not recorded:  # a race: a shorter trial under the same load would only fail less often
+        stress = _build_stress_test(windows[0])
+        return _deduplicate([stress, everything, _build_stress_test(everything), *harsher[:1]])
+    if began > recorded[-1].at:  # it showed only at the end, so any fault may be the cause
         return _deduplicate([everything, windows[4], *tiles[:_TILES_MAX], *nearest, *others])
     return _deduplicate([*nearest, everything, *others, *tiles[:_TILES_MAX]])
 

@@ -3,8 +3,9 @@
 Rules
 -----
 1. A trial counts only if it has the script's symptom. Any other failure may be another bug.
-2. A script's *yield* is the number of failures to expect in a replay, which repeats it for a minute. Its
-   *score* is the logarithm of the yield, less a cost for each fault, node and second. The yield is capped, so
+2. A script's *yield* is the number of failures to expect in a minute, including the clusters' starts. A
+   replay does not count the starts, which leaves a margin for the luck of the selected script. Its *score*
+   is the logarithm of the yield, less a cost for each fault, node and second. The yield is capped, so
    of two reliable scripts the simpler one wins.
 3. The best script is the one with the highest score. The estimate of its probability is pessimistic, it needs
    two failures if any script has two, and it keeps being measured. So a lucky script does not stay the best.
