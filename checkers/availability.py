@@ -85,7 +85,9 @@ class Availability:
             return self._build_unknown_verdict(
                 "No client talked to any node: there is nothing to judge.", details
             )
+        since, again = "the last heal", " again"
         if not any(is_fault_operation(begun.f) for begun, _ in history.nemesis):
+            since, again = "the start", ""
             details["note"] = "there was no fault; the time counts from the start of the run"
         recovered: dict[str, float] = {}
         silent: list[str] = []
@@ -106,7 +108,7 @@ class Availability:
             ):
                 silent.append(node)
             else:
-                evidence.append(self._build_unrecovered_node_evidence(node, tried, heal))
+                evidence.append(self._build_unrecovered_node_evidence(node, tried, heal, since))
         details["recovered seconds"] = recovered
         if evidence:
             names = ", ".join(str(one.details["node"]) for one in evidence)
@@ -114,14 +116,14 @@ class Availability:
                 checker=self.name,
                 valid="invalid",
                 outcome="liveness",
-                summary=f"No operation succeeded on {names} within {self.recovery:g} s after the last heal.",
+                summary=f"No operation succeeded on {names} within {self.recovery:g} s after {since}.",
                 evidence=evidence[:5],
                 details=details,
             )
         if silent:
             return self._build_unknown_verdict(
                 f"Recovery cannot be judged: on {', '.join(silent)} nothing succeeded within "
-                f"{self.recovery:g} s after the last heal at {heal / 1e9:.3f} s, but no operation shows that "
+                f"{self.recovery:g} s after {since} at {heal / 1e9:.3f} s, but no operation shows that "
                 "the node was out of service at the end of that time.",
                 details,
             )
@@ -130,19 +132,21 @@ class Availability:
             valid="valid",
             outcome="liveness",
             summary=(
-                f"Every node served again {max(recovered.values()):.1f} s after the last heal or sooner "
+                f"Every node served{again} {max(recovered.values()):.1f} s after {since} or sooner "
                 f"(bound {self.recovery:g} s)."
             ),
             details=details,
         )
 
-    def _build_unrecovered_node_evidence(self, node: str, tried: list[_Pair], heal: int) -> Evidence:
+    def _build_unrecovered_node_evidence(
+        self, node: str, tried: list[_Pair], heal: int, since: str
+    ) -> Evidence:
         last, answer = tried[-1]
         ended = f"{answer.type}: {answer.error}" if answer is not None else "no answer"
         return Evidence(
             kind="not-recovered",
             summary=(
-                f"On {node}, {len(tried)} operations began within {self.recovery:g} s after the last heal at "
+                f"On {node}, {len(tried)} operations began within {self.recovery:g} s after {since} at "
                 f"{heal / 1e9:.3f} s, and none succeeded by then; the last: "
                 f"{last.f} at {last.time / 1e9:.3f} s ({ended})."
             ),

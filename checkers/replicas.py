@@ -63,7 +63,7 @@ class Replicas:
                 valid="invalid",
                 summary=(
                     f"{keys} still differ{'s' * (differing == 1)} from node to node {value['waited']:.1f} s "
-                    "after everything had healed and recovered."
+                    "after the workload and any faults had ended."
                 ),
                 evidence=[
                     Evidence(
@@ -90,10 +90,13 @@ class Replicas:
                 summary=f"Not every node returned its copy ({reasons}); the other copies are equal.",
                 details=details,
             )
+        ended = (
+            "The only node ended with" if len(nodes) == 1 else f"All {len(nodes)} nodes ended with the same"
+        )
         return Verdict(
             checker=self.name,
             valid="valid",
-            summary=f"All {len(nodes)} nodes ended with the same {value['keys']:,} keys."
+            summary=f"{ended} {value['keys']:,} keys."
             if "datacenters" not in value
             else f"In each of {value['datacenters']} datacenters all nodes ended with the same keys.",
             details=details,

@@ -12,7 +12,7 @@ Rules
 
 Modules: `run_files` loads the run, and `embedded_run` packs it into the page. `formatting` formats text.
 `anomalies` ranks the failures, `findings` and `divergence` locate them, and `explanation` relates them to
-`fault_spans` and `roles`.
+`fault_spans`, `roles` and `leaders`.
 `evidence`, `linearization` and `cycle` lay out the diagrams of violations. `protocol` and `log_events`
 prepare the protocol view, `series` and `charts` the Bokeh charts, and `run_logs`, `logs` and `log_times` the
 log viewer. The templates and scripts are page.html, pictures.html, page.css, page.js, logs.js and
@@ -26,6 +26,7 @@ from __future__ import annotations
 import base64
 import gzip
 import shlex
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -54,8 +55,10 @@ def write(directory: Path) -> Path:
 
 def render_page(run: StoredRun) -> str:
     """Render the run's report as HTML."""
-    from splitbrain.harness.report import figures
+    from splitbrain.harness.report import divergence, figures
 
+    if run.history is not None and run.results is not None:
+        run = replace(run, results=divergence.relabel_reads_of_diverged_replicas(run.history, run.results))
     data, shown = _build_report_content(run)
     bokeh = figures.read_bokeh_script() if "charts" in data else ""
     word, tone, why = formatting.build_headline(run.results)
@@ -128,7 +131,7 @@ def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any
             }
         )
     shown["pictures"] = pictures
-    found = run_logs.read_logs(run, findings[0].at if findings else None)
+    found = run_logs.read_logs(run, findings[-1].at if findings else None)
     shown["explanations"] = explanation.build_explanations(run, findings, found)
     spans = fault_spans.list_fault_spans(history, run.nodes) if history is not None else []
     data["moments"] = [

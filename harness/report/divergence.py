@@ -12,12 +12,15 @@ from dataclasses import dataclass
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.formatting import format_nodes, format_value
-from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.store import Results
+from splitbrain.harness.verdict import Evidence, Verdict
 
 _UPDATES = ("write", "cas", "add")
+_STALE_READ, _DIVERGED_READ = "Stale read", "Read from a diverged replica"
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +60,53 @@ def find_first_divergence(
     writes = _index_writes(history)
     found = [_build_divergence_for_key(key, copies, writes) for key, copies in differences.items()]
     return min(found, key=lambda one: one.write[0].index if one.write else len(history), default=None)
+
+
+def relabel_reads_of_diverged_replicas(history: History, results: Results) -> Results:
+    """Return `results` without the label "Stale read" where the node still had the same state at the end.
+
+    That label suggests a node that lagged and caught up. Only the comparison of replicas shows otherwise.
+    """
+    differences = {
+        _strip_key_prefix(key): copies
+        for verdict in results.verdicts
+        for key, copies in parse_replica_differences(verdict).items()
+    }
+    lasting = {
+        one.summary
+        for verdict in results.verdicts
+        for one in verdict.evidence
+        if one.summary.startswith(_STALE_READ) and _shows_final_copy(history, one, differences)
+    }
+
+    def relabel(text: str) -> str:
+        for summary in lasting:
+            text = text.replace(summary, _DIVERGED_READ + summary.removeprefix(_STALE_READ))
+        return text
+
+    verdicts = [
+        replace(
+            verdict,
+            summary=relabel(verdict.summary),
+            evidence=[replace(one, summary=relabel(one.summary)) for one in verdict.evidence],
+        )
+        for verdict in results.verdicts
+    ]
+    return replace(results, summary=relabel(results.summary), verdicts=verdicts)
+
+
+def _shows_final_copy(
+    history: History, evidence: Evidence, differences: Mapping[str, Mapping[str, Any]]
+) -> bool:
+    accused = max(evidence.operations, default=-1) if evidence.accused is None else evidence.accused
+    pairs = history.pairs() if differences else ()
+    read = next((ended for begun, ended in pairs if ended and accused in (begun.index, ended.index)), None)
+    if read is None or read.f != "read":
+        return False
+    missing = evidence.details.get("elements")
+    key, value = (missing[0], None) if missing and isinstance(missing, list) else (read.key, read.value)
+    values = {node: copy[0] for node, copy in differences.get(_strip_key_prefix(key), {}).items()}
+    return read.node in values and values[read.node] == value and any(one != value for one in values.values())
 
 
 _Writes = Mapping[tuple[str, str], Sequence[tuple[Op, Op | None]]]

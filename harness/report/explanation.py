@@ -1,10 +1,11 @@
-"""Explains a failed run in a few sentences: the first wrong event, the faults around it, and what it hit.
+"""Explains a failed run in a few sentences: its worst event, the faults around it, and what it hit.
 
 Rules
 -----
 1. The sentences state what happened in which order. They never name a cause.
 2. The faults nearest in time come first. If none had touched the node of the wrong event, they say so.
-3. An operation's node is the node of its client.
+3. An operation's node is the node of its client. If clients choose their servers, no node is said to answer.
+4. The failure in the headline comes first, even if a lesser one happened earlier.
 """
 
 from __future__ import annotations
@@ -16,13 +17,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report import log_events, run_files, run_logs
+from splitbrain.harness.report import leaders, log_events, run_files, run_logs
 from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
 from splitbrain.harness.report.findings import Finding, locate_failures
 from splitbrain.harness.report.formatting import format_duration, format_nodes, format_seconds, format_value
 from splitbrain.harness.report.logs import Log
-from splitbrain.harness.report.roles import LEADER, RoleTimeline
+from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
+from splitbrain.harness.store.protocol_trace import ProtocolEvent
+from splitbrain.harness.systems.leadership import LEADERSHIP_BY_SYSTEM, Leadership
 from splitbrain.harness.terminal import make_printable
 
 GROUPS_MAX = 12
@@ -30,6 +33,7 @@ GROUPS_MAX = 12
 _FAULTS_MAX = 3
 """The number of faults that one sentence names."""
 _NO_FAULT = "No fault was injected in this run."
+_AT_THAT_TIME = "At that time"
 _CLIENT_ACTIONS = ("compact",)
 """The operator actions that workloads run as client operations."""
 
@@ -47,7 +51,7 @@ class AffectedOperationGroup:
     first: float
     last: float
     faults: str
-    """The faults on the node at that time, or else its next one."""
+    """The faults on the node at that time, or else its last and its next one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +79,7 @@ def explain_run(directory: Path) -> list[str]:
     nothing to explain. Raises NotADirectoryError or NewerFormat."""
     run = run_files.load(directory)
     findings = list_findings(run)
-    logs = run_logs.read_logs(run, findings[0].at) if findings else []
+    logs = run_logs.read_logs(run, findings[-1].at) if findings else []
     explanations = build_explanations(run, findings, logs)
     return [make_printable(sentence) for one in explanations for sentence in one.sentences]
 
@@ -84,11 +88,17 @@ def list_findings(run: StoredRun) -> list[Finding]:
     """Return the run's first failure and its most serious one, which may be the same."""
     if run.history is None or run.results is None:
         return []
-    return locate_failures(run.history, run.results, run.steps)
+    return locate_failures(
+        run.history, run.results, run.steps, is_routed=_get_leadership(run).has_routing_clients
+    )
+
+
+def _get_leadership(run: StoredRun) -> Leadership:
+    return LEADERSHIP_BY_SYSTEM.get(run.test.system if run.test else "", Leadership())
 
 
 def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequence[Log]) -> list[Explanation]:
-    """Return an explanation for each of the run's `findings`."""
+    """Return an explanation for each of the run's `findings`, the most serious first."""
     if run.history is None or not findings:
         return []
     spans = list_fault_spans(run.history, run.nodes)
@@ -100,52 +110,78 @@ def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequen
         {node: options.get_datacenter_of(node) for node in options.nodes} if options is not None else {}
     )
     roles = RoleTimeline(steps, spans, datacenters)
-    narrator = _FindingExplainer(run.history, spans, roles)
+    narrator = _FindingExplainer(run.history, spans, roles, _get_leadership(run), complete, steps)
     titles = ["First anomaly" if run.results and run.results.outcome == "allowed" else "First wrong event"]
     if len(findings) > 1:
         titles = [
             f"{rank} ({one.headline})" for rank, one in zip((*titles, "Most serious"), findings, strict=True)
         ]
-    first, *rest = (narrator.explain(finding, title) for finding, title in zip(findings, titles, strict=True))
+    first, *rest = map(narrator.explain, reversed(findings), reversed(titles))
     return [first, *(_remove_text_already_shown(one, first) for one in rest)]
 
 
 def _remove_text_already_shown(explanation: Explanation, earlier: Explanation) -> Explanation:
     if explanation.summary == earlier.summary:
         explanation = replace(explanation, summary="", groups=[], omitted=0)
-    return replace(explanation, context=[one for one in explanation.context if one != _NO_FAULT])
+    return replace(
+        explanation,
+        context=[
+            one for one in explanation.context if one not in earlier.context or one.startswith(_AT_THAT_TIME)
+        ],
+    )
 
 
 class _FindingExplainer:
     """A builder of `Explanation`s. It describes the faults and the nodes' roles at the time of a failure."""
 
-    def __init__(self, history: History, spans: Sequence[FaultSpan], roles: RoleTimeline) -> None:
+    def __init__(
+        self,
+        history: History,
+        spans: Sequence[FaultSpan],
+        roles: RoleTimeline,
+        leadership: Leadership,
+        logs: Sequence[Log],
+        steps: Sequence[ProtocolEvent],
+    ) -> None:
         self._history = history
         self._faults = [span for span in spans if not span.is_action]
         self._actions = [span for span in spans if span.is_action]
         self._roles = roles
+        self._leadership = leadership
+        self._logs = logs
+        self._steps = steps
 
     def explain(self, finding: Finding, title: str) -> Explanation:
         faults = self._select_most_recent_faults(finding)
         context = [
             *self._describe_node_role(finding),
+            *leaders.describe_announced_leaders(self._leadership, self._logs, finding.at),
+            *leaders.describe_reused_term(self._steps, self._faults, finding.at),
             *self._describe_faults(finding, faults),
             *self._describe_operator_actions(finding, faults),
         ]
         groups = self._group_operations(finding.affected) if len(finding.affected) > 1 else []
         largest = sorted(groups, key=lambda group: -group.count)
+        by = "for clients on" if self._leadership.has_routing_clients else "by"
         return Explanation(
             finding,
             title,
             context,
-            _summarize_affected_operations(finding, groups) if groups else "",
+            _summarize_affected_operations(finding, groups, by) if groups else "",
             sorted(largest[:GROUPS_MAX], key=lambda group: group.first),
             sum(group.count for group in largest[GROUPS_MAX:]),
         )
 
     def _describe_node_role(self, finding: Finding) -> Iterator[str]:
+        if self._leadership.has_routing_clients and not finding.nodes:
+            title = self._leadership.title
+            yield f"A client sends writes and consistent reads to the node that it takes for the {title}."
         if len(finding.nodes) == 1 and (role := self._roles.find_role(finding.nodes[0], finding.at)):
-            yield f"At that time, {finding.nodes[0]} was {role}."
+            leader = (
+                None if role in (LEADER, DEPOSED) else self._roles.find_leader(finding.nodes[0], finding.at)
+            )
+            other = f", and {leader} was the leader" if leader else ""
+            yield f"{_AT_THAT_TIME}, {finding.nodes[0]} was {role}{other}."
             earlier = "" if finding.began is None else self._roles.find_role(finding.nodes[0], finding.began)
             if earlier not in ("", role):
                 yield f"When the operation began, it was {earlier}."
@@ -273,17 +309,34 @@ class _FindingExplainer:
         times: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)
         for op in operations:
             node, at = op.node or "", op.time / 1e9
-            times[node, self._roles.find_role(node, at), self._describe_faults_on_node(node, at)].append(at)
+            times[
+                node, self._describe_role_since_fault(node, at), self._describe_faults_on_node(node, at)
+            ].append(at)
         return [
             AffectedOperationGroup(node or "an unknown node", role, len(found), found[0], found[-1], faults)
             for (node, role, faults), found in times.items()
         ]
 
     def _describe_faults_on_node(self, node: str, at: float) -> str:
-        pending = [one for one in self._faults if node in one.nodes and one.end >= at]
-        if active := [one for one in pending if one.is_active(at)]:
+        faults = [one for one in self._faults if node in one.nodes]
+        if active := [one for one in faults if one.is_active(at)]:
             return "; ".join(f"{one.text} since {format_seconds(one.begin)}" for one in active)
-        return f"none; next: {pending[0].text} at {format_seconds(pending[0].begin)}" if pending else "none"
+        last = [
+            f"last: {one.text} until {format_seconds(one.end)}"
+            for one in _select_most_recent_spans(faults, at)
+        ]
+        later = [f"next: {one.text} at {format_seconds(one.begin)}" for one in faults if one.end >= at]
+        return "; ".join([*last, *later[:1]]) or "none"
+
+    def _describe_role_since_fault(self, node: str, at: float) -> str:
+        """Return the node's role, and say so if it was the leader until its most recent fault."""
+        role = self._roles.find_role(node, at)
+        recent = _select_most_recent_spans([one for one in self._faults if node in one.nodes], at)
+        if role not in ("", LEADER, DEPOSED) and any(
+            self._roles.find_role(node, one.requested) == LEADER for one in recent
+        ):
+            return f"{role} that led before the fault"
+        return role
 
 
 def _is_fault_relevant_to_finding(span: FaultSpan, finding: Finding) -> bool:
@@ -299,7 +352,9 @@ def _select_most_recent_spans(spans: Sequence[FaultSpan], at: float) -> list[Fau
     return active or sorted((one for one in spans if one.end < at), key=lambda one: one.end)[-1:]
 
 
-def _summarize_affected_operations(finding: Finding, groups: Sequence[AffectedOperationGroup]) -> str:
+def _summarize_affected_operations(
+    finding: Finding, groups: Sequence[AffectedOperationGroup], by: str
+) -> str:
     """Return a sentence such as "All 32 lost writes were acknowledged by n2 (the leader), between ..."."""
     by_node: defaultdict[str, list[AffectedOperationGroup]] = defaultdict(list)
     for group in groups:
@@ -313,9 +368,9 @@ def _summarize_affected_operations(finding: Finding, groups: Sequence[AffectedOp
     if len(by_node) == 1:
         roles = list(dict.fromkeys(one.role or "in an unknown role" for one in groups))
         role = f" ({', then '.join(roles)})" if any(one.role for one in groups) else ""
-        return f"All {total:,} {what} by {groups[0].node}{role}, {period}."
+        return f"All {total:,} {what} {by} {groups[0].node}{role}, {period}."
     counts = sorted(
         ((sum(one.count for one in some), node) for node, some in by_node.items()), key=lambda one: -one[0]
     )
-    shares = ", ".join(f"{count:,} by {node}" for count, node in counts[:5]) + ", …" * (len(counts) > 5)
+    shares = ", ".join(f"{count:,} {by} {node}" for count, node in counts[:5]) + ", …" * (len(counts) > 5)
     return f"The {total:,} {what} {period}: {shares}."

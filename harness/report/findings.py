@@ -54,16 +54,19 @@ class Finding:
     """When the wrong operation was invoked, if the finding is about one."""
 
 
-def locate_failures(history: History, results: Results, steps: Sequence[ProtocolEvent]) -> list[Finding]:
+def locate_failures(
+    history: History, results: Results, steps: Sequence[ProtocolEvent], *, is_routed: bool = False
+) -> list[Finding]:
     """Find when and where a run failed, and return at most two findings in order of time.
 
     The last finding is the earliest instance of the run's most serious failure. If a less serious failure
     happened even earlier, the run's earliest failure comes before it in the list. The list is empty if the
-    run did not fail, or if no failure has a time.
+    run did not fail, or if no failure has a time. If `is_routed`, clients choose their servers themselves,
+    so the history does not show which node answered.
     """
     if results.outcome not in _EXPLAINED or not len(history):
         return []
-    operations = _OperationIndex(history)
+    operations = _OperationIndex(history, is_routed)
     anomalies = [
         replace(one, evidence=anomaly.evidence)
         for anomaly in rank_anomalies(results)
@@ -100,8 +103,22 @@ def order_evidence(results: Results, findings: Sequence[Finding]) -> list[tuple[
 class _OperationIndex:
     """A lookup from a history's events to the client operations that they belong to."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: History, is_routed: bool) -> None:
         self.history = history
+        self._is_routed = is_routed
+
+    def get_answering_nodes(self, event: Op) -> tuple[str, ...]:
+        return (event.node,) if event.node and not self._is_routed else ()
+
+    def describe_response(self, event: Op, verb: str) -> str:
+        """Return a clause such as "n2 answered “read 1”"."""
+        if self._is_routed and event.node:
+            return f"the system {verb} {self.describe(event)} for a client on {event.node}"
+        return f"{event.node or 'the system'} {verb} {self.describe(event)}"
+
+    def describe_node_and_time(self, event: Op) -> str:
+        where = f"{'for a client ' * self._is_routed}on {event.node} " if event.node else ""
+        return f"{where}at {format_seconds(event.time / 1e9)}"
 
     def list_events(self, indices: object) -> list[Op]:
         """Return the client events at `indices`, which is one event index or a list, in the history's order.
@@ -154,13 +171,17 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
     event = ended or begun
     process = f"(process {event.process}, begun at {format_seconds(begun.time / 1e9)})"
     node, operation = event.node or "the system", operations.describe(event)
-    did = f"{node} answered {operation}" if event.type == "ok" else f"{operation} had not succeeded on {node}"
+    did = (
+        operations.describe_response(event, "answered")
+        if event.type == "ok"
+        else f"{operation} had not succeeded on {node}"
+    )
     text = f"At {format_seconds(event.time / 1e9)}, {did} {process}."
     reason = evidence.summary if event.index in evidence.operations else ""
     finding = Finding(
         headline,
         event.time / 1e9,
-        _get_event_nodes(event),
+        operations.get_answering_nodes(event),
         text,
         affected=affected,
         reason=reason,
@@ -192,14 +213,14 @@ def _build_lost_write_finding(
     """
     at = write.time / 1e9
     verb = "showed" if write.f == "read" else "acknowledged"
-    text = f"At {format_seconds(at)}, {write.node or 'the system'} {verb} {operations.describe(write)}. "
-    text += f"It was still read {_describe_node_and_time(seen[0])}, and" if seen else "It"
-    text += f" was missing {_describe_node_and_time(missed)}."
+    text = f"At {format_seconds(at)}, {operations.describe_response(write, verb)}. "
+    text += f"It was still read {operations.describe_node_and_time(seen[0])}, and" if seen else "It"
+    text += f" was missing {operations.describe_node_and_time(missed)}."
     window = (max(op.time for op in (write, *seen)) / 1e9, missed.time / 1e9)
     return Finding(
         headline,
         at,
-        _get_event_nodes(write),
+        operations.get_answering_nodes(write),
         text,
         window,
         affected,
@@ -224,7 +245,7 @@ def _build_divergence_finding(
     begun, ended = divergence.write
     event = ended if ended is not None and ended.type == "ok" else begun
     verb = "sent" if event is begun else "acknowledged"
-    where = _describe_node_and_time(event)
+    where = operations.describe_node_and_time(event)
     text += f" The newest of these values is from {operations.describe(begun)}, {verb} {where}."
     if count > 1:
         among = (
@@ -249,11 +270,3 @@ def _build_findings_from_problem(problem: ProblemRecord, end: float) -> Iterator
         node = (re.findall(r"\bn\d+\b", problem.message) or [seen[1]])[0]  # the message's subject
         text = f"At {format_seconds(end)}, an invariant about {node} was found broken."
         yield Finding(format_broken_invariant_headline(problem) or "A broken invariant", end, (node,), text)
-
-
-def _get_event_nodes(event: Op) -> tuple[str, ...]:
-    return (event.node,) if event.node else ()
-
-
-def _describe_node_and_time(event: Op) -> str:
-    return f"{f'on {event.node} ' if event.node else ''}at {format_seconds(event.time / 1e9)}"

@@ -31,13 +31,17 @@ class RoleTimeline:
         self._datacenters = datacenters
         self._spans = spans
         self._changes: defaultdict[str, list[ProtocolEvent]] = defaultdict(list)
-        self._elections: defaultdict[str, dict[int, float]] = defaultdict(dict)
-        """For each datacenter, the time at which each term got its leader."""
+        self._elections: defaultdict[str, list[ProtocolEvent]] = defaultdict(list)
+        """For each datacenter, the steps at which a node became its leader."""
+        self._ends: defaultdict[str, list[float]] = defaultdict(list)
         for step in steps:
+            if step.ended:
+                self._ends[step.node].append(step.at)
+            previous = [(one.role, one.term) for one in self._changes[step.node][-1:]]
             if step.role or step.ended:
                 self._changes[step.node].append(step)
-            if step.role == "leader":
-                self._elections[datacenters.get(step.node, "")].setdefault(step.term, step.at)
+            if step.role == "leader" and previous != [("leader", step.term)]:
+                self._elections[datacenters.get(step.node, "")].append(step)
 
     def find_role(self, node: str, at: float) -> str:
         """Return the node's role as a noun phrase, such as "the leader", or "" if it is unknown."""
@@ -47,9 +51,28 @@ class RoleTimeline:
             return self._infer_role_from_reported_leaders(node, at)
         if last.role != "leader":
             return f"a {last.role}"
-        elections = self._elections[self._datacenters.get(node, "")]
-        has_successor = any(term > last.term and since <= at for term, since in elections.items())
-        return DEPOSED if has_successor else LEADER
+        successor = self._find_successor(last)
+        return DEPOSED if successor is not None and successor.at <= at else LEADER
+
+    def find_leader(self, near: str, at: float) -> str | None:
+        """Return the leader of the datacenter of the node `near`, or None if no single one is known."""
+        home = self._datacenters.get(near)
+        leaders = [
+            node
+            for node, datacenter in self._datacenters.items()
+            if datacenter == home and self.find_role(node, at) == LEADER
+        ]
+        return leaders[0] if len(leaders) == 1 else None
+
+    def _find_successor(self, leader: ProtocolEvent) -> ProtocolEvent | None:
+        # Elections before the leader's restart do not count: a faulty system may have begun its terms anew.
+        since = max((at for at in self._ends[leader.node] if at <= leader.at), default=-math.inf)
+        later = (
+            one
+            for one in self._elections[self._datacenters.get(leader.node, "")]
+            if one.node != leader.node and one.term > leader.term and one.at > since
+        )
+        return min(later, key=lambda one: one.at, default=None)
 
     def find_succession(self, node: str, at: float) -> tuple[ProtocolEvent, float] | None:
         """Return the election that replaced `node`, which led at the time `at`, and when `node` stepped down.
@@ -61,14 +84,8 @@ class RoleTimeline:
         if not place or (last := changes[place - 1]).role != "leader":
             return None
         until = next((step.at for step in changes[place:] if step.role != "leader"), math.inf)
-        elections = [
-            step
-            for other, steps in self._changes.items()
-            if other != node and self._datacenters.get(other) == self._datacenters.get(node)
-            for step in steps
-            if step.role == "leader" and step.term > last.term
-        ]
-        return (min(elections, key=lambda step: step.at), until) if elections else None
+        successor = self._find_successor(last)
+        return None if successor is None else (successor, until)
 
     def find_victim_role(self, span: FaultSpan) -> str:
         """Return the role that the fault's single victim had when the fault began, or ""."""

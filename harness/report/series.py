@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -28,6 +29,8 @@ ROWS_MAX = 120
 BINS_MAX = 240
 BIN_OPERATIONS_MIN = 20
 """The minimum average number of operations per bin. Rates over fewer operations are noise."""
+_QUANTILE_METHOD: Final = "higher"
+"""The checkers' method, so that the tables agree with their verdicts."""
 OBSERVERS_MAX = 12
 """In a cluster larger than this, each node gets one membership row, with the worst status that was
 observed."""
@@ -228,7 +231,9 @@ def compute_rates(history: History) -> RateAndLatencySeries:
     ok = ok[np.argsort(bins[ok], kind="stable")]
     bounds = np.searchsorted(bins[ok], np.arange(count + 1))
     for i in np.flatnonzero(np.diff(bounds)).tolist():
-        values = np.quantile(latency[ok[bounds[i] : bounds[i + 1]]], [0.5, 0.95, 0.99, 1.0])
+        values = np.quantile(
+            latency[ok[bounds[i] : bounds[i + 1]]], [0.5, 0.95, 0.99, 1.0], method=_QUANTILE_METHOD
+        )
         for series, value in zip(quantiles.values(), values.tolist(), strict=True):
             series[i] = value
     return RateAndLatencySeries(
@@ -250,7 +255,9 @@ def build_latency_table(history: History) -> list[LatencyTableRow]:
     for f, chosen in groups:
         outcome = columns.outcome[chosen]
         ok = latency[chosen][outcome == OK]
-        quantiles = np.quantile(ok, [0.5, 0.95, 0.99, 1.0]).tolist() if len(ok) else []
+        quantiles = (
+            np.quantile(ok, [0.5, 0.95, 0.99, 1.0], method=_QUANTILE_METHOD).tolist() if len(ok) else []
+        )
         succeeded, failed = (int((outcome == which).sum()) for which in (OK, FAIL))
         unknown = len(outcome) - succeeded - failed
         table.append(

@@ -95,13 +95,21 @@ class Node:
 
     def __init__(self, settings: dict[str, Any], address: str, peers: list[str]) -> None:
         self._table = ReplicatedKVStore()
-        conf = SyncObjConf(onStateChanged=lambda _, role: log.info("became %s", _ROLES[role]), **settings)
+        conf = SyncObjConf(onStateChanged=self._log_role, **settings)
         self._raft = SyncObj(
             _format_raft_address(address),
             [_format_raft_address(peer) for peer in peers],
             conf,
             consumers=[self._table],
         )
+
+    def _log_role(self, former: int, role: int) -> None:
+        if not hasattr(self, "_raft"):  # the library's thread starts before its constructor returns
+            log.info("became %s", _ROLES[role])
+            return
+        # A candidate raises its term only after this call.
+        term = self._raft.raftCurrentTerm + (_ROLES[role] == "candidate")
+        log.info("became %s at term %d", _ROLES[role], term)
 
     def commit(self, *steps: list[Any]) -> Any:
         """Apply a transaction's reads and writes as one entry of the Raft log, and return the result."""

@@ -277,10 +277,10 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
     assert "\nFirst wrong event: n3 differs from the other replicas" in message
 
 
-def test_an_earlier_lesser_anomaly_comes_before_the_most_serious(story: Story) -> None:
+def test_an_earlier_lesser_anomaly_comes_after_the_most_serious(story: Story) -> None:
     story.read_stale_value(5, "n2")
     story.compare(size={"n1": [1, 0], "n2": [2, 0], "n3": [3, 0]})
-    first, _, worst = story.explain(Linearizable("cas-register"), Replicas())
+    worst, _, first = story.explain(Linearizable("cas-register"), Replicas())
     assert first.startswith("First wrong event (Stale reads): At 5.000 s, n2")
     assert worst.startswith(
         "Most serious (Replicas have diverged): No group of equal replicas is the largest"

@@ -1,0 +1,34 @@
+"""What a report needs to know about each system's leaders, without loading the system's adapter."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Leadership:
+    """How a system announces its leaders, and whether its clients look for them."""
+
+    title: str = "leader"
+    announcement: re.Pattern[str] | None = None
+    """The line that a node logs when it takes over. Its group, if it has one, names what the node leads."""
+    has_routing_clients: bool = False
+    """Whether a client may send its requests to another node than its own."""
+
+
+_POSTGRES = Leadership(
+    "primary", re.compile("database system is ready to accept connections"), has_routing_clients=True
+)
+_ROUTED = Leadership("primary", has_routing_clients=True)
+
+LEADERSHIP_BY_SYSTEM: Mapping[str, Leadership] = {
+    "mongodb": _ROUTED,
+    "nats": Leadership("stream leader", re.compile(r"new stream leader for '\S+ > (\S+)'")),
+    "patroni": _POSTGRES,
+    "postgres": _POSTGRES,
+    "redis": _ROUTED,
+    "redis-cluster": _ROUTED,
+}
+"""The systems that `LogPatterns` cannot describe, because they log no Raft terms."""

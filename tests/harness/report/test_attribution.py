@@ -1,0 +1,131 @@
+"""A report names the right node, leader and fault, and its sections agree with each other."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from splitbrain.checkers.availability import Availability
+from splitbrain.checkers.linearizability.linearizable import Linearizable
+from splitbrain.checkers.performance import Performance
+from splitbrain.checkers.replicas import Replicas
+from splitbrain.checkers.set_full import SetFull
+from splitbrain.harness.history import History
+from splitbrain.harness.report import run_files, series
+from splitbrain.harness.report.divergence import relabel_reads_of_diverged_replicas
+from splitbrain.harness.report.explanation import Explanation, build_explanations, list_findings
+from splitbrain.harness.report.formatting import format_duration
+from splitbrain.harness.report.logs import Log
+from tests.harness.report.stories import Story
+
+
+@pytest.fixture
+def story(synthetic: Any, tmp_path: Path) -> Story:
+    return Story(synthetic(10, 3, members=False), tmp_path)
+
+
+def explain_with_logs(story: Story, system: str, **lines: dict[float, str]) -> Explanation:
+    run = run_files.load(story.directory)
+    run = replace(run, test=msgspec.structs.replace(run.test, system=system))
+    logs = [Log(node, "", 0, [*log.values()], [], [*log], 0, 0) for node, log in lines.items()]
+    return build_explanations(run, list_findings(run), logs)[0]
+
+
+def test_a_leader_that_a_fault_deposed_is_not_shown_as_an_untouched_follower(story: Story) -> None:
+    story.inject("pause", 2, 4, nodes=["n1"])
+    story.call(4.2, "n1", "add", 1)
+    story.call(4.3, "n3", "add", 2)
+    story.call(9, "n2", "read", None, [])
+    story.explain(SetFull())
+    explained = explain_with_logs(
+        story,
+        "etcd",
+        n1={0: "became leader at term 1", 4.1: "became follower at term 2"},
+        n2={3: "became leader at term 2"},
+        n3={3: "became follower at term 2"},
+    )
+    assert explained.context[0] == "At that time, n1 was a follower, and n2 was the leader."
+    assert [(one.role, one.faults) for one in explained.groups] == [
+        ("a follower that led before the fault", "last: pause of n1 until 4.000 s"),
+        ("a follower", "none"),
+    ]
+
+
+def test_each_stream_has_the_leader_of_that_time(story: Story) -> None:
+    story.read_stale_value(5, "n3")
+    story.explain()
+    keys, log = (f"JetStream cluster new stream leader for '$G > {name}'" for name in ("KV_keys", "log"))
+    explained = explain_with_logs(story, "nats", n1={-2: log, -1: keys, 6: keys}, n2={3: keys})
+    assert explained.context[0] == (
+        "The last node to become the stream leader: n2 for KV_keys (at 3.000 s), "
+        "n1 for log (before the workload began)."
+    )
+
+
+def test_the_node_of_a_routing_client_is_not_said_to_answer(story: Story) -> None:
+    story.inject("pause", 2, 4, nodes=["n1"])
+    story.read_stale_value(5, "n2")
+    story.explain()
+    event, _, primary, fault = explain_with_logs(
+        story,
+        "postgres",
+        n1={-2: "database system is ready to accept connections"},
+        n2={-1: "database system is ready to accept read only connections"},
+    ).sentences
+    assert "the system answered “read 1” on key r1 for a client on n2" in event
+    assert primary == "The last node to become the primary: n1 (before the workload began)."
+    assert fault.startswith("The last fault before it on any node: pause of n1")
+
+
+@pytest.mark.parametrize(("term", "is_reused"), [(1, True), (2, True), (3, False)])
+def test_a_restart_that_forgot_the_term_is_named(story: Story, term: int, is_reused: bool) -> None:
+    story.inject("kill", 2, 3, nodes=["n1", "n2", "n3"])
+    story.read_stale_value(5, "n2")
+    story.explain()
+    role, second, *_ = explain_with_logs(
+        story,
+        "pysyncobj",
+        n1={1: "became leader at term 2"},
+        n2={1: "became follower at term 2", 4: f"became leader at term {term}"},
+    ).context
+    assert role == "At that time, n2 was the leader."
+    assert second.startswith("A term was used again after the kill of n1 n2 n3 at 2.000 s: n2") == is_reused
+
+
+@pytest.mark.parametrize(("odd", "label"), [("n2", "Read from a diverged replica"), ("n3", "Stale read")])
+@pytest.mark.parametrize("is_set", [False, True])
+def test_a_read_is_stale_only_if_its_node_caught_up(story: Story, odd: str, label: str, is_set: bool) -> None:
+    if is_set:
+        story.call(1, "n1", "add", 2)
+        story.call(2, "n2", "read", None, [])
+        story.call(3, "n1", "read", None, [2])
+    else:
+        story.read_stale_value(5, "n2")
+    copies = {"n1": [2, 0], "n2": [2, 0], "n3": [2, 0], odd: [None if is_set else 1, 0]}
+    story.compare(**{"set/2" if is_set else "r1": copies})
+    story.explain(SetFull(linearizable=True) if is_set else Linearizable("cas-register"), Replicas())
+    run = run_files.load(story.directory)
+    verdict = relabel_reads_of_diverged_replicas(run.history, run.results).verdicts[0]
+    assert label in verdict.summary
+    assert verdict.evidence[0].summary.startswith(label)
+
+
+def test_the_latency_table_has_the_quantiles_of_the_verdict(story: Story) -> None:
+    for process, seconds in enumerate([0.01, 0.02, 0.1, 4.0]):
+        story.run.add(1, "invoke", process, "read", node="n1")
+        story.run.add(1 + seconds, "ok", process, "read", node="n1")
+    history = History(story.run.ops())
+    judged = Performance().check(history).details["latency ms"].values()
+    assert series.build_latency_table(history)[0].quantiles == [format_duration(ms / 1000) for ms in judged]
+
+
+@pytest.mark.parametrize("has_fault", [False, True])
+def test_only_a_run_with_a_fault_mentions_a_heal(story: Story, has_fault: bool) -> None:
+    if has_fault:
+        story.inject("pause", 1, 2, nodes=["n1"])
+    story.call(3, "n1", "read")
+    assert ("heal" in Availability(10).check(History(story.run.ops())).summary) == has_fault
