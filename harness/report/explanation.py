@@ -156,7 +156,7 @@ class _FindingExplainer:
         context = [
             *self._describe_node_role(finding),
             *leaders.describe_announced_leaders(self._leadership, self._logs, finding.at),
-            *leaders.describe_reused_term(self._steps, self._faults, finding.at),
+            *leaders.describe_reused_term(self._steps, self._faults, self._roles.datacenters, finding.at),
             *self._describe_faults(finding, faults),
             *self._describe_operator_actions(finding, faults),
         ]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import format_seconds
@@ -34,31 +34,33 @@ def describe_announced_leaders(leadership: Leadership, logs: Sequence[Log], at: 
 
 
 def describe_reused_term(
-    steps: Sequence[ProtocolEvent], faults: Sequence[FaultSpan], at: float
+    steps: Sequence[ProtocolEvent], faults: Sequence[FaultSpan], datacenters: Mapping[str, str], at: float
 ) -> Iterator[str]:
-    """Yield a sentence about the election nearest to `at` whose winner had seen its term before a restart.
+    """Yield a sentence about the fault nearest to `at` after which a restarted node won an old term.
 
-    Raft's terms only grow, so that node has forgotten its term, and the fault that ended it is a suspect.
+    Raft's terms only grow, so the voters have forgotten theirs, and that fault is a suspect.
     """
-    highest: dict[str, int] = {}
-    ends: dict[str, tuple[float, int]] = {}
+    latest: dict[str | None, ProtocolEvent] = {}
+    ends: dict[str, tuple[float, ProtocolEvent]] = {}
     elections = []
     for step in steps:
-        if step.ended:
-            ends[step.node] = step.at, highest.pop(step.node, 0)
-        elif step.role:
-            highest[step.node] = max(step.term, highest.get(step.node, 0))
-            if step.role == "leader" and step.node in ends:
-                ended, term = ends.pop(step.node)
-                # A line from just before the kill may be placed just after it, while the fault still lasts.
+        home = datacenters.get(step.node)
+        if step.ended and home in latest:
+            ends[step.node] = step.at, latest[home]
+        elif step.role == "leader":
+            latest[home] = step
+            if step.node in ends:
+                ended, former = ends.pop(step.node)
                 hits = [one for one in faults if step.node in one.nodes and one.is_active(ended)]
-                if step.term <= term and hits and hits[-1].end <= step.at:
-                    elections.append((step, term, hits[-1]))
+                # A line from just before the kill may be placed just after it, while the fault still lasts.
+                if step.term <= former.term and hits and hits[-1].end <= step.at:
+                    elections.append((hits[-1], former, step))
     if elections:
-        step, term, fault = min(elections, key=lambda one: abs(one[0].at - at))
+        fault, former, step = min(elections, key=lambda one: one[0].compute_distance_seconds(at))
         yield (
-            f"A term was used again after the {fault.text} at {format_seconds(fault.begin)}: {step.node} had "
-            f"reached term {term} before it, but was elected in term {step.term} {_format_time(step.at)}."
+            f"A term was used again after the {fault.text} at {format_seconds(fault.begin)}: {former.node} "
+            f"had led in term {former.term} before it, but {step.node} was elected in term {step.term} "
+            f"{_format_time(step.at)}."
         )
 
 

@@ -28,7 +28,7 @@ class RoleTimeline:
         spans: Sequence[FaultSpan],
         datacenters: Mapping[str, str],
     ) -> None:
-        self._datacenters = datacenters
+        self.datacenters = datacenters
         self._spans = spans
         self._changes: defaultdict[str, list[ProtocolEvent]] = defaultdict(list)
         self._elections: defaultdict[str, list[ProtocolEvent]] = defaultdict(list)
@@ -56,10 +56,10 @@ class RoleTimeline:
 
     def find_leader(self, near: str, at: float) -> str | None:
         """Return the leader of the datacenter of the node `near`, or None if no single one is known."""
-        home = self._datacenters.get(near)
+        home = self.datacenters.get(near)
         leaders = [
             node
-            for node, datacenter in self._datacenters.items()
+            for node, datacenter in self.datacenters.items()
             if datacenter == home and self.find_role(node, at) == LEADER
         ]
         return leaders[0] if len(leaders) == 1 else None
@@ -69,7 +69,7 @@ class RoleTimeline:
         since = max((at for at in self._ends[leader.node] if at <= leader.at), default=-math.inf)
         later = (
             one
-            for one in self._elections[self._datacenters.get(leader.node, "")]
+            for one in self._elections[self.datacenters.get(leader.node, "")]
             if one.node != leader.node and one.term > leader.term and one.at > since
         )
         return min(later, key=lambda one: one.at, default=None)

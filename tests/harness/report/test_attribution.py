@@ -90,10 +90,10 @@ def test_a_restart_that_forgot_the_term_is_named(story: Story, term: int, is_reu
         story,
         "pysyncobj",
         n1={1: "became leader at term 2"},
-        n2={1: "became follower at term 2", 4: f"became leader at term {term}"},
+        n2={4: f"became leader at term {term}"},
     ).context
     assert role == "At that time, n2 was the leader."
-    assert second.startswith("A term was used again after the kill of n1 n2 n3 at 2.000 s: n2") == is_reused
+    assert second.startswith("A term was used again after the kill of n1 n2 n3 at 2.000 s: n1") == is_reused
 
 
 @pytest.mark.parametrize(("odd", "label"), [("n2", "Read from a diverged replica"), ("n3", "Stale read")])
