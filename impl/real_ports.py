@@ -80,7 +80,7 @@ class SystemClock:
     loop's timers."""
 
     def monotonic_ns(self) -> int:
-        return _now_ns()
+        return time.clock_gettime_ns(_CLOCK)
 
     def wall_ns(self) -> int:
         return time.time_ns()

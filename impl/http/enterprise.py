@@ -9,6 +9,7 @@ Source: Consul, agent/http_oss.go. The endpoints were determined by testing Cons
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 
 from splitbrain.impl.http.parameters import parse_parameters
@@ -27,6 +28,7 @@ _PARTITION_ONLY_PATHS = (
 _EXEMPT_PATHS = (b"/v1/catalog/datacenters",)
 
 _NAMES = {b"x-consul-namespace", b"x-consul-partition"}
+_PARAMETER = re.compile(b"ns=|partition=")
 
 
 def reject_enterprise_parameters(path: bytes, query: bytes, headers: Iterable[Header]) -> None:
@@ -34,8 +36,11 @@ def reject_enterprise_parameters(path: bytes, query: bytes, headers: Iterable[He
 
     Endpoints that have no namespaces or partitions in Consul ignore these parameters.
     """
-    named = {name for name, value in headers if name in _NAMES and value}
-    if not named and b"ns=" not in query and b"partition=" not in query:
+    named = set()
+    for name, value in headers:
+        if name in _NAMES and value:
+            named.add(name)
+    if not named and not _PARAMETER.search(query):
         return
     parameters = parse_parameters(query)
     by_partition = path.startswith(_PARTITION_ONLY_PATHS)

@@ -80,7 +80,8 @@ class HttpExchange(msgspec.Struct, frozen=True):
     def options(self) -> Options:
         """The request's datacenter, consistency mode, blocking parameters and token. Raises HttpError 400."""
         options = parse_options(self.query)
-        if not self.agent.tokens.default and b"token=" not in self.query:
+        # `find` is faster than `in`, which first tries to convert its operand to an integer.
+        if not self.agent.tokens.default and self.query.find(b"token=") < 0:
             for name, _ in self.headers:
                 if name in TOKEN_HEADERS:
                     break
@@ -191,7 +192,7 @@ class HttpExchange(msgspec.Struct, frozen=True):
         The JSON is indented if the request has `?pretty` or the agent runs with -dev.
         """
         body = _encode(value)
-        if self.agent.config.dev or (b"pretty" in self.query and "pretty" in self.parameters):
+        if self.agent.config.dev or (self.query.find(b"pretty") >= 0 and "pretty" in self.parameters):
             body = msgspec.json.format(body, indent=4) + b"\n"
         return Response(200, (JSON, *headers), body)
 

@@ -99,7 +99,7 @@ def decode_url_path(path: bytes) -> str:
     Raises HttpError 400 for a malformed escape, invalid UTF-8 or an unprintable character.
     """
     encoded = path
-    if b"%" in path:
+    if ord("%") in path:
         if _BROKEN_ESCAPE.search(path):
             raise HttpError(400, "Invalid key name: % must be followed by two hexadecimal digits")
         encoded = unquote_to_bytes(path)
@@ -115,7 +115,7 @@ def decode_url_path(path: bytes) -> str:
 
 def reject_conflicting_parameters(parameters: Parameters, *names: str) -> None:
     """Raise HttpError 400 if more than one of the parameters `names` is present."""
-    if sum(name in parameters for name in names) > 1:
+    if len(parameters) > 1 and sum(name in parameters for name in names) > 1:
         raise HttpError(400, f"Conflicting flags: {urlencode(sorted(parameters.items()))}\n")
 
 

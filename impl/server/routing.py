@@ -199,11 +199,10 @@ class Router:
         """
         clock = self._ports.clock
         hold_ns = self._config.rpc_hold_timeout_ns
-        began_ns = clock.monotonic_ns()
-        deadline_ns = began_ns + hold_ns + compute_max_blocking_ns(request, options)
+        began_ns = tried_ns = clock.monotonic_ns()
         left = options
         while True:
-            changed, tried_ns = self._changed, clock.monotonic_ns()
+            changed = self._changed
             try:
                 if self._driver is None:
                     if self._config.server:
@@ -218,6 +217,7 @@ class Router:
                 # cap excludes the time that a blocking query waited.
                 held = error.failure.code is FailureCode.NO_LEADER
                 waited_ns = min(clock.monotonic_ns() - tried_ns, hold_ns) if held else 0
+                deadline_ns = began_ns + hold_ns + compute_max_blocking_ns(request, options)
                 if clock.monotonic_ns() + pause_ns + waited_ns >= deadline_ns:
                     raise error.failure from error
             try:
@@ -225,7 +225,8 @@ class Router:
                     await changed.wait()  # already set if the change came during the attempt
             except TimeoutError:
                 pass
-            left = deduct_time_waited(options, clock.monotonic_ns() - began_ns)
+            tried_ns = clock.monotonic_ns()
+            left = deduct_time_waited(options, tried_ns - began_ns)
 
     def _wake_retrying_requests(self) -> None:
         """Wake all requests that are waiting to retry."""
