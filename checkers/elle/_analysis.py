@@ -255,6 +255,8 @@ def _find_cycles(
     unsure: list[str] = []
     details: dict[str, Any] = {}
     highest = find_graph_level_for_anomalies(forbidden)
+    if _has_serial_execution(history):
+        return _CycleAnomalyReport(found, unsure, highest, True, details)
     suspicion = history.narrow_to_cycle_candidates(highest)
     suspect, lowest = suspicion or (history, highest + 1)
     known: dict[int, dict[str, int]] = {}
@@ -275,6 +277,20 @@ def _find_cycles(
     if history.unfinished or suspect.unfinished:
         unsure += [name for name in cycles.list_anomalies_needing_write_order() if name not in unsure]
     return _CycleAnomalyReport(found, unsure, highest, suspicion is None and history.explained, details)
+
+
+def _has_serial_execution(history: HistoryWithDependencies) -> bool:
+    """Return whether a quick search proves the history valid, which saves inferring the order of writes."""
+    if history.explained:
+        return False
+    from splitbrain.checkers.elle import _serial_order, registers
+
+    return (
+        isinstance(history, registers.RwRegisterHistory)
+        and history.infers
+        and len(history.transactions) >= _serial_order.TRANSACTIONS_MIN
+        and _serial_order.find_serial_order(history) is not None
+    )
 
 
 def _explain_why_nothing_to_check(transactions: Transactions, edges: int) -> str:

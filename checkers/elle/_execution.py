@@ -103,7 +103,8 @@ def simulate_serial_execution(
             if edge_types[i] % KINDS != RW or component[v] != component[targets[i]]:
                 waits_for[targets[i]] += 1
     by_rank = np.empty(nodes, np.int64)
-    by_rank[priority] = np.arange(nodes)
+    for v in range(nodes):
+        by_rank[priority[v]] = v
     database = _build_initial_state(reads, write_offsets, written_keys, key_count)
     # per key, a list of the transactions that wait to overwrite it
     first_blocked_writer = np.full(key_count, -1, np.int64)

@@ -133,7 +133,7 @@ def partition_into_paths(
 
     The algorithm is greedy: it extends each chain by the first successor that is not yet in a chain.
     """
-    order = np.argsort(-component)
+    order = sort_nodes_by_component(component, len(component))[::-1]
     chain = np.full(transaction_count, -1, np.int32)
     position = np.zeros(transaction_count, np.int32)
     count = 0
@@ -323,7 +323,7 @@ def group_writers_by_key(
         transaction=writer[order],
         position=chains.position[writer[order]],
         begin=begin.astype(np.int64),
-        keys=key[np.lexsort((key, writer))],
+        keys=key[np.argsort(writer.astype(np.int64) * key_count + key, kind="stable")],
     )
 
 
@@ -440,10 +440,8 @@ def infer_rw_edges(
             inferred.edge[edge_count] = edge_type + KINDS * (NONE if certain else assumed_isolation)
             inferred.read[edge_count] = reads.micro[i]
             edge_count += 1
-    if edge_count < len(inferred.source):
-        previous_clock_sums[:] = clock_sums
-    else:
-        previous_clock_sums[:] = NO_SUM
+    for v in range(len(clock_sums)):  # assigning an array to a slice takes seconds to compile
+        previous_clock_sums[v] = clock_sums[v] if edge_count < len(inferred.source) else NO_SUM
     return edge_count
 
 
@@ -494,10 +492,8 @@ def infer_ww_edges(
             inferred.edge[edge_count] = edge_type + KINDS * assumed_isolation
             inferred.read[edge_count] = reads.micro[i]
             edge_count += 1
-    if edge_count < len(inferred.source):
-        previous_clock_sums[:] = clock_sums
-    else:
-        previous_clock_sums[:] = NO_SUM
+    for v in range(len(clock_sums)):  # assigning an array to a slice takes seconds to compile
+        previous_clock_sums[v] = clock_sums[v] if edge_count < len(inferred.source) else NO_SUM
     return edge_count
 
 

@@ -145,13 +145,6 @@ def _record_cyclic_versions(overwritten_write: NDArray[np.int64], findings: NonC
 
 
 @njit(cache=True, nogil=True)
-def _is_repeated_read(registers: RegisterColumns, read: int) -> bool:
-    """Return whether a read only repeats what its transaction last wrote or read."""
-    before = registers.previous[read]
-    return bool(before >= 0 and registers.value[before] == registers.value[read])
-
-
-@njit(cache=True, nogil=True)
 def add_wr_edges(
     registers: RegisterColumns,
     observed_write: NDArray[np.int64],
@@ -172,8 +165,11 @@ def add_wr_edges(
     external = np.empty(len(observed_write), np.int64)
     count = 0
     for i in range(len(observed_write)):
-        if observed_write[i] < NOTHING or _is_repeated_read(registers, i):
+        if observed_write[i] < NOTHING:
             continue
+        before = registers.previous[i]
+        if before >= 0 and registers.value[before] == registers.value[i]:
+            continue  # the read only repeats what its transaction last wrote or read
         if observed_write[i] >= 0:
             t = registers.of[observed_write[i]]
             if not is_committed[t] or t == registers.of[i]:

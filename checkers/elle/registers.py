@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.checkers.elle import _findings, _graph, _inference, _registers, cycles
+from splitbrain.checkers.elle._clocks import VectorClocks
 from splitbrain.checkers.elle._graph import CONSISTENT_VIEW, LINK, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, ObservedVersions
 from splitbrain.checkers.elle._writes import index_writes
@@ -111,7 +112,7 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
         """
         registers, keys = self.registers, len(self.transactions.keys)
         writes = np.flatnonzero(~registers.reads & self.happened[registers.of])
-        writer = registers.of[writes]
+        writer = registers.of[writes].astype(np.int64)  # `ufunc.at` is slow if it must convert
         first, last = np.full(keys, len(self.transactions)), np.full(keys, -1)
         np.minimum.at(first, registers.key[writes], writer)
         np.maximum.at(last, registers.key[writes], writer)
@@ -281,46 +282,32 @@ class DependencyInference:
             return
         plain = every & (np.arange(len(every)) % _graph.KINDS != RW)
         # Also infer rw edges first: later rounds skip the transactions that are already on a cycle.
-        clock_sums: _Sums = {}
-        self._run_round(premise, plain, (("overwriters", RW),), clock_sums)
+        clocks = VectorClocks(self.graph, self._chains, plain)
+        self._run_round(premise, (("overwriters", RW),), clocks)
         self._run_rounds_until_stable(premise, plain, (("overwriters", WW), ("overwritten", WW)))
-        self._run_round(premise, plain, (("overwriters", RW),), clock_sums)
+        self._run_round(premise, (("overwriters", RW),), clocks)
 
     def _run_rounds_until_stable(
         self, assumed_isolation: int, allowed_edge_types: NDArray[np.bool_], rules: tuple[_Rule, ...]
     ) -> None:
-        clock_sums: _Sums = {}
+        clocks = VectorClocks(self.graph, self._chains, allowed_edge_types)
         for _ in range(ROUNDS_MAX):
-            if not self._run_round(assumed_isolation, allowed_edge_types, rules, clock_sums):
+            if not self._run_round(assumed_isolation, rules, clocks):
                 return
         self.finished = False
 
-    def _run_round(
-        self,
-        assumed_isolation: int,
-        allowed_edge_types: NDArray[np.bool_],
-        rules: tuple[_Rule, ...],
-        clock_sums: _Sums,
-    ) -> bool:
+    def _run_round(self, assumed_isolation: int, rules: tuple[_Rule, ...], clocks: VectorClocks) -> bool:
         """Apply each of the inference `rules` once, and return whether that added an edge to the graph.
 
-        The rules follow only the edge types in the mask `allowed_edge_types`. `assumed_isolation` is the
-        isolation level that they assume. `clock_sums` carries checksums of the transactions' vector clocks
-        from round to round, so that transactions whose clocks have not changed are skipped.
+        `assumed_isolation` is the isolation level that the rules assume. `clocks` is carried from round to
+        round, so that transactions whose clocks have not changed are skipped.
         """
         graph, chains = self.graph, self._chains
         self._work -= len(graph.edge) * chains.number * len(rules)
         if self._work < 0:
             self.finished = False
             return False
-        rows = _graph.group_edges_by_source(graph.nodes, graph.source, graph.target, graph.edge)
-        component, count = _graph.strongly_connected_components(*rows, allowed_edge_types)
-        is_on_no_cycle = (
-            np.bincount(component, minlength=count)[component] == 1
-        )  # skip nodes on a cycle, from which anything would follow
-        sorted_graph = _inference.TopologicallySortedGraph(
-            *rows, allowed_edge_types, component, _inference.sort_nodes_by_component(component, count)
-        )
+        clocks.update(graph)
         room = 4 * len(self._reads.key) + 1024
         inferred = _inference.InferredEdges(
             np.empty(room, np.int32),
@@ -329,25 +316,20 @@ class DependencyInference:
             np.empty(room, np.int64),
         )
         used = 0
-        width = min(_inference.CLOCK, -(-chains.number // 8) * 8)
-        clocks = np.empty((graph.nodes, width), np.int32)
         for first_chain in range(0, chains.number, _inference.CLOCK):
             for rule, kind in rules:
-                if rule == "overwriters":
-                    _inference.compute_successor_vector_clocks(sorted_graph, chains, first_chain, clocks)
-                else:
-                    _inference.compute_predecessor_vector_clocks(sorted_graph, chains, first_chain, clocks)
-                known = clock_sums.get((rule, first_chain))
+                of_successors = rule == "overwriters"
+                known = clocks.sums.get((of_successors, first_chain))
                 if known is None:
                     known = np.full(graph.nodes, _inference.NO_SUM, np.int64)
-                infer = _inference.infer_rw_edges if rule == "overwriters" else _inference.infer_ww_edges
+                infer = _inference.infer_rw_edges if of_successors else _inference.infer_ww_edges
                 used = infer(
                     self._reads,
                     self._writers,
                     chains,
-                    is_on_no_cycle,
+                    clocks.is_on_no_cycle,  # anything would follow from a node on a cycle
                     first_chain,
-                    clocks,
+                    clocks.compute(of_successors, first_chain),
                     known,
                     kind,
                     assumed_isolation,
@@ -355,7 +337,7 @@ class DependencyInference:
                     used,
                 )
                 if chains.number <= SUMS_MAX:
-                    clock_sums[rule, first_chain] = known
+                    clocks.sums[of_successors, first_chain] = known
         if not used:
             return False
         added = Graph(
@@ -365,7 +347,9 @@ class DependencyInference:
             inferred.target[:used],
             inferred.edge[:used],
         )
-        self.rounds.append(InferenceRound(len(graph.edge), inferred.read[:used].copy(), allowed_edge_types))
+        self.rounds.append(
+            InferenceRound(len(graph.edge), inferred.read[:used].copy(), clocks.allowed_edge_types)
+        )
         self.graph = graph.with_edges(added)
         return True
 
@@ -373,7 +357,6 @@ class DependencyInference:
     close = infer_to_fixed_point
 
 
-_Sums = dict[tuple[str, int], NDArray[np.int64]]
 _Rule = tuple[Literal["overwriters", "overwritten"], int]
 """A rule of `checkers.elle._inference`, and the kind of edge that it adds."""
 
