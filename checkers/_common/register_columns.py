@@ -99,8 +99,10 @@ def to_register_columns(
     """
     operations = history.operations
     kind_of_f = np.array([_KINDS.get(f, -1) for f in history.fs] or [-1], np.int8)
-    used = np.bincount(operations.f, minlength=len(kind_of_f)) > 0
-    strange = [history.fs[f] for f in np.flatnonzero(used & (kind_of_f < 0)).tolist()]
+    strange = []
+    if (kind_of_f < 0).any():
+        used = np.bincount(operations.f, minlength=len(kind_of_f)) > 0
+        strange = [history.fs[f] for f in np.flatnonzero(used & (kind_of_f < 0)).tolist()]
     if strange:
         raise NotARegister(f"operations {', '.join(sorted(strange))}: a register has read, write and cas")
     keep_failed_cas = failed_cas == "observed"

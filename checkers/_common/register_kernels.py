@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.allocation import allocate, allocate_indices
 from splitbrain.checkers._common.hashing import GOLDEN_RATIO, MIXER, multiply_add
 from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WRITE
 from splitbrain.harness.history import FAIL, NOTHING, OK, OTHER, PAIR, PLAIN
@@ -46,16 +47,18 @@ def select_register_operations(
     not NO_ERROR, the last operation in the arrays caused the error.
     """
     count = len(f)
-    row, key_of = np.empty(count, np.int64), np.empty(count, np.int32)
-    kind = np.empty(count, np.int8)
-    observed, written = np.full(count, -1, np.int64), np.full(count, -1, np.int64)
-    start, finish = np.empty(count, np.int64), np.empty(count, np.int64)
-    capacity = 16
-    while capacity < 3 * count:
-        capacity *= 2
-    slots = np.full(capacity, -1, np.int32)  # id
-    value_of = np.empty(2 * count + key_count, np.int64)
-    in_key = np.empty(2 * count + key_count, np.int32)
+    row, key_of, kind = allocate(count, np.int64), allocate(count, np.int32), allocate(count, np.int8)
+    observed, written = allocate(count, np.int64), allocate(count, np.int64)
+    start, finish = allocate(count, np.int64), allocate(count, np.int64)
+    values_max = count
+    for i in range(count):
+        values_max += int(kind_of_f[f[i]] == CAS)
+    bits = 4
+    while 2 << bits < 3 * values_max:
+        bits += 1
+    capacity = 1 << bits
+    slots = allocate_indices(capacity)  # id
+    value_of, in_key = allocate(values_max + key_count, np.int64), allocate(values_max + key_count, np.int32)
     total, size, trouble = key_count, 0, NO_ERROR
     for i in range(count):
         what = kind_of_f[f[i]]
@@ -67,7 +70,7 @@ def select_register_operations(
         # need not.
         event = complete[i] if what == READ else invoke[i]
         row[size], kind[size], key_of[size] = i, what, key[i]
-        start[size] = invoke[i]
+        start[size], observed[size], written[size] = invoke[i], -1, -1
         finish[size] = complete[i] if outcome[i] == OK or outcome[i] == FAIL else len(first_value)
         size += 1
         if value_kind[event] != (PAIR if what >= CAS else PLAIN):
@@ -78,8 +81,8 @@ def select_register_operations(
             id_ = key[i]
             if value != NOTHING:
                 # Keep consecutive values in adjacent slots: values mostly count upwards, so memory is read in
-                # order.
-                mixed = multiply_add(np.uint64(value) >> np.uint64(14), GOLDEN_RATIO, np.uint64(value))
+                # order, and they do not collide.
+                mixed = multiply_add(np.uint64(value) >> np.uint64(bits), GOLDEN_RATIO, np.uint64(value))
                 # Keys that share a value diverge at the second probe. An odd stride reaches every slot.
                 scattered = multiply_add(
                     np.add(np.uint64(key[i]), mixed >> np.uint64(14)), MIXER, np.uint64(0)

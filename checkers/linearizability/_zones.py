@@ -43,6 +43,7 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.allocation import allocate, allocate_indices
 from splitbrain.checkers._common.hashing import hash_to_slot
 from splitbrain.checkers._common.register_columns import RegisterOperations
 from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WRITE
@@ -89,7 +90,6 @@ def intern_values(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[n
     return ids
 
 
-@njit(cache=True, nogil=True)
 def drop_uncheckable_operations(
     kind: Bytes, key: Shorts, observed: Ints, written: Ints, key_count: int, value_count: int
 ) -> tuple[NDArray[np.bool_], Bytes, Ints, Ints]:
@@ -99,31 +99,32 @@ def drop_uncheckable_operations(
     keys, which need a further check, and new `kind`, `observed` and `written` columns. In those, each removed
     value is replaced by -1.
     """
-    writers = np.zeros(value_count, np.int32)
-    writers[:key_count] = 1  # the initial values count as written
-    for i in range(len(kind)):
-        if written[i] >= 0:
-            # A cas from a value to itself counts as a second write of that value.
-            writers[written[i]] += 1 if observed[i] != written[i] else 2
     part = np.zeros(key_count, np.bool_)
-    for i in range(len(kind)):
-        saw, left = observed[i], written[i]
-        several = (saw >= 0 and writers[saw] > 1) or (left >= 0 and writers[left] > 1)
-        if several or kind[i] == FAILED_CAS:
-            part[key[i]] = True
-    if not part.any():
+    is_repeated, is_failed = (
+        _find_repeated_values(observed, written, key_count, value_count),
+        kind == FAILED_CAS,
+    )
+    if not (is_repeated.any() or is_failed.any()):
         return part, kind, observed, written
-    kind, observed, written = kind.copy(), observed.copy(), written.copy()
-    for i in range(len(kind)):
-        if kind[i] == FAILED_CAS:
-            observed[i] = -1
-        if observed[i] >= 0 and writers[observed[i]] > 1:
-            observed[i] = -1
-            kind[i] = WRITE
-        if written[i] >= 0 and writers[written[i]] > 1:
-            written[i] = -1
-            kind[i] = READ
-    return part, kind, observed, written
+    saw_repeated, wrote_repeated = is_repeated[observed] & ~is_failed, is_repeated[written]
+    part[key[is_failed | saw_repeated | wrote_repeated]] = True
+    kind = np.where(wrote_repeated, np.int8(READ), np.where(saw_repeated, np.int8(WRITE), kind))
+    return part, kind, np.where(is_failed | saw_repeated, -1, observed), np.where(wrote_repeated, -1, written)
+
+
+@njit(cache=True, nogil=True)
+def _find_repeated_values(
+    observed: Ints, written: Ints, key_count: int, value_count: int
+) -> NDArray[np.bool_]:
+    """Return a mask of the values that are written more than once. An extra entry, for -1, is False."""
+    is_written, is_repeated = np.zeros(value_count + 1, np.bool_), np.zeros(value_count + 1, np.bool_)
+    for i in range(len(written)):
+        value = written[i]
+        # The initial values count as written, and a cas from a value to itself as a second write.
+        is_repeated[value] = is_written[value] | (value < key_count) | (value == observed[i])
+        is_written[value] = True
+    is_repeated[-1] = False
+    return is_repeated
 
 
 def check_zones(columns: RegisterOperations) -> tuple[Bytes, Shorts, Ints]:
@@ -181,17 +182,18 @@ def _check_zones_compiled(
     shown = np.full((key_count, 4), -1, np.int32)
     count = len(kind)
 
-    writer = np.full(value_count, -1, np.int32)
+    # Reads and writes alternate unpredictably, so this loop avoids branches: value -1 has an extra entry.
+    writer = allocate_indices(value_count + 1)
+    deadline = allocate(value_count + 1, np.int32)  # the first finish of an observer
+    deadline[:] = horizon
+    ends, observers, observer_count = allocate(count, np.int64), allocate(count, np.int32), 0
     for i in range(count):
-        if written[i] >= 0:
-            writer[written[i]] = i
+        value, end = observed[i], finish[i]
+        writer[written[i]], ends[i], observers[observer_count] = i, end, i
+        deadline[value] = min(deadline[value], end)
+        observer_count += int(value >= 0)
 
     # The crash reduction: ends[i] is where operation i finishes, horizon if it is dropped.
-    ends = finish.copy()
-    deadline = np.full(value_count, horizon, np.int32)  # the first finish of an observer
-    for i in range(count):
-        if observed[i] >= 0:
-            deadline[observed[i]] = min(deadline[observed[i]], finish[i])
     for i in range(count):
         j = i
         while j >= 0 and finish[j] == horizon and written[j] >= 0 and deadline[written[j]] < ends[j]:
@@ -202,12 +204,15 @@ def _check_zones_compiled(
             j = writer[observed[j]]
 
     # Clusters: the earliest finish and latest start of each value's reads, and the cas that replaced it.
-    early = np.full(value_count, -1, np.int32)
-    late = np.full(value_count, -1, np.int32)
-    successor = np.full(value_count, -1, np.int32)
-    for i in range(count):
+    early = allocate_indices(value_count)
+    late = allocate_indices(value_count)
+    # Their times are copied, because looking them up by operation would miss the processor's cache.
+    early_finish, late_start = allocate(value_count, np.int32), allocate_indices(value_count)
+    early_finish[:] = horizon
+    successor = allocate_indices(value_count)
+    for i in observers[:observer_count]:
         k, value = key[i], observed[i]
-        if found[k] != NO_VIOLATION or value < 0 or ends[i] == horizon:
+        if found[k] != NO_VIOLATION or ends[i] == horizon:
             continue
         if value >= key_count and writer[value] < 0:
             found[k] = PHANTOM
@@ -218,18 +223,19 @@ def _check_zones_compiled(
                 shown[k, 0], shown[k, 1] = successor[value], i
             successor[value] = i
         else:
-            if early[value] < 0 or ends[i] < ends[early[value]]:
-                early[value] = i
-            if late[value] < 0 or start[i] > start[late[value]]:
-                late[value] = i
+            first, last = early[value], late[value]
+            early[value] = i if ends[i] < early_finish[value] else first
+            late[value] = i if start[i] > late_start[value] else last
+            early_finish[value] = min(early_finish[value], ends[i])
+            late_start[value] = max(late_start[value], start[i])
 
     # Blocks: from each root along the successors. zone_at[event] is the block whose zone begins there.
     in_block = np.zeros(value_count, np.bool_)
-    first_finish = np.full(value_count, -1, np.int32)  # by root: the operation with f, and the one with s
-    last_start = np.full(value_count, -1, np.int32)
-    zone_at = np.full(horizon, -1, np.int32)
-    reach = np.full(key_count, -1, np.int32)  # the end of the key's last forward zone, and its block
-    reaching = np.full(key_count, -1, np.int32)
+    first_finish = allocate_indices(value_count)  # by root: the operation with f, and the one with s
+    last_start = allocate_indices(value_count)
+    zone_at = allocate_indices(horizon)
+    reach = allocate_indices(key_count)  # the end of the key's last forward zone, and its block
+    reaching = allocate_indices(key_count)
     widest = np.zeros(key_count, np.int32)
     for root in range(value_count):
         writes = writer[root]
@@ -243,16 +249,16 @@ def _check_zones_compiled(
         value, sound = root, True
         while True:
             in_block[value] = True
-            if early[value] >= 0:
-                if ends[early[value]] < high:
-                    sound = False
-                    if high - ends[early[value]] > widest[k]:
-                        found[k], widest[k] = ORDER, high - ends[early[value]]
-                        shown[k, 0], shown[k, 1] = early[value], high_at
-                if ends[early[value]] < low:
-                    low, low_at = ends[early[value]], early[value]
-                if start[late[value]] > high:
-                    high, high_at = start[late[value]], late[value]
+            first, last = early[value], late[value]
+            if early_finish[value] < high:
+                sound = False
+                if high - early_finish[value] > widest[k]:
+                    found[k], widest[k] = ORDER, high - early_finish[value]
+                    shown[k, 0], shown[k, 1] = first, high_at
+            if early_finish[value] < low:
+                low, low_at = early_finish[value], first
+            if late_start[value] > high:
+                high, high_at = late_start[value], last
             cas = successor[value]
             if cas < 0:
                 break
@@ -269,6 +275,7 @@ def _check_zones_compiled(
             if in_block[value]:
                 break
         first_finish[root], last_start[root] = low_at, high_at
+        early_finish[root], late_start[root] = low, high  # from here on, those of the whole block
         if not sound:
             continue
         if low >= 0:
@@ -277,7 +284,8 @@ def _check_zones_compiled(
             reach[k], reaching[k] = high, root
     for i in range(count):
         if (
-            found[key[i]] == NO_VIOLATION
+            kind[i] == CAS
+            and found[key[i]] == NO_VIOLATION
             and written[i] >= 0
             and ends[i] < horizon
             and not in_block[written[i]]
@@ -285,20 +293,22 @@ def _check_zones_compiled(
             found[key[i]] = CYCLE
             shown[key[i], 0] = i
 
-    # The sweep.
-    for event in range(horizon):
-        root = zone_at[event]
-        if root < 0:
-            continue
+    # The sweep. The zones are first moved to the front, again without a branch.
+    zone_count = 0
+    for root in zone_at:
+        zone_at[zone_count] = root
+        zone_count += int(root >= 0)
+    for root in zone_at[:zone_count]:
         k = root if root < key_count else key[writer[root]]
         if found[k] != NO_VIOLATION and found[k] != ORDER and found[k] != CONFLICT:
             continue
-        low, high = ends[first_finish[root]], start[last_start[root]]
+        low, high = early_finish[root], late_start[root]
         if reach[k] - low > widest[k]:
             other = reaching[k]
             found[k], widest[k] = CONFLICT, reach[k] - low
             shown[k, 0], shown[k, 1] = first_finish[other], last_start[other]
             shown[k, 2], shown[k, 3] = first_finish[root], last_start[root]
-        if low < high and high > reach[k]:
-            reach[k], reaching[k] = high, root
+        is_further = int(high > max(low, reach[k]))
+        reach[k] += is_further * (high - reach[k])
+        reaching[k] += is_further * (root - reaching[k])
     return found, shown, ends

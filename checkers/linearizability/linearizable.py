@@ -292,8 +292,9 @@ class _LinearizabilityCheck:
                     last = max(int(columns.start[at]) for at in shown[key] if at >= 0)
                     self._record_violation(key, last, partial(build_version_evidence, key))
         self._search_remaining_keys(_build_search_tasks(columns, np.flatnonzero(general & sound)))
-        keys = np.bincount(columns.key, minlength=1)
-        return self._build_verdict(len(columns.row), int(np.count_nonzero(keys)))
+        is_used = np.zeros(columns.keys, np.bool_)
+        is_used[columns.key] = True
+        return self._build_verdict(len(columns.row), int(np.count_nonzero(is_used)))
 
     def _check_by_zones(
         self, columns: RegisterOperations, value_strings: Sequence[str] | None = None
