@@ -47,6 +47,10 @@ from splitbrain.harness.worlds import Cluster, ConfigurableWorld, SetupError, Wo
 _INTERPRETER_SECONDS = 15.0
 """How long a run may interpret its checkers' kernels if they are not compiled yet. Compiling takes longer."""
 
+_WARM_UP_DELAY_SECONDS = 4.0
+"""The time for which the nodes have the cores to themselves while they start. The warm-up's low priority does
+not ensure that, because Linux's autogroups give every session an equal share."""
+
 
 class MissingDependency(Exception):
     """A dependency of the world or the system is missing. The message says how to install it."""
@@ -104,9 +108,9 @@ def execute_run(
         record = add_metadata_to_record(record, test, world)
         store.write_test_record(directory, record)
         copy_adapter_and_workload_sources(directory, test)
-        with (
-            nullcontext() if is_trial else closing(CheckerWarmUpProcess([record.workload, *soon])) as warm_up
-        ):
+        workloads = [record.workload, *soon]
+        delay = 0.0 if record.world in ("sim", "memory") else _WARM_UP_DELAY_SECONDS
+        with nullcontext() if is_trial else closing(CheckerWarmUpProcess(workloads, delay)) as warm_up:
             problems, phases = _run_with_progress(
                 record, test, world, directory, terminal, stop_on_violation, crowding
             )

@@ -35,19 +35,21 @@ last."""
 class CheckerWarmUpProcess:
     """A background process that compiles the Numba functions which the given workloads' checkers need.
 
-    No process is started if all of them are already cached.
+    No process is started if all of them are already cached. It sleeps for `delay_seconds` before its imports.
     """
 
-    def __init__(self, workloads: Sequence[str]) -> None:
+    def __init__(self, workloads: Sequence[str], delay_seconds: float = 0.0) -> None:
         self._process: subprocess.Popen[bytes] | None = None
         built_in = [name for name in dict.fromkeys(workloads) if ":" not in name]
         missing = [name for name in [*built_in, _SEARCH] if not _get_warm_up_marker_path(name).exists()]
         if not missing or not cache.keeps():
             return
         path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
+        program = f"import runpy, time; time.sleep({delay_seconds}); "
+        program += f"runpy.run_module({__name__!r}, run_name='__main__')"
         try:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "splitbrain.harness.execution.warmup", *missing],
+                [sys.executable, "-P", "-c", program, *missing],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
