@@ -30,10 +30,13 @@ broken input takes priority, then the most severe outcome. `splitbrain test` ret
 from __future__ import annotations
 
 import argparse
+import atexit
+import gc
 import signal
 import sys
 import traceback
 from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import NoReturn
 
 from splitbrain import __version__
@@ -53,17 +56,27 @@ def main(arguments: Sequence[str] | None = None) -> int:
         from splitbrain.harness.cli.pytest_session import run_test_command
 
         return run_test_command(words[1:])
+    if arguments is None and words[:1] == ["check"]:
+        # A small check is mostly imports. They leave little garbage to collect, now or at exit.
+        gc.set_threshold(100_000)
+        atexit.register(gc.freeze)
     options = _build_parser(is_check=words[:1] == ["check"]).parse_args(words)
     with machine_output.collect_document(getattr(options, "json", False)) as options.document:
         options.document["exit_code"] = code = _run_command(words[0], options)
     return code
 
 
-def _run_command(name: str, options: argparse.Namespace) -> int:
+def _apply_run_limits(name: str, options: argparse.Namespace) -> AbstractContextManager[None]:
+    if name == "check":  # it applies its own `--limit`, and the options of runs are slow to import
+        return nullcontext()
     from splitbrain.harness.options import apply_limit_option
 
+    return apply_limit_option(options)
+
+
+def _run_command(name: str, options: argparse.Namespace) -> int:
     try:
-        with apply_limit_option(options):
+        with _apply_run_limits(name, options):
             code: int = options.run(options)
     except InvalidSetting as error:
         print_error(make_printable(f"splitbrain {name}: {error}"))

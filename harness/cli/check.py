@@ -7,6 +7,7 @@ import os
 import sys
 import tempfile
 from collections.abc import Callable, Collection
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -130,7 +131,6 @@ def _run_check(options: argparse.Namespace) -> int:
     from splitbrain.harness.run.compilation_progress import show_compilation_progress
     from splitbrain.harness.store import EXIT_CODES
     from splitbrain.harness.store.errors import format_error_without_store_hint
-    from splitbrain.harness.trust import search_path
 
     if options.model is not None or options.initial is not None:
         if _is_custom_model(options.model or _DEFAULT_MODEL):
@@ -155,7 +155,7 @@ def _run_check(options: argparse.Namespace) -> int:
             try:
                 with (
                     show_compilation_progress("splitbrain check:", sys.stderr),
-                    search_path.allow_imports_near_file(history, is_trusted=options.trust),
+                    _allow_imports_near(history) if options.trust else nullcontext(),
                 ):
                     results, advice = _run_checkers_on_path(history, options)
             except _list_input_errors() as error:
@@ -175,6 +175,12 @@ def _run_check(options: argparse.Namespace) -> int:
                 sys.stdout.flush()
                 _print_to_stderr(f"{history}: {advice}")
     return BROKEN_INPUT if broken else EXIT_CODES[pick_most_severe_outcome(outcomes)]
+
+
+def _allow_imports_near(history: Path) -> AbstractContextManager[None]:
+    from splitbrain.harness.trust import search_path  # slow to import
+
+    return search_path.allow_imports_near_file(history, is_trusted=True)
 
 
 def _list_input_errors() -> tuple[type[Exception], ...]:

@@ -22,19 +22,20 @@ import time
 import traceback
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import get_args
+from typing import TYPE_CHECKING, get_args
 
 import msgspec
 
-from splitbrain.harness import report, store
+from splitbrain.harness import store
 from splitbrain.harness.faults.timeline import ANY_NODE, is_node_exit_excused_by_fault
 from splitbrain.harness.history import History
 from splitbrain.harness.kernels.timing import COMPILATION, read_checker_clock
-from splitbrain.harness.report.anomalies import classify_anomalies
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
-from splitbrain.harness.test import Checker
 from splitbrain.harness.verdict import EXCUSED_BY, SAFETY_ONLY_FROM, Validity, Verdict
+
+if TYPE_CHECKING:
+    from splitbrain.harness.test import Checker
 
 CHECK_TIMEOUT = 120.0
 """Seconds that one checker may take."""
@@ -264,7 +265,11 @@ def _rank_violation(verdict: Verdict) -> int:
 
     All other verdicts get the key 0.
     """
-    return classify_anomalies(verdict)[0].rank if verdict.valid == "invalid" else 0
+    if verdict.valid != "invalid":
+        return 0
+    from splitbrain.harness.report.anomalies import classify_anomalies  # slow to import
+
+    return classify_anomalies(verdict)[0].rank
 
 
 def check_and_write_results(
@@ -290,6 +295,8 @@ def write_results_and_report(directory: Path, results: Results) -> Results:
     try:
         store.write_results(directory, results)
         try:
+            from splitbrain.harness import report
+
             report.write(directory)
         except Exception as error:  # no error may hide the verdict
             _add_problem_after_checking(results, f"no report: {type(error).__name__}: {error}")

@@ -8,7 +8,6 @@ gains further faults and checks by also having the methods of `Reconfigurable`, 
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import re
 import shlex
@@ -551,6 +550,8 @@ async def try_fetch_leader(system: System, cluster: Cluster, options: Options) -
 
     Any other exception indicates a bug in the adapter, and propagates.
     """
+    import asyncio  # slow to import, and `splitbrain check` needs only this module's types
+
     accept_old_names(system, System)
     try:
         async with asyncio.timeout(LEADER_SECONDS):
@@ -569,6 +570,8 @@ async def await_nodes(
 
     Raises SetupError, with the end of its log, if a node exits or is not ready after `timeout` seconds.
     """
+    import asyncio
+
     accept_old_names(cluster, Cluster)
     waiting = dict.fromkeys(cluster.nodes, "it does not answer")
 

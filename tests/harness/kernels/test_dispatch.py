@@ -86,7 +86,7 @@ def test_the_comparison_notices_a_shift_that_only_compiled_code_widens():
         ),
     ],
 )
-def test_a_command_checks_a_small_history_without_numba(
+def test_a_command_checks_a_small_history_without_numba_or_asyncio(
     tmp_path, monkeypatch, module, arguments, invoked, completed, verdict
 ):
     events = [f":invoke {invoked}", f":ok {completed}"]
@@ -95,6 +95,7 @@ def test_a_command_checks_a_small_history_without_numba(
     file = tmp_path / "history.edn"
     file.write_text("".join(f"{{:process 0 :type {event}}}\n" for event in events))
     monkeypatch.setenv(dispatch.BUDGET_VARIABLE, "60")  # the machine may be busy
-    code = f"import sys; from splitbrain.{module} import main; main(); print('numba' in sys.modules)"
+    code = f"import sys; from splitbrain.{module} import main; main(); "
+    code += "print('numba' in sys.modules or 'asyncio' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", code, *arguments, file], capture_output=True, text=True)
     assert verdict in done.stdout and done.stdout.endswith("\nFalse\n"), done.stdout + done.stderr
