@@ -4,6 +4,7 @@
 
 The table has the median writes per second of a three-node cluster with 20 clients, in the `netns` world. The
 filters take turns in each round. Set TMPDIR to choose the disk. The target is a loss of less than 5%.
+A loss is the median of the rounds' losses. If the rounds disagree about the target, the result is "unclear".
 """
 
 from __future__ import annotations
@@ -69,15 +70,18 @@ def main() -> None:
     options = parser.parse_args()
     rates: dict[str, list[float]] = {name: [] for name in FILTERS}
     for number in range(1, options.rounds + 1):
-        for name, needed in FILTERS.items():
+        # The order alternates, so that a machine that slows down does not always favour the same filter.
+        for name, needed in list(FILTERS.items())[:: 1 if number % 2 else -1]:
             rates[name].append(asyncio.run(measure_write_rate(options.system, needed, options.seconds)))
             print(f"round {number} of {options.rounds}, {name}: {rates[name][-1]:,.0f}", file=sys.stderr)
     print("| watched calls | writes a second | range | loss | target |\n|---|--:|--:|--:|---|")
     for name, found in rates.items():
         median = statistics.median(found)
-        loss = 1 - median / statistics.median(rates["none"])
-        target = "" if not FILTERS[name] else "met" if loss < LOSS_MAX else "missed"
-        print(f"| {name} | {median:,.0f} | {min(found):,.0f} to {max(found):,.0f} | {loss:.1%} | {target} |")
+        losses = [1 - rate / base for rate, base in zip(found, rates["none"], strict=True)]
+        loss = f"{statistics.median(losses):.1%} ({min(losses):.0%} to {max(losses):.0%})"
+        verdict = "met" if max(losses) < LOSS_MAX else "missed" if min(losses) >= LOSS_MAX else "unclear"
+        target = verdict if FILTERS[name] else ""
+        print(f"| {name} | {median:,.0f} | {min(found):,.0f} to {max(found):,.0f} | {loss} | {target} |")
 
 
 if __name__ == "__main__":
