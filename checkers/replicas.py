@@ -91,12 +91,12 @@ class Replicas:
                 details=details,
             )
         ended = (
-            "The only node ended with" if len(nodes) == 1 else f"All {len(nodes)} nodes ended with the same"
+            "There is only one copy" if len(nodes) == 1 else f"All {len(nodes)} nodes ended with equal copies"
         )
         return Verdict(
             checker=self.name,
             valid="valid",
-            summary=f"{ended} {value['keys']:,} keys."
+            summary=f"{ended} (stored entries: {value['keys']:,})."
             if "datacenters" not in value
             else f"In each of {value['datacenters']} datacenters all nodes ended with the same keys.",
             details=details,

@@ -320,7 +320,7 @@ class _FindingExplainer:
     def _describe_faults_on_node(self, node: str, at: float) -> str:
         faults = [one for one in self._faults if node in one.nodes]
         if active := [one for one in faults if one.is_active(at)]:
-            return "; ".join(f"{one.text} since {format_seconds(one.begin)}" for one in active)
+            return "; ".join(f"{one.text}, since {format_seconds(one.begin)}" for one in active)
         last = [
             f"last: {one.text} until {format_seconds(one.end)}"
             for one in _select_most_recent_spans(faults, at)

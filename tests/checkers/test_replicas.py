@@ -40,7 +40,10 @@ def test_copies_that_still_differ_are_a_violation_that_names_key_nodes_and_value
 
 def test_equal_copies_are_valid() -> None:
     verdict = check(EQUAL)
-    assert (verdict.valid, verdict.summary) == ("valid", "All 3 nodes ended with the same 1,204 keys.")
+    assert (verdict.valid, verdict.summary) == (
+        "valid",
+        "All 3 nodes ended with equal copies (stored entries: 1,204).",
+    )
 
 
 @pytest.mark.parametrize(
