@@ -26,6 +26,7 @@ from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, files, formats
 from splitbrain.harness.history.arguments import add_arguments, build_read_options
+from splitbrain.harness.kernels.startup import tune_process_for_checking
 from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
@@ -67,6 +68,8 @@ class Options:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run elle-py with these arguments, and return the exit code."""
+    if arguments is None:
+        tune_process_for_checking()
     parser = _build_parser()
     parsed = parser.parse_args(arguments)
     if parsed.model is None or parsed.help:

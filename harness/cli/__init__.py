@@ -30,8 +30,6 @@ broken input takes priority, then the most severe outcome. `splitbrain test` ret
 from __future__ import annotations
 
 import argparse
-import atexit
-import gc
 import signal
 import sys
 import traceback
@@ -45,6 +43,7 @@ from splitbrain.harness.cli._output import BROKEN_INPUT as BROKEN_INPUT
 from splitbrain.harness.cli._output import INTERNAL_ERROR as OWN_BUG
 from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._output import print_error, print_line
+from splitbrain.harness.kernels.startup import tune_process_for_checking
 from splitbrain.harness.limits import InvalidSetting
 from splitbrain.harness.terminal import make_printable
 
@@ -57,9 +56,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
         return run_test_command(words[1:])
     if arguments is None and words[:1] == ["check"]:
-        # A small check is mostly imports. They leave little garbage to collect, now or at exit.
-        gc.set_threshold(100_000)
-        atexit.register(gc.freeze)
+        tune_process_for_checking()
     options = _build_parser(is_check=words[:1] == ["check"]).parse_args(words)
     with machine_output.collect_document(getattr(options, "json", False)) as options.document:
         options.document["exit_code"] = code = _run_command(words[0], options)
