@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 
-from splitbrain.impl.dns.server import DnsServer
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.simulation.shell.hooks import Observation, observe_async
 from splitbrain.impl.simulation.shell.subject import Subject
@@ -21,8 +20,8 @@ def _read_answer_code(response: bytes) -> str | None:
     return {0: "NOERROR", 3: "NXDOMAIN"}.get(response[3] & 0xF)
 
 
-def observe_dns(subject: Subject, server: DnsServer) -> None:
-    """Check the response codes of `server`. Each lookup has its own task."""
+def observe_dns(subject: Subject, server: object) -> None:
+    """Check the response codes of the DNS server `server`. Each lookup has its own task."""
     errors: dict[object, list[str]] = {}  # the error of each of a lookup's queries, or "" for an answer
 
     def observe_query(*request: object, **options: object) -> Observation:
