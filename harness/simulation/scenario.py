@@ -583,6 +583,8 @@ def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
             raise KeyboardInterrupt
         # `History.read` is lazy, and the file is about to be deleted.
         history = History(decode_lines((directory / "history.jsonl").read_bytes()))
+    # The directory is gone, and its random name would make two runs of one seed differ.
+    problems = [replace(one, message=one.message.replace(f"{scratch}/", "")) for one in problems]
     results = check_history_and_decide_outcome(
         history, build_in_process_checkers(test), problems, test.nemesis.safety_only
     )
