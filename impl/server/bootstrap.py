@@ -27,6 +27,7 @@ from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.requests import RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.server.driver import Driver
+from splitbrain.impl.server.raft_files import read_raft_file
 from splitbrain.impl.server.rpc import ConnectionLost, ServerUnreachable
 
 FILE = "founding"
@@ -148,7 +149,7 @@ class Bootstrapper:
     """One server's Paxos proposer and acceptor, used until the server belongs to a cluster."""
 
     def __init__(self, server: str, driver: Driver, disk: Disk) -> None:
-        """Load the Paxos state from disk. Raises msgspec.DecodeError if the file is damaged."""
+        """Load the Paxos state from disk. Raises CorruptData if the file is damaged."""
         self._server = server
         self._driver = driver
         self._disk = disk
@@ -157,7 +158,7 @@ class Bootstrapper:
         """The highest round that an acceptor has reported."""
         self._ledger = PaxosState()
         if FILE in disk.list_file_names():
-            self._ledger = msgspec.msgpack.decode(disk.read(FILE), type=PaxosState)
+            self._ledger = read_raft_file(disk, FILE, PaxosState)
 
     @property
     def has_cluster(self) -> bool:

@@ -23,6 +23,7 @@ from splitbrain.impl.formats.versions import to_versioned_dict
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.raft import Configuration, EntryKind, RestoredState, Server
 from splitbrain.impl.raft.membership import Recovery, compute_first_term_of_era
+from splitbrain.impl.server.raft_files import read_raft_file
 from splitbrain.impl.state import StateError
 
 FILE = "peers.json"
@@ -82,7 +83,7 @@ async def apply_peers_file_recovery(disk: Disk, restored: RestoredState) -> Reco
         configuration = _parse_peers(disk.read(FILE))
         recovery = Recovery(compute_first_term_of_era(configuration, restored.hard_state.term), configuration)
         if SAVED_FILE in disk.list_file_names():
-            before = msgspec.msgpack.decode(disk.read(SAVED_FILE), type=Recovery)
+            before = read_raft_file(disk, SAVED_FILE, Recovery)
             if (
                 before.configuration == configuration
                 and _find_last_configuration_term(restored) <= before.term
@@ -99,5 +100,5 @@ async def apply_peers_file_recovery(disk: Disk, restored: RestoredState) -> Reco
         )
         return recovery
     if SAVED_FILE in disk.list_file_names():
-        return msgspec.msgpack.decode(disk.read(SAVED_FILE), type=Recovery)
+        return read_raft_file(disk, SAVED_FILE, Recovery)
     return None
