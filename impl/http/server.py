@@ -141,7 +141,7 @@ class _Connection(asyncio.Protocol):
         if self._head_bytes > HEAD_BYTES_MAX:
             self._send_error_and_close(_HEAD_TOO_LARGE)
         elif self._head_bytes and not self._in_body and self._head_timer is None:
-            self._head_timer = self._loop.call_later(HEAD_SECONDS, self._send_error_and_close, _HEAD_TOO_SLOW)
+            self._head_timer = self._loop.call_later(HEAD_SECONDS, self._on_head_timeout)
 
     def _parse(self, data: bytes) -> None:
         while True:
@@ -166,7 +166,10 @@ class _Connection(asyncio.Protocol):
             except httptools.HttpParserError:
                 break
         log.warning("invalid request from %s", self._client or "local")
-        if not self.transport.is_closing():
+        if len(self._requests) > (1 if self._in_body else 0):
+            # An earlier request may take effect, and the client would take the error for its response.
+            self._requests[0].keep_alive = False
+        elif not self.transport.is_closing():
             self.transport.write(_INVALID)
             self.transport.close()
 
@@ -288,6 +291,12 @@ class _Connection(asyncio.Protocol):
             self.transport.close()
             return
         self._start_idle_timer()
+
+    def _on_head_timeout(self) -> None:
+        if self._requests:  # such as a blocking query that a stray line break has followed
+            self.close_after_responses()
+        else:
+            self._send_error_and_close(_HEAD_TOO_SLOW)
 
     def _cancel_head_timer(self) -> None:
         if self._head_timer is not None:

@@ -80,3 +80,26 @@ def test_the_idle_timeout_counts_from_the_last_response(api, blocks):
         assert wire.closed != blocks
 
     SimulatedLoop().run(scenario())
+
+
+@pytest.mark.parametrize("invalid", [b"BAD\r\n", CHUNKED + b"x\r\n"], ids=["head", "body"])
+def test_a_write_is_not_refused_for_an_invalid_request_behind_it(api, invalid):
+    async def scenario():
+        protocol, wire = await connected(api)
+        protocol.data_received(PUT % b"" + invalid)
+        await asyncio.sleep(1)
+        assert (list_responses(wire), wire.closed) == ([b"200 true"], True)
+
+    SimulatedLoop().run(scenario())
+
+
+def test_a_stray_line_break_does_not_end_a_blocking_query(api):
+    async def scenario():
+        protocol, wire = await connected(api)
+        api.agent.hangs = True
+        protocol.data_received(BLOCKING)
+        protocol.data_received(b"\r\n")
+        await asyncio.sleep(60)
+        assert not wire.closed
+
+    SimulatedLoop().run(scenario())
