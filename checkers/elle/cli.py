@@ -69,7 +69,7 @@ class Options:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run elle-py with these arguments, and return the exit code."""
     if arguments is None:
-        tune_process_for_checking()
+        tune_process_for_checking(may_run_user_code=False)
     parser = _build_parser()
     parsed = parser.parse_args(arguments)
     if parsed.model is None or parsed.help:
