@@ -112,6 +112,7 @@ def main() -> None:
         nemesis=options.nemesis,
         rate=options.rate,
         time_limit=options.time_limit,
+        extra={"features": "", "config_style": "0"},  # a drawn feature such as TLS would change the work
     )
     records = [plan.build_test_record(options.workload, seed) for seed in options.seeds]
     first = measure(records[0])
