@@ -49,9 +49,15 @@ def test_client_agents_need_no_coordinates_between_datacenters() -> None:
     assert outcome.results.outcome == "valid", outcome.results.summary
 
 
-def test_a_session_that_ends_too_early_makes_two_leaders(monkeypatch: pytest.MonkeyPatch) -> None:
+def end_sessions_early(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Plant a bug for the history checker. The shell's invariants would stop the run before it shows."""
     monkeypatch.setattr(sessions, "TTL_FACTOR", 0.2)
-    monkeypatch.setattr(sessions, "LOCK_DELAY_NS_MAX", 0)  # which alone would save the day
+    monkeypatch.setattr(sessions, "LOCK_DELAY_NS_MAX", 0)  # a lock delay would hide the bug
+    monkeypatch.setattr("splitbrain.impl.simulation.watch.is_left_to_other_checks", lambda make: True)
+
+
+def test_a_session_that_ends_too_early_makes_two_leaders(monkeypatch: pytest.MonkeyPatch) -> None:
+    end_sessions_early(monkeypatch)
     outcome = first_failure("leader", 8.0)
     assert outcome.failure == "invalid: locks"
     assert "Two holders at once" in outcome.results.summary
@@ -66,8 +72,7 @@ def test_who_asks_any_server_is_shown_leaders_that_are_none_any_more() -> None:
 
 
 def test_stale_reads_do_not_excuse_two_leaders(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sessions, "TTL_FACTOR", 0.2)
-    monkeypatch.setattr(sessions, "LOCK_DELAY_NS_MAX", 0)
+    end_sessions_early(monkeypatch)
     outcome = first_failure("leader", 8.0, reads="stale")
     assert outcome.failure == "invalid: locks"
     assert "Two holders at once" in outcome.results.summary

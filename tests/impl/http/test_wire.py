@@ -7,7 +7,7 @@ import pytest
 
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.impl.http.server import KEEP_ALIVE_SECONDS
-from tests.impl.http.test_injected import connected
+from tests.impl.http.wire import connected
 
 PUT = b"PUT /v1/kv/a HTTP/1.1\r\n%bcontent-length: 2\r\n\r\nhi"
 GET = b"GET /v1/kv/a?raw HTTP/1.1\r\n\r\n"
