@@ -9,10 +9,10 @@ import msgspec
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.storage import CorruptData
 
-Content = TypeVar("Content")
+_Decoded = TypeVar("_Decoded")
 
 
-def read_raft_file(disk: Disk, name: str, kind: type[Content]) -> Content:
+def read_raft_file(disk: Disk, name: str, kind: type[_Decoded]) -> _Decoded:
     """Decode the msgpack file `name`. Raises CorruptData, because the remedy is that for a damaged log."""
     try:
         return msgspec.msgpack.decode(disk.read(name), type=kind)
