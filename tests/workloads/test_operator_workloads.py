@@ -34,6 +34,7 @@ def test_a_removed_key_that_still_works_is_found():
 @pytest.mark.nightly
 def test_a_restore_that_wakes_no_query_is_found(monkeypatch):
     monkeypatch.setattr(Store, "mark_all_tables_replaced", lambda self: None)
+    monkeypatch.setattr("splitbrain.impl.simulation.watch.is_left_to_other_checks", lambda make: True)
     assert "missed-wakeup" in list_kinds(run("snapshot", nodes=1, servers=1, time_limit=12))
 
 
