@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from splitbrain.harness.systems import proconsul
+from splitbrain.harness.simulation.scenario import Fault, Scenario, simulate
+from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.systems import consul_timing
 from splitbrain.impl.gossip import Gossip
 
 if TYPE_CHECKING:
@@ -24,12 +26,23 @@ def test_clients_come_and_go_too(play: Play) -> None:
 
 @pytest.mark.nightly
 def test_servers_that_have_exchanged_their_addresses_are_members_again(
-    play: Play, monkeypatch: pytest.MonkeyPatch
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Gossip never took back who had died elsewhere. Consul does after 30 s; proconsul had no such time."""
-    assert play("register", "membership", 2).failure is None
-    monkeypatch.setattr(proconsul, "DEAD_NODE_RECLAIM_TIME", 1000)
-    assert play("register", "membership", 2).failure == "no liveness"
+    moved = Fault(1.5, "start-membership", {"change": "move", "nodes": ["n1", "n2"]})
+    operations = [Invocation(0.1, 0, "write", "x", 1), Invocation(0.5, 0, "read", "x")]
+    scenario = Scenario(
+        workload="register",
+        nodes=5,
+        servers=5,
+        concurrency=5,
+        time_limit=15.0,
+        faults=[moved],
+        operations=operations,
+    )
+    assert simulate(scenario).failure is None
+    monkeypatch.setattr(consul_timing, "DEAD_NODE_RECLAIM_TIME", 1000)
+    assert simulate(scenario).failure == "no liveness"
 
 
 def test_a_clone_of_a_living_server_has_no_say(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
