@@ -32,6 +32,7 @@ def pytest_load_initial_conftests(
     This happens after the test suite and the other plugins have declared their options, so an option that
     they define does not load the plugin.
     """
+    stop_assertion_rewriting()  # each session of a process installs a new import hook
     result = yield
     if is_loaded(early_config.pluginmanager):
         return result
