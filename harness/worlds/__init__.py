@@ -2,7 +2,7 @@
 
 A `World` is one such environment: network namespaces, Docker, SSH hosts or the simulator. It opens a
 `Cluster`, through which the harness starts processes, connects clients and injects faults. The other
-protocols in this module are optional features of worlds and clusters.
+protocols are optional features of worlds and clusters.
 
 Rules
 -----
@@ -13,758 +13,89 @@ Rules
 4. A fault that could not be injected raises `InjectionError`.
 """
 
-from __future__ import annotations
-
-import sys
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, cast, runtime_checkable
-
-from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.harness.errors import ClientError as ClientError
-from splitbrain.harness.worlds.file_calls import FileCallCount, SyscallFault
-from splitbrain.harness.worlds.resources import NO_LIMITS as NO_LIMITS
-from splitbrain.harness.worlds.resources import ResourceLimits as ResourceLimits
-from splitbrain.harness.worlds.shapes import ORDINARY as ORDINARY
-from splitbrain.harness.worlds.shapes import Shape as Shape
-from splitbrain.harness.worlds.skew import NO_SKEW as NO_SKEW
-from splitbrain.harness.worlds.skew import Skew as Skew
-
-if TYPE_CHECKING:
-    import asyncio  # not imported at run time, because every node's init imports this module
-
-_Result = TypeVar("_Result")
-
-Link = tuple[str, str]
-"""A directed link between two nodes: (sender, receiver)."""
-
-CAPABILITIES: Mapping[str, str] = {
-    "commands": "run commands on a node, and processes with children",
-    "clients": "run clients that open their own sockets inside the cluster's network",
-    "users": "run a node's processes as another user than root",
-    "kill": "SIGKILL a node's process",
-    "pause": "SIGSTOP and SIGCONT a node's process",
-    "cut": "drop all packets from one node to another, per direction",
-    "power": "cut a node's power",
-    "crash point": "cut a node's power at an exact step of writing a certain record",
-    "flush trap": "cut a node's power at an exact step of its next flush",
-    "loss": "lose some packets from one node to another, per direction",
-    "duplication": "duplicate some packets",
-    "delay": "delay some or all packets",
-    "jitter": "delay packets by varying times, without reordering them",
-    "corruption": "corrupt some packets",
-    "bandwidth": "limit the rate of a link",
-    "protocols": "restrict a fault to UDP or to TCP",
-    "message order": "hold the messages on a link, and release them in another order",
-    "resets": "reset established connections between nodes",
-    "little processor": "limit a node's processor time",
-    "little memory": "limit a node's memory",
-    "few descriptors": "limit a node's file descriptors",
-    "clock offset": "set a node's wall clock off",
-    "clock drift": "make a node's wall clock run fast or slow",
-    "clock strobe": "make a node's wall clock jump back and forth, many times a second",
-    "clock reading": "read the time as a node's process sees it",
-    "clock rate": "make a node's monotonic clock and timers run fast or slow",
-    "slow disk": "slow a node's disk down",
-    "stalled disk": "hold all flushes of a node's disk",
-    "full disk": "fill a node's disk up",
-    "failing disk": "make writes to a node's disk fail",
-    "read-only disk": "make a node's disk read-only",
-    "rotten disk": "change what a node's disk holds",
-    "misdirected disk": "write a sector to the wrong place on a node's disk",
-    "write trap": "hold, fail or kill at a write to a file",
-    "sync trap": "hold, fail or kill at a sync of a file",
-    "rename trap": "hold, fail or kill at a rename of a file",
-}
-"""Every capability that a world can declare, with its description."""
-
-ASSERTIONS_VARIABLE = "ANTITHESIS_SDK_LOCAL_OUTPUT"
-"""The environment variable that names the file into which an Antithesis SDK writes its assertions."""
-
-DEFAULT_PACKAGES = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop")
-"""The Python packages that `Cluster.get_python_command` can import if the system declares none of its own."""
-
-
-class SetupError(Exception):
-    """An error that prevents a run from starting, such as a missing program or a system that did not come up.
-
-    The message includes the remedy.
-    """
-
-
-class InjectionError(Exception):
-    """An error raised when a fault could not be injected or healed.
-
-    It means that the run did not test what it was meant to test.
-    """
-
-
-class WorldError(BaseException):
-    """An error raised when the program under test cannot run in this world, or loops forever.
-
-    The message gives the location. The class derives from BaseException so that the program's own
-    `except Exception` cannot swallow it.
-    """
-
-
-@dataclass(frozen=True, slots=True)
-class CommandResult:
-    """The exit code and output of a command that `Cluster.run` ran. `returncode` is -N after signal N."""
-
-    returncode: int
-    stdout: bytes
-    stderr: bytes
-
-    def check(self) -> CommandResult:
-        """Return self if the command succeeded. Otherwise raise SetupError with its exit status and
-        output."""
-        if self.returncode:
-            output = (self.stderr or self.stdout).decode(errors="replace").strip()
-            raise SetupError(f"exit status {self.returncode}: {output}")
-        return self
-
-
-@dataclass(frozen=True, slots=True)
-class Exit:
-    """A record of the exit of a node's process."""
-
-    node: str
-    status: str
-    """How the process exited, such as "exit status 1" or "killed by SIGSEGV"."""
-    expected: bool
-    """Whether the harness caused the exit, for example with `Cluster.kill` or `Cluster.stop`."""
-    lost: bool = False
-    """Whether the harness lost contact with the node, so that the state of the process is unknown."""
-
-
-DiskCondition = Literal["ordinary", "slow", "stalled", "full", "failing", "read-only"]
-
-CrashStep = Literal["written", "synced", "sent"]
-"""The step of persisting a record at which a crash point cuts the power.
-
-- "written": the kernel has the bytes, but may still lose them.
-- "synced": the bytes are durable, but the sync has not returned to the process.
-- "sent": the sync has returned, and the process has sent the messages that waited for it.
-"""
-
-
-class Cluster(Protocol, metaclass=KeepsOldNames):
-    """The nodes of one run, with the operations to control them and to inject faults.
-
-    Each node has an address, a home directory, a log, and at most one main process, which `start` starts.
-    A system adapter typically uses a cluster like this:
-
-        await cluster.write(node, "server.conf", f"bind {cluster.address(node)}".encode())
-        await cluster.start(node, ["server", f"{cluster.get_home_directory(node)}/server.conf"], env={})
-
-    A fault method raises InjectionError if `capabilities` lacks the fault. Every world implements this
-    protocol, and `splitbrain.harness.worlds.conformance` tests an implementation.
-    """
-
-    nodes: tuple[str, ...]
-    """The node names: n1, n2, ..."""
-    capabilities: frozenset[str]
-    """The keys of `CAPABILITIES` that this cluster supports."""
-    exits: list[Exit]
-    """Every exit of a node's process so far, oldest first."""
-
-    def address(self, node: str) -> str:
-        """Return the node's IPv4 address in the cluster's network.
-
-        Use it in the system's configuration and in programs that run inside the cluster. The harness's own
-        process cannot reach the node at this address; it must use `connect` or `create_client_in_network`.
-        """
-        ...
-
-    def get_home_directory(self, node: str) -> str:
-        """Return the path of the node's home directory, as seen on the node.
-
-        Its contents survive a kill. It has a subdirectory `data` from the start, to which disk faults apply.
-        """
-        ...
-
-    def get_python_command(self, node: str) -> Sequence[str]:
-        """Return the command that runs Python on the node.
-
-        That Python can import splitbrain, and the packages that the system under test lists in its
-        `packages`.
-        """
-        ...
-
-    async def write(self, node: str, name: str, data: bytes) -> None:
-        """Write `data` to the file `name` in the node's home directory. The node's process need not be
-        running."""
-        ...
-
-    async def read(self, node: str, name: str) -> bytes:
-        """Return the contents of the file `name` in the node's home directory.
-
-        Raises FileNotFoundError if the file does not exist.
-        """
-        ...
-
-    def get_log_path(self, node: str) -> Path:
-        """Return the path, on the harness's machine, of the file that collects the output of the node's
-        process.
-
-        A process's output is complete by the time its exit is reported. Until then the file may lag behind.
-        """
-        ...
-
-    async def start(
-        self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
-    ) -> None:
-        """Start the node's main process.
-
-        Its environment is the harness's own, plus `env`. Anything that an earlier process left running on the
-        node is killed first. Output is appended to the node's log. If `user` is given, the process runs as
-        that user, who also becomes the owner of the home directory. The default is root, in worlds that have
-        users.
-
-        Raises SetupError if the program does not exist, or if the node's process is already running.
-        """
-        ...
-
-    async def stop(self, node: str, timeout: float = 10.0) -> None:
-        """Send SIGTERM to the node's process and wait up to `timeout` seconds, then `kill` whatever
-        remains."""
-        ...
-
-    async def kill(self, node: str) -> None:
-        """Send SIGKILL to the node's process and all its descendants, and wait until they have exited.
-
-        Does nothing if no process is running.
-        """
-        ...
-
-    async def pause(self, node: str) -> None:
-        """Send SIGSTOP to the node's process and all its descendants, and wait until they have stopped.
-
-        Raises InjectionError if the node's process is not running.
-        """
-        ...
-
-    async def resume(self, node: str) -> None:
-        """Send SIGCONT to all paused processes on the node, if there are any."""
-        ...
-
-    def is_process_running(self, node: str) -> bool:
-        """Return whether the node's process exists. A paused process counts as running."""
-        ...
-
-    async def run(
-        self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
-    ) -> CommandResult:
-        """Run a command on the node and wait for it to exit. The node's process need not be running.
-
-        Raises SetupError if the program does not exist. After `timeout` seconds, kills the command and raises
-        TimeoutError. `kill` also kills running commands.
-        """
-        ...
-
-    async def cut(self, links: Iterable[Link]) -> None:
-        """Drop all packets on the given directed links, and heal all other links, in one atomic step.
-
-        `cut([("n1", "n2")])` blocks one direction only, and `cut([])` heals the network.
-        """
-        ...
-
-    async def power_off(self, node: str) -> None:
-        """Cut the node's power: all its processes die at once, and unsynced writes are lost or torn.
-
-        `start` powers the node on again. Does nothing if the node is already down.
-        """
-        ...
-
-    async def set_crash_point(
-        self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
-    ) -> None:
-        """Set a crash point: cut the node's power at an exact moment while it writes data to its disk.
-
-        `step` is the moment, such as "synced" (right after the sync). `record` restricts the crash point to
-        one type of data, as the system under test names it; "any" matches all data. The callback `sprung` is
-        called after the power was cut. The crash point is removed when the node's current process exits.
-        """
-        ...
-
-    async def clear_crash_points(self, node: str) -> None:
-        """Remove the crash points that `set_crash_point` has set on the node."""
-        ...
-
-    async def shape(self, links: Mapping[Link, Shape]) -> None:
-        """Make the given directed links lose, delay or otherwise impair packets, and restore all other links.
-
-        `links` maps each link to its impairments. Raises InjectionError if the cluster does not support one
-        of them (see `Shape.list_required_capabilities`).
-        """
-        ...
-
-    async def reset_tcp_connections(self, links: Iterable[Link]) -> int:
-        """Reset the established TCP connections between the given pairs of nodes, and return their number.
-
-        Both ends notice the reset at once. New connections are not affected.
-        """
-        ...
-
-    async def apply_resource_limits(self, node: str, scarcity: ResourceLimits) -> None:
-        """Apply resource limits to the processes that are running on the node. `NO_LIMITS` removes the
-        limits."""
-        ...
-
-    async def set_clock(self, node: str, skew: Skew) -> None:
-        """Skew the clocks of all processes on the node, including future ones. `NO_SKEW` removes the skew."""
-        ...
-
-    async def read_clock(self, node: str) -> float | None:
-        """Return how many seconds the wall clock of the node's process is ahead of the harness's.
-
-        Returns None if the process is not running or is paused.
-        """
-        ...
-
-    async def wipe(self, node: str) -> None:
-        """Empty the node's `data` directory, as if its disk was lost. The node's process must not be
-        running."""
-        ...
-
-    async def swap_disks_of_nodes(self, node: str, other: str) -> None:
-        """Swap the `data` directories of two nodes, as if their disks were swapped. Both must be stopped."""
-        ...
-
-    async def set_disk_condition(self, node: str, condition: DiskCondition) -> None:
-        """Make the node's disk slow, stalled, full, failing or read-only. "ordinary" restores it."""
-        ...
-
-    async def has_written_to_disk(self, node: str) -> bool:
-        """Return whether any process on the node has written to the `data` directory, or True if unknown.
-
-        Disk faults affect only that directory, so they have no effect on a system that writes elsewhere.
-        """
-        ...
-
-    async def inject_bit_rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
-        """Simulate bit rot: corrupt data that the node has already synced to its disk.
-
-        `record` is the type of data to corrupt, as the system under test names it, or "any". Some worlds do
-        not know which files hold that data. They choose among `files`, which are glob patterns relative to
-        the `data` directory. Returns a description of the damage, or None if there is no such data.
-        """
-        ...
-
-    async def inject_misdirected_write(
-        self, node: str, record: str, files: Sequence[str] = ("**",)
-    ) -> str | None:
-        """Simulate a write that went to the wrong place: move one sector of synced data on top of another.
-
-        Returns a description of the damage, or None if there is too little data. `record` and `files` select
-        the data, as for `inject_bit_rot`.
-        """
-        ...
-
-    async def connect(
-        self, factory: Callable[[], asyncio.Protocol], node: str, port: int
-    ) -> tuple[asyncio.Transport, asyncio.Protocol]:
-        """Open a TCP connection from the harness to a port of the node. Network faults do not affect it.
-
-        Like `loop.create_connection`, returns the transport and the protocol that `factory` created. Raises
-        OSError if connecting fails, and ConnectionRefusedError if nothing listens. There is no timeout.
-        """
-        ...
-
-    async def create_client_in_network(
-        self, factory: Callable[..., Any], *arguments: Any, at: str | None = None
-    ) -> Any:
-        """Create the client `factory(*arguments)` inside the cluster's network, and return a proxy for it.
-
-        Use this for client libraries that open their own sockets. Inside the network, both `address` and the
-        addresses that the system advertises are reachable. Network faults do not affect the client, unless
-        `at` names a node, whose links the client then shares.
-
-        Every public method of the proxy is a coroutine function, even if the client's method blocks.
-        `factory` must be an importable class or function, and arguments and results must be picklable. The
-        client's Refused and Indeterminate exceptions propagate; any other exception becomes `ClientError`.
-        """
-        ...
-
-    def on_exit(self, callback: Callable[[Exit], None]) -> None:
-        """Register a callback to run on the event loop whenever a node's process exits.
-
-        The callback receives the `Exit` record, which is also added to `exits`.
-        """
-        ...
-
-    def on_violation(self, callback: Callable[[str], None]) -> None:
-        """Register a callback to run when the world detects that the system has violated an invariant.
-
-        The callback receives a description of the violation. Only the simulator detects violations. After the
-        first one, it freezes all processes.
-        """
-        ...
-
-    async def close(self) -> None:
-        """Kill all processes and release everything that the cluster created. Idempotent."""
-        ...
-
-
-@runtime_checkable
-class ClusterWithShell(Protocol, metaclass=KeepsOldNames):
-    """A cluster on whose nodes the user can open a shell."""
-
-    def build_shell_command(self, node: str) -> str:
-        """Return a command line that opens a shell on the node. To run another program, replace the final
-        `sh`."""
-        ...
-
-
-@runtime_checkable
-class FaultVerifyingCluster(Protocol):
-    """A cluster that lets the harness verify that an injected fault took effect (`harness.run.audit`).
-
-    It can send test datagrams over its links, and report whether a process is paused.
-    """
-
-    async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
-        """Send `count` datagrams, marked with `token`, over each link. Raises InjectionError on failure."""
-        ...
-
-    async def receive_probes(self, token: str) -> Mapping[Link, int]:
-        """Return, per link, how many datagrams marked with `token` have arrived since the last call.
-
-        Links on which none arrived are left out.
-        """
-        ...
-
-    async def is_paused(self, node: str) -> bool | None:
-        """Return whether the node's process is stopped, or None if that cannot be determined."""
-        ...
-
-
-@runtime_checkable
-class SyscallFaultCluster(Protocol):
-    """A cluster that can delay or fail a system call on a node's file, or kill the node at that call.
-
-    Only files in the node's `data` directory are affected. The cluster watches the calls of each node's main
-    process and its descendants. Each kind of call, such as "sync", needs its own capability
-    (`file_calls.CAPABILITY_BY_CALL`).
-    """
-
-    async def count_file_calls(self, node: str) -> Sequence[FileCallCount]:
-        """Return how often the node has made each intercepted system call, for each file name pattern.
-
-        A pattern, such as "wal/#.log", stands for all paths that differ only in their numbers.
-        """
-        ...
-
-    async def arm_syscall_fault(self, node: str, fault: SyscallFault) -> None:
-        """Arm a system call fault on the node. A node has one such fault, which fires at most once.
-
-        If the node is down, the fault is armed at its next start. An exit that the fault causes is not
-        reported as a crash. Pausing the node, or reading or setting its clock, releases a delayed call early.
-        Raises InjectionError if the cluster does not watch this system call.
-        """
-        ...
-
-    async def disarm_syscall_fault(self, node: str) -> Mapping[str, Any] | None:
-        """Disarm the node's system call fault, and release the call that it is delaying, if any.
-
-        Returns None if the fault never fired. Otherwise returns a report with the keys `syscall`, `path` (the
-        file) and `after` (seconds from arming to firing). The report also has `held` (seconds) if the call
-        was delayed, and `killed` if the fault killed the node.
-        """
-        ...
-
-    def has_syscall_fault(self, node: str) -> bool:
-        """Return whether a system call fault was armed on the node, and has not been disarmed since.
-
-        The result stays true after the fault has fired. `kill`, `stop` and `power_off` disarm the fault. If
-        other code takes the node down with one of them, the nemesis that armed the fault therefore gets False
-        here, and leaves the restart to that code.
-        """
-        ...
-
-
-@runtime_checkable
-class ClusterOfExistingNodes(Protocol):
-    """A cluster of existing nodes on which the system was already running before the run.
-
-    The harness does not install, start or bootstrap the system, and `start` does nothing. Closing the cluster
-    restores the nodes to the state in which they were found.
-    """
-
-    run_name: str
-    """A name that is unique to this run."""
-
-    async def start_again(self, node: str) -> None:
-        """Restart the node with its original command, unless it is running. Raises SetupError on failure."""
-        ...
-
-
-@runtime_checkable
-class ClusterOfContainers(Protocol):
-    """A cluster of existing nodes that can tell how another tool has configured them."""
-
-    async def read_variable(self, node: str, name: str) -> str | None:
-        """Return the value of one of the node's environment variables, or None if it is unset or empty."""
-        ...
-
-    async def await_port(self, node: str, usual_port: int, timeout: float) -> str | None:
-        """Wait until the node listens on a port. Return None if it does, and else say where it listens."""
-        ...
-
-
-@runtime_checkable
-class ClusterWithAssertions(Protocol):
-    """A cluster that collects the output of the Antithesis SDKs in its nodes' processes."""
-
-    def enable_assertions(self) -> None:
-        """Give each process that starts from now on a file for its assertions. Raises SetupError."""
-        ...
-
-    async def read_assertion_output(self, node: str) -> Sequence[bytes]:
-        """Return the contents of the node's files, including those of processes that were killed."""
-        ...
-
-
-class BaseCluster(metaclass=KeepsOldNames):
-    """A base class for clusters that support only some capabilities.
-
-    Each optional fault method raises InjectionError until a subclass overrides it. `wipe` and
-    `swap_disks_of_nodes` are implemented with shell commands, and `get_python_command` returns the harness's
-    own interpreter.
-    """
-
-    def get_python_command(self, node: str) -> Sequence[str]:
-        return [sys.executable]
-
-    async def create_client_in_network(
-        self, factory: Callable[..., Any], *arguments: Any, at: str | None = None
-    ) -> Any:
-        raise SetupError(f"{type(self).__name__} cannot {CAPABILITIES['clients']}")
-
-    async def wipe(self, node: str) -> None:
-        cluster = cast(Cluster, self)
-        empty = ["sh", "-c", 'rm -rf -- "$0" && mkdir "$0"', f"{cluster.get_home_directory(node)}/data"]
-        (await cluster.run(node, empty)).check()
-
-    async def swap_disks_of_nodes(self, node: str, other: str) -> None:
-        cluster = cast(Cluster, self)
-        packed = {}
-        for one in (node, other):
-            packing = await cluster.run(
-                one, ["tar", "--create", f"--directory={cluster.get_home_directory(one)}", "data"]
-            )
-            packed[one] = packing.check().stdout
-        for one, content in ((node, packed[other]), (other, packed[node])):
-            await cluster.write(one, "moved.tar", content)
-            unpack = 'cd "$0" && mkdir moved && tar --extract --directory=moved --file=moved.tar'
-            (await cluster.run(one, ["sh", "-c", unpack, cluster.get_home_directory(one)])).check()
-        for one in (node, other):  # only after both copies exist, so that neither can be lost
-            replace = 'cd "$0" && rm -rf data && mv moved/data data && rm -r moved moved.tar'
-            (await cluster.run(one, ["sh", "-c", replace, cluster.get_home_directory(one)])).check()
-
-    def on_violation(self, callback: Callable[[str], None]) -> None:
-        """Ignore the callback: this world does not check invariants."""
-
-    async def power_off(self, node: str) -> None:
-        raise make_unsupported_error(self, "power")
-
-    async def set_crash_point(
-        self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
-    ) -> None:
-        raise make_unsupported_error(self, "flush trap" if record == "any" else "crash point")
-
-    async def clear_crash_points(self, node: str) -> None:
-        """Do nothing: this world has no crash points."""
-
-    async def shape(self, links: Mapping[Link, Shape]) -> None:
-        raise make_unsupported_error(self, "loss", "duplication", "delay")
-
-    async def reset_tcp_connections(self, links: Iterable[Link]) -> int:
-        raise make_unsupported_error(self, "resets")
-
-    async def apply_resource_limits(self, node: str, scarcity: ResourceLimits) -> None:
-        raise make_unsupported_error(self, "little processor", "little memory", "few descriptors")
-
-    async def set_clock(self, node: str, skew: Skew) -> None:
-        raise make_unsupported_error(self, "clock offset", "clock rate")
-
-    async def read_clock(self, node: str) -> float | None:
-        raise make_unsupported_error(self, "clock reading")
-
-    async def set_disk_condition(self, node: str, condition: DiskCondition) -> None:
-        raise make_unsupported_error(
-            self, "slow disk", "stalled disk", "full disk", "failing disk", "read-only disk"
-        )
-
-    async def has_written_to_disk(self, node: str) -> bool:
-        return True
-
-    async def inject_bit_rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
-        raise make_unsupported_error(self, "rotten disk")
-
-    async def inject_misdirected_write(
-        self, node: str, record: str, files: Sequence[str] = ("**",)
-    ) -> str | None:
-        raise make_unsupported_error(self, "misdirected disk")
-
-
-def make_unsupported_error(cluster: object, *capabilities: str) -> InjectionError:
-    """Return an InjectionError saying that `cluster` does not support the given capabilities."""
-    return InjectionError(
-        f"{type(cluster).__name__} cannot {', '.join(CAPABILITIES[one] for one in capabilities)}"
-    )
-
-
-@runtime_checkable
-class CleanableWorld(Protocol):
-    """A world that can remove the leftovers of runs that were killed."""
-
-    def clean(self) -> Iterator[str]:
-        """Remove the leftovers of killed runs, and nothing else. Yield a description of each.
-
-        Raises SetupError if the world cannot search for leftovers.
-        """
-        ...
-
-
-@runtime_checkable
-class ConfigurableWorld(Protocol, metaclass=KeepsOldNames):
-    """A world that takes command-line options, and reports the progress of slow steps such as builds."""
-
-    options: dict[str, str | None]
-    """The world's options by name. An option that was not given is None."""
-    tell: Callable[[str], None]
-    """The callback for progress messages. It may be called from any thread."""
-
-    def list_configured_hosts(self) -> Sequence[str] | None:
-        """Return the hosts or containers that the options name, in node order.
-
-        Returns None if the world can create any number of nodes. Raises SetupError for invalid options.
-        """
-        ...
-
-
-@runtime_checkable
-class WorldWithHostSpecificCapabilities(Protocol, metaclass=KeepsOldNames):
-    """A world whose capabilities depend on the hosts or containers that it is given."""
-
-    def detect_extra_capabilities(self) -> frozenset[str]:
-        """Return the capabilities that this world has on the configured hosts, beyond `World.capabilities`.
-
-        A capability counts only if every host supports it. The first call tests the hosts, and raises
-        SetupError if they are unreachable.
-        """
-        ...
-
-    def explain_missing_capabilities(self) -> Mapping[str, str]:
-        """Return the capabilities that the configured hosts lack, each with a message on why and how to fix
-        it.
-
-        Raises SetupError if the hosts are unreachable.
-        """
-        ...
-
-
-@runtime_checkable
-class WorldWithLazyFaultSetup(Protocol):
-    """A world that sets up an expensive feature, such as disk faults, only if the run will use it.
-
-    Before it opens a cluster, the harness sets the attribute `needed` to the capabilities that the run will
-    use.
-    """
-
-    needed: frozenset[str]
-    """The capabilities that the nemesis will use on the next cluster."""
-
-
-@runtime_checkable
-class PackageInstallingWorld(Protocol):
-    """A world whose nodes do not share the harness's file system, and so need Python packages installed.
-
-    Before it opens a cluster, the harness sets the attribute `packages` to the packages to install.
-    """
-
-    packages: tuple[str, ...]
-    """Import names of the packages that the next cluster's `get_python_command` can import, with their
-    dependencies."""
-
-
-@runtime_checkable
-class TrafficShapingWorld(Protocol, metaclass=KeepsOldNames):
-    """A world that can delay or drop packets, and can report which mechanism it uses to do so.
-
-    The mechanism depends on what the nodes' kernels support.
-    """
-
-    def get_traffic_shaper_name(self) -> str:
-        """Return the name of the mechanism that this world uses to delay and drop packets.
-
-        The result is "netem", or else names the fallback and says why it is needed. The nodes' kernels are
-        probed on the first call. Raises SetupError if they are unreachable.
-        """
-        ...
-
-
-@runtime_checkable
-class WorldWithExistingNodes(Protocol):
-    """A world that can use existing nodes, on which the system is already running, instead of creating them.
-
-    Its clusters then implement `ClusterOfExistingNodes`.
-    """
-
-    adopts: bool
-    """Whether the world is configured to adopt existing nodes."""
-
-
-class SystemOptions(Protocol):
-    """The part of `systems.Options` that a world needs if it starts the system itself, as Compose does."""
-
-    @property
-    def extra(self) -> Mapping[str, str] | None: ...
-    @property
-    def client(self) -> Sequence[str] | None: ...
-    @property
-    def assertions(self) -> bool: ...
-
-
-@runtime_checkable
-class WorldWithSystemOptions(Protocol):
-    """A world whose clusters depend on the run's options. The harness sets them before it opens a cluster."""
-
-    system_options: SystemOptions | None
-
-
-class World(Protocol, metaclass=KeepsOldNames):
-    """An environment in which clusters run, such as network namespaces, Docker or the simulator.
-
-    The user selects a world by name, or as `module:Class`. Its constructor must take no arguments.
-    """
-
-    name: str
-    """The name by which the world is selected and reported."""
-    capabilities: frozenset[str]
-    """The keys of `CAPABILITIES` that the world's clusters support, known before one is opened."""
-    foreign: bool = False
-    """Whether the nodes have their own file system, so that this machine's programs are not available
-    there."""
-
-    def find_setup_problem(self) -> str | None:
-        """Return why the world cannot work on this machine, with the remedy, or None if it can."""
-        ...
-
-    def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
-        """Run `main` on the kind of event loop that this world's clusters need, and return its result."""
-        ...
-
-    async def open(self, nodes: tuple[str, ...], directory: Path, seed: int) -> Cluster:
-        """Create a cluster with the given nodes. Raises SetupError on failure.
-
-        Each node's files and log go in `directory/<node>`. `seed` determines the world's own random choices,
-        if it makes any.
-        """
-        ...
-
+from splitbrain.harness.errors import ClientError
+from splitbrain.harness.worlds.base_cluster import BaseCluster, make_unsupported_error
+from splitbrain.harness.worlds.capabilities import CAPABILITIES
+from splitbrain.harness.worlds.cluster import (
+    ASSERTIONS_VARIABLE,
+    DEFAULT_PACKAGES,
+    Cluster,
+    ClusterOfContainers,
+    ClusterOfExistingNodes,
+    ClusterWithAssertions,
+    ClusterWithShell,
+    CommandResult,
+    CrashStep,
+    DiskCondition,
+    Exit,
+    FaultVerifyingCluster,
+    Link,
+    SyscallFaultCluster,
+)
+from splitbrain.harness.worlds.errors import InjectionError, SetupError, WorldError
+from splitbrain.harness.worlds.resources import NO_LIMITS, ResourceLimits
+from splitbrain.harness.worlds.shapes import ORDINARY, Shape
+from splitbrain.harness.worlds.skew import NO_SKEW, Skew
+from splitbrain.harness.worlds.world import (
+    CleanableWorld,
+    ConfigurableWorld,
+    PackageInstallingWorld,
+    SystemOptions,
+    TrafficShapingWorld,
+    World,
+    WorldWithExistingNodes,
+    WorldWithHostSpecificCapabilities,
+    WorldWithLazyFaultSetup,
+    WorldWithSystemOptions,
+)
+
+__all__ = [
+    "ASSERTIONS_VARIABLE",
+    "CAPABILITIES",
+    "DEFAULT_PACKAGES",
+    "NO_LIMITS",
+    "NO_SKEW",
+    "ORDINARY",
+    "PLENTY",
+    "RIGHT",
+    "BaseCluster",
+    "CleanableWorld",
+    "ClientError",
+    "Cluster",
+    "ClusterOfContainers",
+    "ClusterOfExistingNodes",
+    "ClusterWithAssertions",
+    "ClusterWithShell",
+    "CommandResult",
+    "Completed",
+    "ConfigurableWorld",
+    "CrashStep",
+    "Delivering",
+    "DiskCondition",
+    "Exit",
+    "FaultVerifyingCluster",
+    "InjectionError",
+    "Limited",
+    "Link",
+    "PackageInstallingWorld",
+    "ResourceLimits",
+    "Scarcity",
+    "SetupError",
+    "Shape",
+    "Skew",
+    "SyscallFaultCluster",
+    "SystemOptions",
+    "TrafficShapingWorld",
+    "Varied",
+    "World",
+    "WorldError",
+    "WorldWithExistingNodes",
+    "WorldWithHostSpecificCapabilities",
+    "WorldWithLazyFaultSetup",
+    "WorldWithSystemOptions",
+    "cannot",
+    "make_unsupported_error",
+]
 
 # The names of earlier releases.
 Limited = BaseCluster

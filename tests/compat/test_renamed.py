@@ -204,7 +204,7 @@ def make_old_duck(cls, renamed):
 
 OldSystem = make_old_duck(Memory, RENAMED["harness.systems.System"])
 OldWorkload = make_old_duck(Register, RENAMED["harness.test.Workload"])
-OldWorld = make_old_duck(MemoryWorld, RENAMED["harness.worlds.World"])
+OldWorld = make_old_duck(MemoryWorld, RENAMED["harness.worlds.world.World"])
 
 
 def test_a_stored_run_may_name_a_duck_typed_class():

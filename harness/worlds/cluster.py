@@ -1,0 +1,446 @@
+"""The `Cluster` protocol, and the optional features of clusters."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal, Protocol, runtime_checkable
+
+from splitbrain._compat.renamed import KeepsOldNames
+from splitbrain.harness.worlds.errors import SetupError
+from splitbrain.harness.worlds.file_calls import FileCallCount, SyscallFault
+from splitbrain.harness.worlds.resources import ResourceLimits
+from splitbrain.harness.worlds.shapes import Shape
+from splitbrain.harness.worlds.skew import Skew
+
+if TYPE_CHECKING:
+    import asyncio  # not imported at run time, because every node's init imports this module
+
+
+Link = tuple[str, str]
+"""A directed link between two nodes: (sender, receiver)."""
+
+ASSERTIONS_VARIABLE = "ANTITHESIS_SDK_LOCAL_OUTPUT"
+"""The environment variable that names the file into which an Antithesis SDK writes its assertions."""
+
+DEFAULT_PACKAGES = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop")
+"""The Python packages that `Cluster.get_python_command` can import if the system declares none of its own."""
+
+
+@dataclass(frozen=True, slots=True)
+class CommandResult:
+    """The exit code and output of a command that `Cluster.run` ran. `returncode` is -N after signal N."""
+
+    returncode: int
+    stdout: bytes
+    stderr: bytes
+
+    def check(self) -> CommandResult:
+        """Return self if the command succeeded. Otherwise raise SetupError with its exit status and
+        output."""
+        if self.returncode:
+            output = (self.stderr or self.stdout).decode(errors="replace").strip()
+            raise SetupError(f"exit status {self.returncode}: {output}")
+        return self
+
+
+@dataclass(frozen=True, slots=True)
+class Exit:
+    """A record of the exit of a node's process."""
+
+    node: str
+    status: str
+    """How the process exited, such as "exit status 1" or "killed by SIGSEGV"."""
+    expected: bool
+    """Whether the harness caused the exit, for example with `Cluster.kill` or `Cluster.stop`."""
+    lost: bool = False
+    """Whether the harness lost contact with the node, so that the state of the process is unknown."""
+
+
+DiskCondition = Literal["ordinary", "slow", "stalled", "full", "failing", "read-only"]
+
+CrashStep = Literal["written", "synced", "sent"]
+"""The step of persisting a record at which a crash point cuts the power.
+
+- "written": the kernel has the bytes, but may still lose them.
+- "synced": the bytes are durable, but the sync has not returned to the process.
+- "sent": the sync has returned, and the process has sent the messages that waited for it.
+"""
+
+
+class Cluster(Protocol, metaclass=KeepsOldNames):
+    """The nodes of one run, with the operations to control them and to inject faults.
+
+    Each node has an address, a home directory, a log, and at most one main process, which `start` starts.
+    A system adapter typically uses a cluster like this:
+
+        await cluster.write(node, "server.conf", f"bind {cluster.address(node)}".encode())
+        await cluster.start(node, ["server", f"{cluster.get_home_directory(node)}/server.conf"], env={})
+
+    A fault method raises InjectionError if `capabilities` lacks the fault. Every world implements this
+    protocol, and `splitbrain.harness.worlds.conformance` tests an implementation.
+    """
+
+    nodes: tuple[str, ...]
+    """The node names: n1, n2, ..."""
+    capabilities: frozenset[str]
+    """The keys of `CAPABILITIES` that this cluster supports."""
+    exits: list[Exit]
+    """Every exit of a node's process so far, oldest first."""
+
+    def address(self, node: str) -> str:
+        """Return the node's IPv4 address in the cluster's network.
+
+        Use it in the system's configuration and in programs that run inside the cluster. The harness's own
+        process cannot reach the node at this address; it must use `connect` or `create_client_in_network`.
+        """
+        ...
+
+    def get_home_directory(self, node: str) -> str:
+        """Return the path of the node's home directory, as seen on the node.
+
+        Its contents survive a kill. It has a subdirectory `data` from the start, to which disk faults apply.
+        """
+        ...
+
+    def get_python_command(self, node: str) -> Sequence[str]:
+        """Return the command that runs Python on the node.
+
+        That Python can import splitbrain, and the packages that the system under test lists in its
+        `packages`.
+        """
+        ...
+
+    async def write(self, node: str, name: str, data: bytes) -> None:
+        """Write `data` to the file `name` in the node's home directory. The node's process need not be
+        running."""
+        ...
+
+    async def read(self, node: str, name: str) -> bytes:
+        """Return the contents of the file `name` in the node's home directory.
+
+        Raises FileNotFoundError if the file does not exist.
+        """
+        ...
+
+    def get_log_path(self, node: str) -> Path:
+        """Return the path, on the harness's machine, of the file that collects the output of the node's
+        process.
+
+        A process's output is complete by the time its exit is reported. Until then the file may lag behind.
+        """
+        ...
+
+    async def start(
+        self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
+    ) -> None:
+        """Start the node's main process.
+
+        Its environment is the harness's own, plus `env`. Anything that an earlier process left running on the
+        node is killed first. Output is appended to the node's log. If `user` is given, the process runs as
+        that user, who also becomes the owner of the home directory. The default is root, in worlds that have
+        users.
+
+        Raises SetupError if the program does not exist, or if the node's process is already running.
+        """
+        ...
+
+    async def stop(self, node: str, timeout: float = 10.0) -> None:
+        """Send SIGTERM to the node's process and wait up to `timeout` seconds, then `kill` whatever
+        remains."""
+        ...
+
+    async def kill(self, node: str) -> None:
+        """Send SIGKILL to the node's process and all its descendants, and wait until they have exited.
+
+        Does nothing if no process is running.
+        """
+        ...
+
+    async def pause(self, node: str) -> None:
+        """Send SIGSTOP to the node's process and all its descendants, and wait until they have stopped.
+
+        Raises InjectionError if the node's process is not running.
+        """
+        ...
+
+    async def resume(self, node: str) -> None:
+        """Send SIGCONT to all paused processes on the node, if there are any."""
+        ...
+
+    def is_process_running(self, node: str) -> bool:
+        """Return whether the node's process exists. A paused process counts as running."""
+        ...
+
+    async def run(
+        self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
+    ) -> CommandResult:
+        """Run a command on the node and wait for it to exit. The node's process need not be running.
+
+        Raises SetupError if the program does not exist. After `timeout` seconds, kills the command and raises
+        TimeoutError. `kill` also kills running commands.
+        """
+        ...
+
+    async def cut(self, links: Iterable[Link]) -> None:
+        """Drop all packets on the given directed links, and heal all other links, in one atomic step.
+
+        `cut([("n1", "n2")])` blocks one direction only, and `cut([])` heals the network.
+        """
+        ...
+
+    async def power_off(self, node: str) -> None:
+        """Cut the node's power: all its processes die at once, and unsynced writes are lost or torn.
+
+        `start` powers the node on again. Does nothing if the node is already down.
+        """
+        ...
+
+    async def set_crash_point(
+        self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
+    ) -> None:
+        """Set a crash point: cut the node's power at an exact moment while it writes data to its disk.
+
+        `step` is the moment, such as "synced" (right after the sync). `record` restricts the crash point to
+        one type of data, as the system under test names it; "any" matches all data. The callback `sprung` is
+        called after the power was cut. The crash point is removed when the node's current process exits.
+        """
+        ...
+
+    async def clear_crash_points(self, node: str) -> None:
+        """Remove the crash points that `set_crash_point` has set on the node."""
+        ...
+
+    async def shape(self, links: Mapping[Link, Shape]) -> None:
+        """Make the given directed links lose, delay or otherwise impair packets, and restore all other links.
+
+        `links` maps each link to its impairments. Raises InjectionError if the cluster does not support one
+        of them (see `Shape.list_required_capabilities`).
+        """
+        ...
+
+    async def reset_tcp_connections(self, links: Iterable[Link]) -> int:
+        """Reset the established TCP connections between the given pairs of nodes, and return their number.
+
+        Both ends notice the reset at once. New connections are not affected.
+        """
+        ...
+
+    async def apply_resource_limits(self, node: str, scarcity: ResourceLimits) -> None:
+        """Apply resource limits to the processes that are running on the node. `NO_LIMITS` removes the
+        limits."""
+        ...
+
+    async def set_clock(self, node: str, skew: Skew) -> None:
+        """Skew the clocks of all processes on the node, including future ones. `NO_SKEW` removes the skew."""
+        ...
+
+    async def read_clock(self, node: str) -> float | None:
+        """Return how many seconds the wall clock of the node's process is ahead of the harness's.
+
+        Returns None if the process is not running or is paused.
+        """
+        ...
+
+    async def wipe(self, node: str) -> None:
+        """Empty the node's `data` directory, as if its disk was lost. The node's process must not be
+        running."""
+        ...
+
+    async def swap_disks_of_nodes(self, node: str, other: str) -> None:
+        """Swap the `data` directories of two nodes, as if their disks were swapped. Both must be stopped."""
+        ...
+
+    async def set_disk_condition(self, node: str, condition: DiskCondition) -> None:
+        """Make the node's disk slow, stalled, full, failing or read-only. "ordinary" restores it."""
+        ...
+
+    async def has_written_to_disk(self, node: str) -> bool:
+        """Return whether any process on the node has written to the `data` directory, or True if unknown.
+
+        Disk faults affect only that directory, so they have no effect on a system that writes elsewhere.
+        """
+        ...
+
+    async def inject_bit_rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
+        """Simulate bit rot: corrupt data that the node has already synced to its disk.
+
+        `record` is the type of data to corrupt, as the system under test names it, or "any". Some worlds do
+        not know which files hold that data. They choose among `files`, which are glob patterns relative to
+        the `data` directory. Returns a description of the damage, or None if there is no such data.
+        """
+        ...
+
+    async def inject_misdirected_write(
+        self, node: str, record: str, files: Sequence[str] = ("**",)
+    ) -> str | None:
+        """Simulate a write that went to the wrong place: move one sector of synced data on top of another.
+
+        Returns a description of the damage, or None if there is too little data. `record` and `files` select
+        the data, as for `inject_bit_rot`.
+        """
+        ...
+
+    async def connect(
+        self, factory: Callable[[], asyncio.Protocol], node: str, port: int
+    ) -> tuple[asyncio.Transport, asyncio.Protocol]:
+        """Open a TCP connection from the harness to a port of the node. Network faults do not affect it.
+
+        Like `loop.create_connection`, returns the transport and the protocol that `factory` created. Raises
+        OSError if connecting fails, and ConnectionRefusedError if nothing listens. There is no timeout.
+        """
+        ...
+
+    async def create_client_in_network(
+        self, factory: Callable[..., Any], *arguments: Any, at: str | None = None
+    ) -> Any:
+        """Create the client `factory(*arguments)` inside the cluster's network, and return a proxy for it.
+
+        Use this for client libraries that open their own sockets. Inside the network, both `address` and the
+        addresses that the system advertises are reachable. Network faults do not affect the client, unless
+        `at` names a node, whose links the client then shares.
+
+        Every public method of the proxy is a coroutine function, even if the client's method blocks.
+        `factory` must be an importable class or function, and arguments and results must be picklable. The
+        client's Refused and Indeterminate exceptions propagate; any other exception becomes `ClientError`.
+        """
+        ...
+
+    def on_exit(self, callback: Callable[[Exit], None]) -> None:
+        """Register a callback to run on the event loop whenever a node's process exits.
+
+        The callback receives the `Exit` record, which is also added to `exits`.
+        """
+        ...
+
+    def on_violation(self, callback: Callable[[str], None]) -> None:
+        """Register a callback to run when the world detects that the system has violated an invariant.
+
+        The callback receives a description of the violation. Only the simulator detects violations. After the
+        first one, it freezes all processes.
+        """
+        ...
+
+    async def close(self) -> None:
+        """Kill all processes and release everything that the cluster created. Idempotent."""
+        ...
+
+
+@runtime_checkable
+class ClusterWithShell(Protocol, metaclass=KeepsOldNames):
+    """A cluster on whose nodes the user can open a shell."""
+
+    def build_shell_command(self, node: str) -> str:
+        """Return a command line that opens a shell on the node. To run another program, replace the final
+        `sh`."""
+        ...
+
+
+@runtime_checkable
+class FaultVerifyingCluster(Protocol):
+    """A cluster that lets the harness verify that an injected fault took effect (`harness.run.audit`).
+
+    It can send test datagrams over its links, and report whether a process is paused.
+    """
+
+    async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
+        """Send `count` datagrams, marked with `token`, over each link. Raises InjectionError on failure."""
+        ...
+
+    async def receive_probes(self, token: str) -> Mapping[Link, int]:
+        """Return, per link, how many datagrams marked with `token` have arrived since the last call.
+
+        Links on which none arrived are left out.
+        """
+        ...
+
+    async def is_paused(self, node: str) -> bool | None:
+        """Return whether the node's process is stopped, or None if that cannot be determined."""
+        ...
+
+
+@runtime_checkable
+class SyscallFaultCluster(Protocol):
+    """A cluster that can delay or fail a system call on a node's file, or kill the node at that call.
+
+    Only files in the node's `data` directory are affected. The cluster watches the calls of each node's main
+    process and its descendants. Each kind of call, such as "sync", needs its own capability
+    (`file_calls.CAPABILITY_BY_CALL`).
+    """
+
+    async def count_file_calls(self, node: str) -> Sequence[FileCallCount]:
+        """Return how often the node has made each intercepted system call, for each file name pattern.
+
+        A pattern, such as "wal/#.log", stands for all paths that differ only in their numbers.
+        """
+        ...
+
+    async def arm_syscall_fault(self, node: str, fault: SyscallFault) -> None:
+        """Arm a system call fault on the node. A node has one such fault, which fires at most once.
+
+        If the node is down, the fault is armed at its next start. An exit that the fault causes is not
+        reported as a crash. Pausing the node, or reading or setting its clock, releases a delayed call early.
+        Raises InjectionError if the cluster does not watch this system call.
+        """
+        ...
+
+    async def disarm_syscall_fault(self, node: str) -> Mapping[str, Any] | None:
+        """Disarm the node's system call fault, and release the call that it is delaying, if any.
+
+        Returns None if the fault never fired. Otherwise returns a report with the keys `syscall`, `path` (the
+        file) and `after` (seconds from arming to firing). The report also has `held` (seconds) if the call
+        was delayed, and `killed` if the fault killed the node.
+        """
+        ...
+
+    def has_syscall_fault(self, node: str) -> bool:
+        """Return whether a system call fault was armed on the node, and has not been disarmed since.
+
+        The result stays true after the fault has fired. `kill`, `stop` and `power_off` disarm the fault. If
+        other code takes the node down with one of them, the nemesis that armed the fault therefore gets False
+        here, and leaves the restart to that code.
+        """
+        ...
+
+
+@runtime_checkable
+class ClusterOfExistingNodes(Protocol):
+    """A cluster of existing nodes on which the system was already running before the run.
+
+    The harness does not install, start or bootstrap the system, and `start` does nothing. Closing the cluster
+    restores the nodes to the state in which they were found.
+    """
+
+    run_name: str
+    """A name that is unique to this run."""
+
+    async def start_again(self, node: str) -> None:
+        """Restart the node with its original command, unless it is running. Raises SetupError on failure."""
+        ...
+
+
+@runtime_checkable
+class ClusterOfContainers(Protocol):
+    """A cluster of existing nodes that can tell how another tool has configured them."""
+
+    async def read_variable(self, node: str, name: str) -> str | None:
+        """Return the value of one of the node's environment variables, or None if it is unset or empty."""
+        ...
+
+    async def await_port(self, node: str, usual_port: int, timeout: float) -> str | None:
+        """Wait until the node listens on a port. Return None if it does, and else say where it listens."""
+        ...
+
+
+@runtime_checkable
+class ClusterWithAssertions(Protocol):
+    """A cluster that collects the output of the Antithesis SDKs in its nodes' processes."""
+
+    def enable_assertions(self) -> None:
+        """Give each process that starts from now on a file for its assertions. Raises SetupError."""
+        ...
+
+    async def read_assertion_output(self, node: str) -> Sequence[bytes]:
+        """Return the contents of the node's files, including those of processes that were killed."""
+        ...
