@@ -196,6 +196,8 @@ class _InitProcess:
             self.exit()  # the harness is gone
 
     def exit(self) -> NoReturn:
+        if self._syscalls is not None:
+            self._syscalls.kill_processes_before_exit()
         if self._faults is not None:
             self._faults.heal()
         os._exit(0)

@@ -231,6 +231,16 @@ class SyscallSupervisor:
         with self._lock:
             return [FileCallCount(*key, *counts) for key, counts in sorted(self._counts.items())]
 
+    def kill_processes_before_exit(self) -> None:
+        """Kill the node's processes. The init must call this before it exits.
+
+        The kernel would kill them too, but only after it has closed the listener. Meanwhile, their watched
+        calls would fail with ENOSYS, and they would log errors that no fault explains.
+        """
+        if os.getpid() == 1:  # any other process would signal the whole machine
+            with suppress(ProcessLookupError):
+                os.kill(-1, signal.SIGKILL)
+
     # --- The thread
 
     def _serve(self) -> None:
@@ -242,6 +252,7 @@ class SyscallSupervisor:
         except BaseException:
             # Without answers the node would hang, and the system under test would get the blame.
             traceback.print_exc()
+            self.kill_processes_before_exit()
             os._exit(1)
 
     def _handle_events(self, poll: select.poll) -> None:

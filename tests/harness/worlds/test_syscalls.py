@@ -119,6 +119,38 @@ def test_only_the_calls_that_the_run_needs_are_watched(
     asyncio.run(scenario())
 
 
+BUSY_WRITERS = """
+import os
+file = os.open("data/file", os.O_WRONLY | os.O_CREAT)
+os.fork(), os.fork()
+while True:
+    try:
+        os.pwrite(file, b"a", 0)
+    except OSError as error:
+        os.write(2, error.strerror.encode())
+"""
+
+
+@pytest.mark.parametrize("attempt", range(10))
+@pytest.mark.nightly(keep=1)
+def test_no_watched_call_fails_while_the_cluster_closes(attempt: int, tmp_path: Path) -> None:
+    nodes = ("n1", "n2", "n3")
+
+    async def scenario() -> None:
+        cluster = await make_world(SYSCALL_CAPABILITIES).open(nodes, tmp_path)
+        try:
+            for node in nodes:
+                await cluster.start(node, [*cluster.get_python_command(node), "-S", "-c", BUSY_WRITERS], {})
+            async with asyncio.timeout(60):
+                while not all([await cluster.count_file_calls(node) for node in nodes]):  # noqa: ASYNC110
+                    await asyncio.sleep(0.01)
+        finally:
+            await cluster.close()
+
+    asyncio.run(scenario())
+    assert [log.read_text()[:100] for log in tmp_path.rglob("log")] == [""] * len(nodes)
+
+
 def test_kill_9_of_the_harness_leaves_no_held_process(marked_harness: Callable[..., Any]) -> None:
     require_syscall_faults()
     harness = marked_harness("write trap")
