@@ -4,8 +4,9 @@ Rules
 -----
 1. The sentences state what happened in which order. They never name a cause.
 2. The faults nearest in time come first. If none had touched the node of the wrong event, they say so.
-3. An operation's node is the node of its client. If clients choose their servers, no node is said to answer.
-4. The failure in the headline comes first, even if a lesser one happened earlier.
+3. An operation goes "via" the node of its client, which may only have forwarded it (`involved_nodes`).
+4. The failure in the headline comes first, even if a lesser one showed earlier.
+5. Only an event that is wrong in itself is called wrong. A write that is lost later is not.
 """
 
 from __future__ import annotations
@@ -15,11 +16,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import NamedTuple
 
-from splitbrain.harness.history import History, Op
-from splitbrain.harness.report import leaders, log_events, run_files, run_logs
+from splitbrain.harness.history import Op
+from splitbrain.harness.report import involved_nodes, leaders, log_events, run_files, run_logs
 from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
-from splitbrain.harness.report.findings import Finding, locate_failures
+from splitbrain.harness.report.findings import ANOMALY, WRONG_EVENT, Finding, locate_failures
 from splitbrain.harness.report.formatting import format_duration, format_nodes, format_seconds, format_value
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
@@ -33,7 +35,6 @@ GROUPS_MAX = 12
 _FAULTS_MAX = 3
 """The number of faults that one sentence names."""
 _NO_FAULT = "No fault was injected in this run."
-_AT_THAT_TIME = "At that time"
 _CLIENT_ACTIONS = ("compact",)
 """The operator actions that workloads run as client operations."""
 
@@ -42,7 +43,7 @@ _CLIENT_ACTIONS = ("compact",)
 class AffectedOperationGroup:
     """A group of operations that one failure affected, such as lost writes, and that share their context.
 
-    The operations of a group completed on the same node, under the same node role and the same faults.
+    The operations of a group completed on the same node, under the same role, leader and faults.
     """
 
     node: str
@@ -52,6 +53,16 @@ class AffectedOperationGroup:
     last: float
     faults: str
     """The faults on the node at that time, or else its last and its next one."""
+    leader: str = ""
+    """The leader at that time, if it is known."""
+
+
+class _FaultGroup(NamedTuple):
+    """The faults that one sentence names, and their distance from the failure."""
+
+    distance_seconds: float
+    title: str
+    spans: Sequence[FaultSpan]
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,10 +79,13 @@ class Explanation:
     """The largest groups, in the order of time."""
     omitted: int
     """The number of affected operations in the other groups."""
+    involved: Sequence[involved_nodes.InvolvedNode] = ()
+    """The client's node, the leader and the fault's victim, if the cluster has several nodes."""
 
     @property
     def sentences(self) -> list[str]:
-        return [f"{self.title}: {self.finding.text}", *self.context, *filter(None, [self.summary])]
+        rest = [" ".join(map(str, self.involved)), *self.context, self.summary]
+        return [f"{self.title}: {self.finding.text}", *filter(None, rest)]
 
 
 def explain_run(directory: Path) -> list[str]:
@@ -110,8 +124,9 @@ def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequen
         {node: options.get_datacenter_of(node) for node in options.nodes} if options is not None else {}
     )
     roles = RoleTimeline(steps, spans, datacenters)
-    narrator = _FindingExplainer(run.history, spans, roles, _get_leadership(run), complete, steps)
-    titles = ["First anomaly" if run.results and run.results.outcome == "allowed" else "First wrong event"]
+    narrator = _FindingExplainer(run, spans, roles, complete, steps)
+    is_allowed = run.results is not None and run.results.outcome == "allowed"
+    titles = [ANOMALY if is_allowed and findings[0].title == WRONG_EVENT else findings[0].title]
     if len(findings) > 1:
         titles = [
             f"{rank} ({one.headline})" for rank, one in zip((*titles, "Most serious"), findings, strict=True)
@@ -123,12 +138,7 @@ def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequen
 def _remove_text_already_shown(explanation: Explanation, earlier: Explanation) -> Explanation:
     if explanation.summary == earlier.summary:
         explanation = replace(explanation, summary="", groups=[], omitted=0)
-    return replace(
-        explanation,
-        context=[
-            one for one in explanation.context if one not in earlier.context or one.startswith(_AT_THAT_TIME)
-        ],
-    )
+    return replace(explanation, context=[one for one in explanation.context if one not in earlier.context])
 
 
 class _FindingExplainer:
@@ -136,33 +146,38 @@ class _FindingExplainer:
 
     def __init__(
         self,
-        history: History,
+        run: StoredRun,
         spans: Sequence[FaultSpan],
         roles: RoleTimeline,
-        leadership: Leadership,
         logs: Sequence[Log],
         steps: Sequence[ProtocolEvent],
     ) -> None:
-        self._history = history
+        assert run.history is not None
+        self._history = run.history
+        self._workload = run.test.workload if run.test is not None else ""
+        self._has_peers = len(run.nodes) > 1
         self._faults = [span for span in spans if not span.is_action]
         self._actions = [span for span in spans if span.is_action]
         self._roles = roles
-        self._leadership = leadership
+        self._leadership = _get_leadership(run)
         self._logs = logs
         self._steps = steps
 
     def explain(self, finding: Finding, title: str) -> Explanation:
         faults = self._select_most_recent_faults(finding)
+        nearby = self._group_faults(finding, faults)
+        announced = leaders.format_announced_leaders(self._leadership, self._workload, self._logs, finding.at)
+        involved = self._list_involved_nodes(finding, nearby, announced)
+        earlier = [one for one in self._faults if one.requested <= finding.detected_at]
         context = [
-            *self._describe_node_role(finding),
-            *leaders.describe_announced_leaders(self._leadership, self._logs, finding.at),
-            *leaders.describe_reused_term(self._steps, self._faults, self._roles.datacenters, finding.at),
-            *self._describe_faults(finding, faults),
+            *(() if involved else self._describe_roles(finding, announced)),
+            *leaders.describe_reused_term(self._steps, earlier, self._roles.datacenters, finding.at),
+            *self._describe_faults(finding, nearby, is_touched=bool(faults)),
             *self._describe_operator_actions(finding, faults),
         ]
         groups = self._group_operations(finding.affected) if len(finding.affected) > 1 else []
         largest = sorted(groups, key=lambda group: -group.count)
-        by = "for clients on" if self._leadership.has_routing_clients else "by"
+        by = "for clients on" if self._leadership.has_routing_clients else "via"
         return Explanation(
             finding,
             title,
@@ -170,21 +185,30 @@ class _FindingExplainer:
             _summarize_affected_operations(finding, groups, by) if groups else "",
             sorted(largest[:GROUPS_MAX], key=lambda group: group.first),
             sum(group.count for group in largest[GROUPS_MAX:]),
+            involved,
         )
 
-    def _describe_node_role(self, finding: Finding) -> Iterator[str]:
-        if self._leadership.has_routing_clients and not finding.nodes:
-            title = self._leadership.title
-            yield f"A client sends writes and consistent reads to the node that it takes for the {title}."
-        if len(finding.nodes) == 1 and (role := self._roles.find_role(finding.nodes[0], finding.at)):
-            leader = (
-                None if role in (LEADER, DEPOSED) else self._roles.find_leader(finding.nodes[0], finding.at)
-            )
-            other = f", and {leader} was the leader" if leader else ""
-            yield f"{_AT_THAT_TIME}, {finding.nodes[0]} was {role}{other}."
-            earlier = "" if finding.began is None else self._roles.find_role(finding.nodes[0], finding.began)
-            if earlier not in ("", role):
-                yield f"When the operation began, it was {earlier}."
+    def _list_involved_nodes(
+        self, finding: Finding, nearby: Sequence[_FaultGroup], announced: str
+    ) -> list[involved_nodes.InvolvedNode]:
+        if not (finding.client_node and self._has_peers):
+            return []
+        nearest = [
+            span for one in nearby if one.distance_seconds == nearby[0].distance_seconds for span in one.spans
+        ]
+        return [
+            involved_nodes.describe_contacted_node(finding, self._roles, self._leadership),
+            involved_nodes.describe_leader(finding, self._roles, self._leadership, announced),
+            *([involved_nodes.describe_victims(nearest)] if nearest else []),
+        ]
+
+    def _describe_roles(self, finding: Finding, announced: str) -> Iterator[str]:
+        if len(finding.nodes) == 1 and (role := self._roles.find_role(node := finding.nodes[0], finding.at)):
+            leader = self._roles.find_leader(node, finding.at)
+            other = "" if leader in (None, node) else f", and {leader} was the leader"
+            yield f"At {format_seconds(finding.at)}, {node} was {role}{other}."
+        if announced:
+            yield f"The last node to become the {self._leadership.title}: {announced}."
 
     def _select_most_recent_faults(self, finding: Finding) -> list[FaultSpan]:
         """Return the faults that were active on the finding's nodes at the time of the finding.
@@ -195,35 +219,50 @@ class _FindingExplainer:
             [one for one in self._faults if _is_fault_relevant_to_finding(one, finding)], finding.at
         )
 
-    def _describe_faults(self, finding: Finding, faults_on_nodes: Sequence[FaultSpan]) -> Iterator[str]:
-        if not self._faults:
-            yield _NO_FAULT
-            return
+    def _group_faults(self, finding: Finding, faults_on_nodes: Sequence[FaultSpan]) -> list[_FaultGroup]:
+        """Return the faults on the finding's nodes, on the leader and elsewhere, the nearest first."""
         at, where = finding.at, format_nodes(finding.nodes) or "any node"
-        groups: list[tuple[float, str, Sequence[FaultSpan]]] = []
-        if faults_on_nodes:
-            which = "In effect" if faults_on_nodes[0].is_active(at) else "The last fault before it"
-            groups.append(
-                (faults_on_nodes[0].compute_distance_seconds(at), f"{which} on {where}", faults_on_nodes)
-            )
+        groups: list[_FaultGroup] = []
+
+        def add_group(
+            spans: Sequence[FaultSpan], place: str, if_over: str = "The last fault before it"
+        ) -> None:
+            if spans:
+                title = f"{'In effect' if spans[0].is_active(at) else if_over} {place}"
+                groups.append(_FaultGroup(spans[0].compute_distance_seconds(at), title, spans))
+
+        # A fault that cuts off another node touches this one too, but is not a fault "on" it.
+        is_hit = all(one.hit_nodes.intersection(finding.nodes) for one in faults_on_nodes)
+        add_group(faults_on_nodes, f"{'on' if is_hit or not finding.nodes else 'around'} {where}")
         if (later := self._select_faults_in_window(finding)) and finding.is_loss:
-            groups.append((0.0, "Before it was found missing", later))  # the loss may be as late as they
+            groups.append(_FaultGroup(0.0, "Before it was found missing", later))  # the loss may be as late
         elif later:
-            groups.append((later[0].compute_distance_seconds(at), f"Afterwards on {where}", later))
-        # A fault elsewhere matters to the reader only if it is at least as recent.
+            groups.append(_FaultGroup(later[0].compute_distance_seconds(at), f"Afterwards on {where}", later))
+        may_forward = finding.client_node and self._roles.find_role(finding.client_node, at) != DEPOSED
+        leader = self._roles.find_leader(finding.client_node, at) if may_forward else None
+        on_leader = _select_most_recent_spans([one for one in self._faults if leader in one.hit_nodes], at)
+        add_group([one for one in on_leader if one not in faults_on_nodes], f"on the leader, {leader}")
+        # Any other fault matters to the reader only if it is at least as recent.
         since = min(at, max((one.end for one in faults_on_nodes), default=0.0))
         others = _select_most_recent_spans(
             [one for one in self._faults if not _is_fault_relevant_to_finding(one, finding)], at
         )
-        if others := [one for one in others if one.end >= since]:
-            which = "In effect" if others[0].is_active(at) else "The most recent fault was"
-            groups.append((others[0].compute_distance_seconds(at), f"{which} elsewhere", others))
-        for place, (_, title, spans) in enumerate(sorted(groups, key=lambda group: group[0])):
+        others = [one for one in others if one.end >= since and one not in on_leader]
+        add_group(others, "elsewhere", "The most recent fault was")
+        return sorted(groups, key=lambda group: group.distance_seconds)
+
+    def _describe_faults(
+        self, finding: Finding, groups: Sequence[_FaultGroup], *, is_touched: bool
+    ) -> Iterator[str]:
+        at = finding.at
+        for place, (_, title, spans) in enumerate(groups):
             yield f"{title}: {self._format_spans(spans, at)}."
             for span in spans[: 1 if place else _FAULTS_MAX]:
                 yield from filter(None, [span.mechanism, self._describe_succession(span, at)])
-        if not faults_on_nodes:
-            yield f"No fault had touched {where} by {format_seconds(at)}."
+        if not self._faults:
+            yield _NO_FAULT
+        elif not is_touched:
+            yield f"No fault had touched {format_nodes(finding.nodes) or 'any node'} by {format_seconds(at)}."
 
     def _describe_succession(self, span: FaultSpan, at: float) -> str:
         """Say which node had replaced the fault's victim as the leader by the time `at`, or return ""."""
@@ -306,15 +345,16 @@ class _FindingExplainer:
         return f"{span.text}{victim}, from {format_seconds(span.begin)} to {end}, which {order}"
 
     def _group_operations(self, operations: Sequence[Op]) -> list[AffectedOperationGroup]:
-        times: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)
+        times: defaultdict[tuple[str, str, str, str], list[float]] = defaultdict(list)
         for op in operations:
             node, at = op.node or "", op.time / 1e9
-            times[
-                node, self._describe_role_since_fault(node, at), self._describe_faults_on_node(node, at)
-            ].append(at)
+            role, faults = self._describe_role_since_fault(node, at), self._describe_faults_on_node(node, at)
+            times[node, role, faults, self._roles.find_leader(node, at) or ""].append(at)
         return [
-            AffectedOperationGroup(node or "an unknown node", role, len(found), found[0], found[-1], faults)
-            for (node, role, faults), found in times.items()
+            AffectedOperationGroup(
+                node or "an unknown node", role, len(found), found[0], found[-1], faults, leader
+            )
+            for (node, role, faults, leader), found in times.items()
         ]
 
     def _describe_faults_on_node(self, node: str, at: float) -> str:
@@ -355,7 +395,7 @@ def _select_most_recent_spans(spans: Sequence[FaultSpan], at: float) -> list[Fau
 def _summarize_affected_operations(
     finding: Finding, groups: Sequence[AffectedOperationGroup], by: str
 ) -> str:
-    """Return a sentence such as "All 32 lost writes were acknowledged by n2 (the leader), between ..."."""
+    """Return a sentence such as "All 32 lost writes were acknowledged via n2 (the leader), between ..."."""
     by_node: defaultdict[str, list[AffectedOperationGroup]] = defaultdict(list)
     for group in groups:
         by_node[group.node].append(group)
@@ -365,12 +405,15 @@ def _summarize_affected_operations(
         f"between {format_seconds(min(one.first for one in groups))} "
         f"and {format_seconds(max(one.last for one in groups))}"
     )
+    leader = groups[0].leader
+    is_common = leader and all(one.leader == leader for one in groups) and [*by_node] != [leader]
+    led = f" Each time, {leader} was the leader." if is_common else ""
     if len(by_node) == 1:
         roles = list(dict.fromkeys(one.role or "in an unknown role" for one in groups))
         role = f" ({', then '.join(roles)})" if any(one.role for one in groups) else ""
-        return f"All {total:,} {what} {by} {groups[0].node}{role}, {period}."
+        return f"All {total:,} {what} {by} {groups[0].node}{role}, {period}.{led}"
     counts = sorted(
         ((sum(one.count for one in some), node) for node, some in by_node.items()), key=lambda one: -one[0]
     )
     shares = ", ".join(f"{count:,} {by} {node}" for count, node in counts[:5]) + ", …" * (len(counts) > 5)
-    return f"The {total:,} {what} {period}: {shares}."
+    return f"The {total:,} {what} {period}: {shares}.{led}"

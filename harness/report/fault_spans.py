@@ -49,6 +49,15 @@ class FaultSpan:
     """The leaders that the system named meanwhile, with their times."""
     mechanism: str = ""
     """A sentence that says what the fault did, if its name does not."""
+    is_confirmed: bool = True
+    """False if its injection never completed. `nodes` then has every node that it may have touched."""
+
+    @property
+    def hit_nodes(self) -> frozenset[str]:
+        """Its single victim, or else all the nodes that it is known to have touched."""
+        if self.victim is not None:
+            return frozenset({self.victim})
+        return self.nodes if self.is_confirmed else frozenset()
 
     def is_active(self, at: float) -> bool:
         """Return whether the time `at` is between the start of the fault's injection and its end."""
@@ -84,7 +93,11 @@ def list_fault_spans(history: History, nodes: Sequence[str]) -> list[FaultSpan]:
         if timeline.is_fault_start(begun.f) and (completed is None or completed.error is not None):
             kind, at = timeline.parse_fault_name(begun.f), begun.time / 1e9
             text, is_action = f"{kind} (never completed)", get_fault_kind(kind).operator_action
-            spans.append(FaultSpan(at, at, math.inf, frozenset(nodes), None, text, is_action, False, ()))
+            spans.append(
+                FaultSpan(
+                    at, at, math.inf, frozenset(nodes), None, text, is_action, False, (), is_confirmed=False
+                )
+            )
     return sorted(spans, key=lambda span: span.begin)
 
 

@@ -16,6 +16,7 @@ from splitbrain.harness.report.anomalies import (
     ClassifiedAnomaly,
     format_broken_invariant_headline,
     rank_anomalies,
+    relabel_stale_compare_and_set,
 )
 from splitbrain.harness.report.divergence import (
     ReplicaDivergence,
@@ -30,6 +31,18 @@ from splitbrain.harness.verdict import Evidence, Verdict
 _CRASH = "An agent crashed"
 _EXPLAINED = ("invalid", "allowed", "crashed", "no liveness")
 _LOSSES = ("lost", "lost-message")
+_CONFLICTS = (
+    "lost-update",
+    "no-order",
+    "circular-compare-and-sets",
+    "shared-revision",
+    "misplaced",
+    "divergent",
+)
+"""The kinds of anomaly in which operations contradict each other, and any of them may be the wrong one."""
+_CLIENT_ON_NODE = re.compile(r"(\bprocess \d+) on (?=(\w[\w.-]*\w|\w))")
+
+WRONG_EVENT, ANOMALY = "First wrong event", "First anomaly"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,15 +65,24 @@ class Finding:
     evidence: Evidence | None = None
     began: float | None = None
     """When the wrong operation was invoked, if the finding is about one."""
+    client_node: str = ""
+    """The node of the operation's client, if the finding is about an operation."""
+    title: str = WRONG_EVENT
+    """What the event at the time `at` is. It is `WRONG_EVENT` only if that event is wrong in itself."""
+
+    @property
+    def detected_at(self) -> float:
+        """When the failure showed. For a lost write, that is the read that missed it, and not the write."""
+        return self.at if self.window is None else max(self.at, self.window[1])
 
 
 def locate_failures(
     history: History, results: Results, steps: Sequence[ProtocolEvent], *, is_routed: bool = False
 ) -> list[Finding]:
-    """Find when and where a run failed, and return at most two findings in order of time.
+    """Find when and where a run failed, and return at most two findings.
 
     The last finding is the earliest instance of the run's most serious failure. If a less serious failure
-    happened even earlier, the run's earliest failure comes before it in the list. The list is empty if the
+    showed even earlier, the run's earliest failure comes before it in the list. The list is empty if the
     run did not fail, or if no failure has a time. If `is_routed`, clients choose their servers themselves,
     so the history does not show which node answered.
     """
@@ -85,8 +107,9 @@ def locate_failures(
     if not found:
         return []
     worst = min((one for one in found if one.headline == found[0].headline), key=lambda one: one.at)
-    first = min(found, key=lambda one: one.at)
-    return [first, worst] if first.at < worst.at else [worst]
+    first = min(found, key=lambda one: one.detected_at)
+    is_lesser_first = first.headline != worst.headline and first.detected_at < worst.detected_at
+    return [first, worst] if is_lesser_first else [worst]
 
 
 def order_evidence(results: Results, findings: Sequence[Finding]) -> list[tuple[Verdict, Evidence]]:
@@ -111,14 +134,23 @@ class _OperationIndex:
         return (event.node,) if event.node and not self._is_routed else ()
 
     def describe_response(self, event: Op, verb: str) -> str:
-        """Return a clause such as "n2 answered “read 1”"."""
-        if self._is_routed and event.node:
-            return f"the system {verb} {self.describe(event)} for a client on {event.node}"
-        return f"{event.node or 'the system'} {verb} {self.describe(event)}"
+        """Return a clause such as "the system answered “read 1” via n2"."""
+        return f"the system {verb} {self.describe(event)}{self.describe_route(event)}"
+
+    def describe_route(self, event: Op) -> str:
+        """Return a phrase such as " via n2", or "" if the event has no node."""
+        return f" {'for a client on' if self._is_routed else 'via'} {event.node}" if event.node else ""
+
+    def reword_clients(self, summary: str, events: Sequence[Op]) -> str:
+        """Turn a checker's "process 7 on n2", which reads as part of the server, into "process 7 via n2"."""
+        nodes = {node for event in events for node in self.get_answering_nodes(event)}
+        return _CLIENT_ON_NODE.sub(
+            lambda found: f"{found[1]} via " if found[2] in nodes else found[0],
+            relabel_stale_compare_and_set(summary),
+        )
 
     def describe_node_and_time(self, event: Op) -> str:
-        where = f"{'for a client ' * self._is_routed}on {event.node} " if event.node else ""
-        return f"{where}at {format_seconds(event.time / 1e9)}"
+        return f"{self.describe_route(event)} at {format_seconds(event.time / 1e9)}".lstrip()
 
     def list_events(self, indices: object) -> list[Op]:
         """Return the client events at `indices`, which is one event index or a list, in the history's order.
@@ -165,19 +197,25 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
         write = (affected or acknowledged)[0]
         yield _build_lost_write_finding(operations, headline, write, seen, (missed or events)[-1], affected)
         return
-    begun, ended = operations.find_operation(
-        (affected or operations.list_events(evidence.accused) or events[-1:])[0]
-    )
+    blamed = affected or operations.list_events(evidence.accused)
+    begun, ended = operations.find_operation((blamed or events[-1:])[0])
     event = ended or begun
     process = f"(process {event.process}, begun at {format_seconds(begun.time / 1e9)})"
-    node, operation = event.node or "the system", operations.describe(event)
     did = (
         operations.describe_response(event, "answered")
         if event.type == "ok"
-        else f"{operation} had not succeeded on {node}"
+        else f"{operations.describe(event)} had not succeeded{operations.describe_route(event)}"
     )
     text = f"At {format_seconds(event.time / 1e9)}, {did} {process}."
-    reason = evidence.summary if event.index in evidence.operations else ""
+    has_others = any(one.index not in (begun.index, event.index) for one in events)
+    # Verdicts of version 0.1 accuse no operation, but a stale read is the last one of its evidence.
+    is_blamed = bool(blamed) or (anomaly.kind == "stale-read" and event.f == "read")
+    is_uncertain = has_others and (not is_blamed or anomaly.kind in _CONFLICTS)
+    if is_uncertain:
+        text += " It is one of several operations in the evidence, and need not be the wrong one."
+    # The summary may be about a later affected operation, and cite this one only as a witness.
+    cited = {one.index for one in (event, *affected)}.intersection(evidence.operations)
+    reason = operations.reword_clients(evidence.summary, events) if cited == {event.index} else ""
     finding = Finding(
         headline,
         event.time / 1e9,
@@ -186,6 +224,8 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
         affected=affected,
         reason=reason,
         began=begun.time / 1e9,
+        client_node=event.node or "",
+        title=ANOMALY if is_uncertain else WRONG_EVENT,
     )
     if per_key := operations.list_events(anomaly.verdict.details.get("offending operations")):
         # The evidence of a key may be an earlier violation than the one at which the checker stopped.
@@ -212,10 +252,10 @@ def _build_lost_write_finding(
     returned the value, or is empty if no read did.
     """
     at = write.time / 1e9
-    verb = "showed" if write.f == "read" else "acknowledged"
+    subject, verb = ("Value", "showed") if write.f in ("read", "poll") else ("Write", "acknowledged")
     text = f"At {format_seconds(at)}, {operations.describe_response(write, verb)}. "
     text += f"It was still read {operations.describe_node_and_time(seen[0])}, and" if seen else "It"
-    text += f" was missing {operations.describe_node_and_time(missed)}."
+    text += f" was found missing {operations.describe_node_and_time(missed)}."
     window = (max(op.time for op in (write, *seen)) / 1e9, missed.time / 1e9)
     return Finding(
         headline,
@@ -226,6 +266,8 @@ def _build_lost_write_finding(
         affected,
         "lost writes were acknowledged",
         is_loss=True,
+        client_node=write.node or "",
+        title=f"{subject} that was later lost",
     )
 
 
@@ -241,7 +283,8 @@ def _build_divergence_finding(
     )
     text += f": at the end, key {divergence.key} is {divergence.text}."
     if divergence.write is None:
-        return Finding(headline, end, odd, f"{text} The history does not show when that was written.")
+        text += " The history does not show when that was written."
+        return Finding(headline, end, odd, text, title="Difference at the end")
     begun, ended = divergence.write
     event = ended if ended is not None and ended.type == "ok" else begun
     verb = "sent" if event is begun else "acknowledged"
@@ -254,7 +297,9 @@ def _build_divergence_finding(
             else f"{recorded} recorded of {count:,} differing keys"
         )
         text += f" Of the {among}, no other has an older known write."
-    return Finding(headline, event.time / 1e9, odd, text, (event.time / 1e9, end))
+    return Finding(
+        headline, event.time / 1e9, odd, text, (event.time / 1e9, end), title="Oldest known difference"
+    )
 
 
 def _build_findings_from_problem(problem: ProblemRecord, end: float) -> Iterator[Finding]:

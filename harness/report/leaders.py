@@ -13,10 +13,13 @@ from splitbrain.harness.systems.leadership import Leadership
 _GROUPS_MAX = 5
 
 
-def describe_announced_leaders(leadership: Leadership, logs: Sequence[Log], at: float) -> Iterator[str]:
-    """Yield a sentence with the last node that announced its takeover by the time `at`, for each group."""
+def format_announced_leaders(leadership: Leadership, workload: str, logs: Sequence[Log], at: float) -> str:
+    """List the last node that announced its takeover by the time `at`, for each group, or return "".
+
+    If the group that serves `workload` is among them, the others are left out.
+    """
     if leadership.announcement is None:
-        return
+        return ""
     announcements = sorted(
         (since, log.node, "".join(found.groups()))
         for log in logs
@@ -27,10 +30,11 @@ def describe_announced_leaders(leadership: Leadership, logs: Sequence[Log], at: 
         group: f"{node}{f' for {group}' if group else ''} ({_format_time(since)})"
         for since, node, group in announcements
     }
-    if latest:
-        names = ", ".join(latest[group] for group in sorted(latest)[:_GROUPS_MAX])
-        more = f", and {len(latest) - _GROUPS_MAX} more" if len(latest) > _GROUPS_MAX else ""
-        yield f"The last node to become the {leadership.title}: {names}{more}."
+    if (used := leadership.group_by_workload.get(workload)) in latest:
+        return latest[used]
+    names = ", ".join(latest[group] for group in sorted(latest)[:_GROUPS_MAX])
+    more = f", and {len(latest) - _GROUPS_MAX} more" if len(latest) > _GROUPS_MAX else ""
+    return names + more
 
 
 def describe_reused_term(
@@ -57,9 +61,10 @@ def describe_reused_term(
                     elections.append((hits[-1], former, step))
     if elections:
         fault, former, step = min(elections, key=lambda one: one[0].compute_distance_seconds(at))
+        elected = "it was elected again" if step.node == former.node else f"{step.node} was elected"
         yield (
             f"A term was used again after the {fault.text} at {format_seconds(fault.begin)}: {former.node} "
-            f"had led in term {former.term} before it, but {step.node} was elected in term {step.term} "
+            f"had led in term {former.term} before it, but {elected} in term {step.term} "
             f"{_format_time(step.at)}."
         )
 

@@ -343,9 +343,11 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
         why: `${step.node} has won the election of term ${step.term}.`});
       if (step.role === "candidate" && (old?.role !== "candidate" || old.term !== step.term)) {
         const rivals = standing.get(step.term) ?? [];
-        standing.set(step.term, [...rivals, step.node]);
+        const isRepeat = rivals.includes(step.node);  // such as after a restart that lost the term
+        if (!isRepeat) standing.set(step.term, [...rivals, step.node]);
         const both = `${rivals[0]} and ${step.node}`, split = lookedInto && !led.has(step.term) && step.term < lastTerm;
-        if (rivals.length === 1) found.push({at: step.at, tone: termClass(step.term), ...split ? {
+        if (isRepeat) found.push({at: step.at, tone: termClass(step.term), text: `${step.node} wants to lead term ${step.term} again`});
+        else if (rivals.length === 1) found.push({at: step.at, tone: termClass(step.term), ...split ? {
           text: `split vote in term ${step.term}`, rare: true,
           why: `A split vote: ${both} both stand for election in term ${step.term}, and each votes for itself. Neither gets a majority, so this term has no leader. Raft uses random timeouts to make that rare.`,
         } : {text: `${both} both want to lead term ${step.term}`}});

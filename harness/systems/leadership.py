@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,6 +16,8 @@ class Leadership:
     """The line that a node logs when it takes over. Its group, if it has one, names what the node leads."""
     has_routing_clients: bool = False
     """Whether a client may send its requests to another node than its own."""
+    group_by_workload: Mapping[str, str] = field(default_factory=dict)
+    """The group of `announcement` that serves each workload. The other groups' leaders do not matter."""
 
 
 _POSTGRES = Leadership(
@@ -25,7 +27,11 @@ _ROUTED = Leadership("primary", has_routing_clients=True)
 
 LEADERSHIP_BY_SYSTEM: Mapping[str, Leadership] = {
     "mongodb": _ROUTED,
-    "nats": Leadership("stream leader", re.compile(r"new stream leader for '\S+ > (\S+)'")),
+    "nats": Leadership(
+        "stream leader",
+        re.compile(r"new stream leader for '\S+ > (\S+)'"),
+        group_by_workload={"queue": "queues", "register": "KV_keys", "stream": "log"},
+    ),
     "patroni": _POSTGRES,
     "postgres": _POSTGRES,
     "redis": _ROUTED,

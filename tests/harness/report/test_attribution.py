@@ -14,12 +14,14 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.replicas import Replicas
 from splitbrain.checkers.set_full import SetFull
+from splitbrain.harness import report
 from splitbrain.harness.history import History
 from splitbrain.harness.report import run_files, series
 from splitbrain.harness.report.divergence import relabel_reads_of_diverged_replicas
 from splitbrain.harness.report.explanation import Explanation, build_explanations, list_findings
 from splitbrain.harness.report.formatting import format_duration
 from splitbrain.harness.report.logs import Log
+from splitbrain.harness.verdict import Evidence
 from tests.harness.report.stories import Story
 
 
@@ -48,21 +50,26 @@ def test_a_leader_that_a_fault_deposed_is_not_shown_as_an_untouched_follower(sto
         n2={3: "became leader at term 2"},
         n3={3: "became follower at term 2"},
     )
-    assert explained.context[0] == "At that time, n1 was a follower, and n2 was the leader."
+    assert [one.name for one in explained.involved] == ["n1", "n2", "n1"]
+    assert explained.involved[0].note.startswith("a follower")
     assert [(one.role, one.faults) for one in explained.groups] == [
         ("a follower that led before the fault", "last: pause of n1 until 4.000 s"),
         ("a follower", "none"),
     ]
 
 
-def test_each_stream_has_the_leader_of_that_time(story: Story) -> None:
+@pytest.mark.parametrize(
+    ("workload", "others"), [("register", ""), ("set", ", n1 for log (before the workload began)")]
+)
+def test_each_stream_has_the_leader_of_that_time(story: Story, workload: str, others: str) -> None:
+    story.run.test = msgspec.structs.replace(story.run.test, workload=workload)
     story.read_stale_value(5, "n3")
     story.explain()
     keys, log = (f"JetStream cluster new stream leader for '$G > {name}'" for name in ("KV_keys", "log"))
     explained = explain_with_logs(story, "nats", n1={-2: log, -1: keys, 6: keys}, n2={3: keys})
-    assert explained.context[0] == (
-        "The last node to become the stream leader: n2 for KV_keys (at 3.000 s), "
-        "n1 for log (before the workload began)."
+    assert explained.sentences[1] == (
+        "The client talked to: n3 (it may only have forwarded the request). "
+        f"The last node to become the stream leader: n2 for KV_keys (at 3.000 s){others}."
     )
 
 
@@ -70,14 +77,15 @@ def test_the_node_of_a_routing_client_is_not_said_to_answer(story: Story) -> Non
     story.inject("pause", 2, 4, nodes=["n1"])
     story.read_stale_value(5, "n2")
     story.explain()
-    event, _, primary, fault = explain_with_logs(
+    event, nodes, fault = explain_with_logs(
         story,
         "postgres",
         n1={-2: "database system is ready to accept connections"},
         n2={-1: "database system is ready to accept read only connections"},
     ).sentences
     assert "the system answered “read 1” on key r1 for a client on n2" in event
-    assert primary == "The last node to become the primary: n1 (before the workload began)."
+    assert nodes.startswith("The client talked to: not known")
+    assert "The last node to become the primary: n1 (before the workload began)." in nodes
     assert fault.startswith("The last fault before it on any node: pause of n1")
 
 
@@ -86,13 +94,13 @@ def test_a_restart_that_forgot_the_term_is_named(story: Story, term: int, is_reu
     story.inject("kill", 2, 3, nodes=["n1", "n2", "n3"])
     story.read_stale_value(5, "n2")
     story.explain()
-    role, second, *_ = explain_with_logs(
+    _, nodes, second, *_ = explain_with_logs(
         story,
         "pysyncobj",
         n1={1: "became leader at term 2"},
         n2={4: f"became leader at term {term}"},
-    ).context
-    assert role == "At that time, n2 was the leader."
+    ).sentences
+    assert nodes.startswith("The client talked to: n2 (the leader).")
     assert second.startswith("A term was used again after the kill of n1 n2 n3 at 2.000 s: n1") == is_reused
 
 
@@ -129,3 +137,88 @@ def test_only_a_run_with_a_fault_mentions_a_heal(story: Story, has_fault: bool) 
         story.inject("pause", 1, 2, nodes=["n1"])
     story.call(3, "n1", "read")
     assert ("heal" in Availability(10).check(History(story.run.ops())).summary) == has_fault
+
+
+def test_the_clients_node_the_leader_and_the_victim_are_told_apart(story: Story) -> None:
+    story.inject("pause", 1, 2, nodes=["n1"])
+    story.inject("partition", 3, 6, cut=[["n3", "n1"], ["n1", "n3"], ["n3", "n2"], ["n2", "n3"]])
+    story.read_stale_value(5, "n2")
+    story.explain()
+    explained = explain_with_logs(
+        story, "etcd", n1={0: "became leader at term 1"}, n2={0: "became follower at term 1"}
+    )
+    _, nodes, nearest, on_leader = explained.sentences
+    assert nodes == (
+        "The client talked to: n2 (a follower; it may only have forwarded the request). "
+        "Leader at 5.000 s: n1. Hit by the nearest fault: n3."
+    )
+    assert nearest.startswith("In effect around n2: partition of n3 from n1 n2")
+    assert on_leader.startswith("The last fault before it on the leader, n1: pause of n1")
+    assert "via n2 read 1" in explained.finding.reason
+    assert "<dt>Hit by the nearest fault</dt><dd>n3</dd>" in report.write(story.directory).read_text()
+
+
+def test_a_fault_that_never_completed_has_no_known_victim(story: Story) -> None:
+    story.run.add(2, "info", "nemesis", "start-pause")
+    story.read_stale_value(5, "n2")
+    assert story.explain()[1].endswith("Hit by the nearest fault: not known.")
+
+
+def test_a_wrong_read_between_a_write_and_its_loss_is_the_first_wrong_event(story: Story) -> None:
+    story.call(1, "n1", "add", 1)
+    story.call(2, "n1", "read", None, [1, 99])
+    story.call(9, "n1", "read", None, [])
+    (first,) = (one for one in story.explain(SetFull()) if one.startswith("First wrong event"))
+    assert "At 2.000 s, the system answered “read [1, 99]”" in first
+
+
+def test_the_write_that_dates_a_divergence_is_not_called_wrong(story: Story) -> None:
+    story.call(1, "n1", "write", 5, key="r2")
+    story.compare(r2={"n1": [5, 6], "n2": [5, 6], "n3": [None, 0]})
+    assert story.explain(Replicas())[0].startswith("Oldest known difference: n3 differs")
+
+
+def test_neither_of_two_conflicting_updates_is_called_wrong(story: Story) -> None:
+    story.call(1, "n1", "write", 1, key="r1")
+    story.call(2, "n2", "cas", [1, 2], key="r1")
+    story.call(2.001, "n3", "cas", [1, 3], key="r1")
+    first = story.explain()[0]
+    assert first.startswith("First anomaly: ") and first.endswith("need not be the wrong one.")
+
+
+@pytest.mark.parametrize(
+    ("events", "title"), [([6, 7], "First wrong event"), ([6, 7, 8, 9], "First anomaly")]
+)
+def test_evidence_that_accuses_nothing_blames_only_a_lone_operation(
+    story: Story, events: list[int], title: str
+) -> None:
+    story.read_stale_value(5, "n2")
+    story.explain()
+    run = run_files.load(story.directory)
+    run.results.verdicts[0].evidence[:] = [Evidence(summary="They disagree.", operations=events)]
+    assert [one.title for one in list_findings(run)] == [title]
+
+
+@pytest.mark.parametrize(("read_at", "is_named"), [(5, True), (1.5, False)])
+def test_a_leader_that_wins_its_term_again_is_named_only_before_the_failure(
+    story: Story, read_at: float, is_named: bool
+) -> None:
+    story.inject("kill", 2, 3, nodes=["n1", "n2", "n3"])
+    story.read_stale_value(read_at, "n2")
+    story.explain()
+    first, *_ = explain_with_logs(
+        story, "pysyncobj", n1=dict.fromkeys((1, 4), "became leader at term 2")
+    ).context
+    assert ("n1 had led in term 2 before it, but it was elected again in term 2" in first) == is_named
+
+
+@pytest.mark.parametrize(("cited", "reason"), [([3, 5], "It is stale."), ([5, 7], "")])
+def test_a_summary_about_a_later_read_does_not_explain_the_first(
+    story: Story, cited: list[int], reason: str
+) -> None:
+    story.read_stale_value(5, "n2")
+    story.explain()
+    run = run_files.load(story.directory)
+    evidence = Evidence(summary="It is stale.", operations=cited, details={"affected": [5, 7]})
+    run.results.verdicts[0].evidence[:] = [evidence]
+    assert [one.reason for one in list_findings(run)] == [reason]

@@ -477,6 +477,23 @@ def test_a_lesson_opens_at_its_point(
     assert not screenshot.read_console(chromium)
 
 
+def test_a_node_that_stands_twice_in_a_term_is_not_its_own_rival(
+    chromium: Any, synthetic: Callable[..., Any], tmp_path: Path
+) -> None:
+    folder = synthetic(300).write(tmp_path)
+    changes = [("n2", "candidate", 3), ("n2", "follower", 0), ("n2", "candidate", 3), ("n1", "candidate", 3)]
+    steps = [
+        {"node": node, "at": 12 + i / 10, "role": role, "term": term}
+        for i, (node, role, term) in enumerate(changes)
+    ]
+    protocol_trace.write(folder, steps, began=0.0)
+    screenshot.open_page(chromium, splitbrain.harness.report.write(folder))
+    assert [one for one in texts(chromium, ".story button") if "to lead" in one] == [
+        "n2 wants to lead term 3 again",
+        "n2 and n1 both want to lead term 3",
+    ]
+
+
 def test_a_filter_keeps_the_matching_messages_and_their_replies(
     chromium: Any, synthetic: Callable[..., Any], tmp_path: Path
 ) -> None:

@@ -40,11 +40,13 @@ def lose_writes_of_a_deposed_leader(story: Story) -> None:
 def test_lost_writes_are_grouped_by_node_role_and_time(story: Story) -> None:
     lose_writes_of_a_deposed_leader(story)
     assert story.explain(SetFull()) == [
-        "First wrong event: At 4.125 s, n2 acknowledged “add 1”. It was missing on n1 at 9.000 s.",
-        "At that time, n2 was the deposed leader.",
+        "Write that was later lost: At 4.125 s, the system acknowledged “add 1” via n2. "
+        "It was found missing via n1 at 9.000 s.",
+        "The client talked to: n2 (the deposed leader). Leader at 4.125 s: n1. Hit by the nearest fault: n2.",
         "In effect on n2: partition of n2 from n1 n3 (n2 was the leader, and was deposed meanwhile), "
         "from 3.000 s to 6.000 s, which began 1.12 s earlier.",
-        "All 32 lost writes were acknowledged by n2 (the deposed leader), between 4.125 s and 4.900 s.",
+        "All 32 lost writes were acknowledged via n2 (the deposed leader), between 4.125 s and 4.900 s. "
+        "Each time, n1 was the leader.",
     ]
     page = report.write(story.directory).read_text()
     assert page.index("<h1") < page.index("All 32 lost writes") < page.index("What is promised")
@@ -71,8 +73,8 @@ def test_a_read_that_spans_its_nodes_step_down_gets_both_roles_and_the_election(
     changes = [("n2", 0.5, "leader", 1), ("n1", 3.0, "leader", 2), ("n2", 4.999, "follower", 2)]
     steps = [dict(zip(("node", "at", "role", "term"), one, strict=True)) for one in changes]
     protocol_trace.write(story.directory, steps, began=0.0)
-    _, _, earlier, _, mechanism, election = explain_run(story.directory)
-    assert earlier == "When the operation began, it was the deposed leader."
+    _, nodes, _, mechanism, election = explain_run(story.directory)
+    assert "n2 (a follower; the deposed leader when the operation began)." in nodes
     assert mechanism.startswith("Messages from peers to n2 waited")
     assert election == "n1 replaced n2 as the leader at 3.000 s. n2 stepped down only at 4.999 s."
 
@@ -97,8 +99,8 @@ def test_a_loss_names_the_fault_between_the_last_sighting_and_the_first_miss(sto
     story.call(7, "n3", "read", None, [])
     story.inject("pause", 8, 9, nodes=["n1"])
     story.call(10, "n3", "read", None, [])
-    first, *context = story.explain(SetFull())
-    assert first.endswith("It was still read on n2 at 4.000 s, and was missing on n3 at 7.000 s.")
+    first, _, *context = story.explain(SetFull())
+    assert first.endswith("It was still read via n2 at 4.000 s, and was found missing via n3 at 7.000 s.")
     assert context == [
         "Before it was found missing: kill of n1 n2 n3, from 5.000 s to 6.000 s, which began 4.00 s later.",
         "No fault had touched n1 by 1.000 s.",
@@ -110,7 +112,10 @@ def test_a_fault_on_another_node_is_not_attributed_to_this_one(story: Story) -> 
     story.inject("kill", 7, 8, nodes=["n2"])
     story.read_stale_value(5, "n2")
     assert story.explain() == [
-        "First wrong event: At 5.000 s, n2 answered “read 1” on key r1 (process 14, begun at 4.998 s).",
+        "First wrong event: At 5.000 s, the system answered “read 1” on key r1 via n2 "
+        "(process 14, begun at 4.998 s).",
+        "The client talked to: n2 (it may only have forwarded the request). Leader at 5.000 s: not known. "
+        "Hit by the nearest fault: n3.",
         "In effect elsewhere: pause of n3, from 3.000 s to 6.000 s, which began 2.00 s earlier.",
         "No fault had touched n2 by 5.000 s.",
     ]
@@ -124,15 +129,15 @@ def test_the_first_of_many_violations_is_found_although_worse_ones_fill_the_evid
         story.call(0.3, "n1", "read", None, 2, key=key)
         story.call(at, "n2" if key else "n1", "read", None, 1, key=key)
     first, *_, last = story.explain()
-    assert first.startswith("First wrong event: At 2.000 s, n1 answered")
+    assert first.startswith("First wrong event: At 2.000 s, the system answered “read 1” on key 0 via n1")
     assert last.startswith("The 8 violations")
-    assert last.endswith("between 2.000 s and 16.000 s: 7 by n2, 1 by n1.")
+    assert last.endswith("between 2.000 s and 16.000 s: 7 via n2, 1 via n1.")
 
 
 def test_a_fault_that_was_being_injected_is_not_denied(story: Story) -> None:
     story.inject("pause", 5.0005, 6, nodes=["n2"])
     story.read_stale_value(5, "n2")
-    assert story.explain()[1].endswith("which was just being injected.")
+    assert story.explain()[2].endswith("which was just being injected.")
 
 
 def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(story: Story) -> None:
@@ -140,7 +145,7 @@ def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(
     story.inject("maintenance", 2, 3.5, nodes=["n2"], condition="defragmentation", background=True)
     story.inject("gremlin", 3, 4, nodes=["n2"])
     story.read_stale_value(5, "n2")
-    assert story.explain()[1:] == [
+    assert story.explain()[2:] == [
         "The last fault before it on n2: gremlin fault on n2, from 3.000 s to 4.000 s, "
         "which ended 1.00 s earlier.",
         "Operator action at the same time: maintenance (defragmentation) on n2, from 2.000 s to 3.500 s, "
@@ -165,14 +170,15 @@ def test_each_form_of_fault_is_found_on_the_nodes_that_it_touched(
 ) -> None:
     story.inject(kind, 3, 4, **value)
     story.read_stale_value(5, "n2")
-    assert story.explain()[1].startswith(f"The last fault before it on n2: {text}, from 3.000 s")
+    place = "around" if kind == "crash-point" else "on"  # its victim is n1
+    assert story.explain()[2].startswith(f"The last fault before it {place} n2: {text}, from 3.000 s")
 
 
 def test_a_fault_at_a_system_call_begins_when_it_fires(story: Story) -> None:
     fired = {"fired": {"n2": {"syscall": "write", "path": "wal/0.log", "after": 1.5}}}
     story.inject("syscall", 3, 6, fired, nodes=["n2"], action="kill", step="kill at write 2 of wal/#.log")
     story.read_stale_value(5, "n2")
-    assert story.explain()[1] == (
+    assert story.explain()[2] == (
         "In effect on n2: syscall fault (kill at write 2 of wal/#.log) on n2, fired at 4.500 s, "
         "from 4.500 s to 6.000 s, which began 500 ms earlier."
     )
@@ -195,7 +201,7 @@ def test_what_happened_to_a_system_call_is_said_in_plain_words(
     fired = {"fired": {"n2": {"syscall": "write", "path": "wal/0.log", "after": 1.5, **outcome}}}
     story.inject("syscall", 3, 6, fired, nodes=["n2"], action=action)
     story.read_stale_value(5, "n2")
-    assert story.explain()[2] == f"At 4.500 s, n2 called write on wal/0.log. {effect}"
+    assert story.explain()[3] == f"At 4.500 s, n2 called write on wal/0.log. {effect}"
 
 
 @pytest.mark.parametrize(("written", "nearest"), [(4.1, "The last fault before it"), (7.9, "Afterwards")])
@@ -217,7 +223,7 @@ def test_the_evidence_of_a_loss_agrees_with_its_explanation(story: Story) -> Non
     story.call(9, "n3", "read", None, [])
     first, *_, last = story.explain(SetFull())
     assert "“add 1”" in first
-    assert first.endswith("was missing on n2 at 3.000 s.")
+    assert first.endswith("was found missing via n2 at 3.000 s.")
     assert last.startswith("All 2 lost writes")
     assert run_files.load(story.directory).results.verdicts[0].summary == (
         "Lost: 1 was acknowledged at 1.000 s (client at n1), and is missing from the read that began at "
@@ -261,9 +267,12 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
     story.compare(
         r0={"n1": [3, 9], "n2": [3, 9], "n3": [6, 7]}, r2={"n1": [5, 6], "n2": [5, 6], "n3": [None, 0]}
     )
-    assert story.explain(Linearizable("cas-register"), Replicas()) == [
-        "First wrong event: n3 differs from the other replicas: at the end, key r2 is missing on n3, but "
-        "5 (version 6) on n1 n2. The newest of these values is from “write 5” on key r2, acknowledged on n1 "
+    sentences = story.explain(Linearizable("cas-register"), Replicas())
+    assert sentences[3].startswith("First wrong event (Stale reads): At 12.000 s")
+    assert sentences[:3] == [
+        "Most serious (Replicas have diverged): n3 differs from the other replicas: "
+        "at the end, key r2 is missing on n3, but "
+        "5 (version 6) on n1 n2. The newest of these values is from “write 5” on key r2, acknowledged via n1 "
         "at 8.000 s. Of the 2 differing keys, no other has an older known write.",
         "Afterwards on n3: kill of n3, from 8.010 s to 8.500 s, which began 10.0 ms later.",
         "No fault had touched n3 by 8.000 s.",
@@ -274,14 +283,14 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
     run = run_files.load(story.directory)
     message = explain_failure(run.test, story.directory, run.results)
     assert "invalid: replicas: 2 of 9 keys" in message.splitlines()[0]
-    assert "\nFirst wrong event: n3 differs from the other replicas" in message
+    assert "\nMost serious (Replicas have diverged): n3 differs from the other replicas" in message
 
 
 def test_an_earlier_lesser_anomaly_comes_after_the_most_serious(story: Story) -> None:
     story.read_stale_value(5, "n2")
     story.compare(size={"n1": [1, 0], "n2": [2, 0], "n3": [3, 0]})
-    worst, _, first = story.explain(Linearizable("cas-register"), Replicas())
-    assert first.startswith("First wrong event (Stale reads): At 5.000 s, n2")
+    worst, _, first, _ = story.explain(Linearizable("cas-register"), Replicas())
+    assert first.startswith("First wrong event (Stale reads): At 5.000 s, the system answered “read 1”")
     assert worst.startswith(
         "Most serious (Replicas have diverged): No group of equal replicas is the largest"
     )
@@ -304,7 +313,7 @@ def test_a_crash_is_explained_and_a_valid_run_is_not(story: Story) -> None:
 def test_control_characters_do_not_reach_the_terminal(story: Story) -> None:
     story.call(1, "n1", "add", "\x1b[2J")
     story.call(2, "n1", "read", None, [])
-    first, _ = story.explain(SetFull())
+    first, _, _ = story.explain(SetFull())
     assert first.isprintable()
     assert "[2J" in first
 

@@ -36,8 +36,8 @@ def test_the_verdict_comes_first_and_in_plain_words(synthetic: Synthetic, tmp_pa
     order = [
         "Stale reads",
         "A read returned a value that had been overwritten 37 ms before it began.",
-        "First wrong event. Stale read on key k9: process 9001 on n2 read 6",
-        "At 12.351 s, n2 answered “read 6” on key k9",
+        "First wrong event. Stale read on key k9: process 9001 via n2 read 6",
+        "At 12.351 s, the system answered “read 6” on key k9 via n2",
         "System proconsul World netns, 5 nodes Workload register, stale reads",
         "What is promised. Reads with ?consistent are linearizable",
         "pytest harness/ --workload=register --nemesis=partition,kill --seed=4711 --reads=stale",

@@ -1,0 +1,63 @@
+"""Tells apart the nodes around a failed operation: the client's node, the leader, and the fault's victim.
+
+The history records only the node that a client talked to. That node may have forwarded the request, so none
+of the three is presented as the faulty one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from splitbrain.harness.report.fault_spans import FaultSpan
+from splitbrain.harness.report.findings import Finding
+from splitbrain.harness.report.formatting import format_nodes, format_seconds
+from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
+from splitbrain.harness.systems.leadership import Leadership
+
+_UNKNOWN = "not known"
+
+
+class InvolvedNode(NamedTuple):
+    """A part that a node played in a failure, such as "Leader at 4.000 s", and the node that played it."""
+
+    label: str
+    name: str
+    note: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.label}: {self.name}{f' ({self.note})' if self.note else ''}."
+
+
+def describe_contacted_node(finding: Finding, roles: RoleTimeline, leadership: Leadership) -> InvolvedNode:
+    label = "The client talked to"
+    if leadership.has_routing_clients:
+        note = f"it sends writes and consistent reads to the node that it takes for the {leadership.title}"
+        return InvolvedNode(label, _UNKNOWN, note)
+    role = roles.find_role(finding.client_node, finding.at)
+    earlier = "" if finding.began is None else roles.find_role(finding.client_node, finding.began)
+    notes = [role] if role else []
+    if earlier not in ("", role):
+        notes.append(f"{earlier} when the operation began")
+    if {role, earlier}.isdisjoint((LEADER, DEPOSED)):
+        notes.append("it may only have forwarded the request")
+    return InvolvedNode(label, finding.client_node, "; ".join(notes))
+
+
+def describe_leader(
+    finding: Finding, roles: RoleTimeline, leadership: Leadership, announced: str
+) -> InvolvedNode:
+    """Name the leader at the finding's time. `announced` is from `leaders.format_announced_leaders`."""
+    label = f"{leadership.title.capitalize()} at {format_seconds(finding.at)}"
+    if leader := roles.find_leader(finding.client_node, finding.at):
+        return InvolvedNode(label, leader)
+    if announced:  # a node logs its takeover, but not the loss of its leadership
+        return InvolvedNode(f"The last node to become the {leadership.title}", announced)
+    return InvolvedNode(label, _UNKNOWN)
+
+
+def describe_victims(faults: Sequence[FaultSpan]) -> InvolvedNode:
+    """Name the nodes that `faults` hit. A fault that cuts off one node counts for that node alone."""
+    nodes = {node for one in faults for node in one.hit_nodes}
+    label = f"Hit by the nearest fault{'s' * (len(faults) > 1)}"
+    return InvolvedNode(label, format_nodes(sorted(nodes)) or _UNKNOWN)
