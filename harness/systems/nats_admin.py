@@ -133,9 +133,8 @@ class NatsAdmin:
 
         async def fetch_node_replicas(node: str) -> None:
             with suppress(*_FAILURES):
-                accounts = (await fetch_monitoring_data(self.cluster, node, "/jsz?streams=true")).get(
-                    "account_details", ()
-                )
+                response = await fetch_monitoring_data(self.cluster, node, "/jsz?streams=true&config=true")
+                accounts = response.get("account_details", ())
                 details = [one for account in accounts for one in account.get("stream_detail", ())]
                 views[node] = {one["name"]: _parse_replica(one, self.options) for one in details}
 
@@ -316,7 +315,11 @@ def _convert_server_name_to_node(server: str) -> str:
 
 def _parse_replica(detail: Mapping[str, Any], options: Options) -> StreamReplica:
     group = detail.get("cluster") or {}
-    leader = _convert_server_name_to_node(group.get("leader", ""))
+    # A server that runs no Raft node for a stream names itself as the leader (`clusterInfo` in nats-server),
+    # which is true only of an unreplicated stream. Version 2.9 never sends `raft_group`, but lists the peers.
+    has_raft_node = bool(group.get("raft_group") or group.get("replicas"))
+    is_leader_known = has_raft_node or detail["config"]["num_replicas"] == 1
+    leader = _convert_server_name_to_node(group.get("leader", "")) if is_leader_known else None
     followers = {
         _convert_server_name_to_node(peer["name"]): peer["current"] and not peer.get("offline")
         for peer in group.get("replicas") or ()

@@ -12,8 +12,10 @@ import pytest
 
 from splitbrain.harness.systems import Options, nats_admin, nats_settings
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.systems.leadership import LEADERSHIP_BY_SYSTEM
 from splitbrain.harness.systems.nats import Nats
-from splitbrain.harness.systems.nats_client import NatsClient, translate_errors
+from splitbrain.harness.systems.nats_client import BUCKET, STREAM, NatsClient, translate_errors
+from splitbrain.harness.systems.nats_log import LOG
 
 NODES = ("n1", "n2", "n3")
 
@@ -140,6 +142,38 @@ def admin_of(monkeypatch, followers, last_seqs):
 
     monkeypatch.setattr(nats_admin, "fetch_monitoring_data", monitor)
     return nats_admin.NatsAdmin(SimpleNamespace(is_process_running=lambda _: True), with_settings())
+
+
+PEERS = [{"name": "n1", "current": False}, {"name": "n3", "current": True}]
+
+
+@pytest.mark.parametrize(
+    ("replicas", "groups", "leader"),
+    [
+        (3, {"n1": {"leader": "n1"}}, None),
+        (3, {"n1": {"leader": "n1"}, "n2": {"leader": "n2", "raft_group": "S-R3F", "replicas": PEERS}}, "n2"),
+        (3, {"n1": {"leader": "n1"}, "n2": {"leader": "n2", "replicas": PEERS}}, "n2"),
+        (1, {"n1": {"leader": "n1"}}, "n1"),
+    ],
+    ids=["alone", "beside the leader", "version 2.9", "unreplicated"],
+)
+def test_a_server_without_a_raft_node_leads_only_an_unreplicated_stream(
+    monkeypatch, replicas, groups, leader
+):
+    async def monitor(cluster, node, path):
+        log = {"name": "log", "state": {"last_seq": 1}, "cluster": groups[node]}
+        if "config=true" in path:
+            log["config"] = {"num_replicas": replicas}
+        return {"account_details": [{"stream_detail": [log]}]}
+
+    monkeypatch.setattr(nats_admin, "fetch_monitoring_data", monitor)
+    admin = nats_admin.NatsAdmin(SimpleNamespace(is_process_running=groups.__contains__), with_settings())
+    assert asyncio.run(admin.find_leader()) == leader
+
+
+def test_the_report_knows_the_stream_of_each_workload():
+    streams = {"queue": STREAM, "register": f"KV_{BUCKET}", "stream": LOG}
+    assert LEADERSHIP_BY_SYSTEM["nats"].group_by_workload == streams
 
 
 def test_only_the_peers_of_a_stream_are_compared(monkeypatch):
