@@ -106,7 +106,7 @@ def test_the_same_steps_do_no_harm_to_the_agent_itself(name: str) -> None:
 
 @pytest.mark.skipif(not campaigns.IS_NIGHTLY, reason="minutes: SPLITBRAIN_NIGHTLY=1 shrinks them again")
 @pytest.mark.parametrize("name", KEPT)
-def test_whoever_shrinks_a_famous_bug_gets_the_same_few_steps(name: str) -> None:
+def test_shrinking_a_famous_bug_again_gives_the_kept_scenario(name: str) -> None:
     (mutant,) = (one for one in MUTANTS if one.name == name)
     for seed in range(mutant.seeds):
         run = run_seed(mutant.plan(), mutant.workload, seed)

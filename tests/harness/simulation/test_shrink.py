@@ -39,7 +39,6 @@ def shrunk(play: Play) -> tuple[Scenario, Scenario]:
 
 
 @pytest.mark.nightly
-@pytest.mark.nightly
 def test_a_shrunk_scenario_fails_in_the_same_way(shrunk: tuple[Scenario, Scenario]) -> None:
     before, after = shrunk
     assert simulate(after).failure == after.failure == before.failure

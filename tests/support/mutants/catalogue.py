@@ -68,6 +68,8 @@ LOSSES = ("invalid: set-full", *LOGS, "invalid: Equal States")
 BUSY = {"rate": 200.0, "time_limit": 5.0}
 SMALL: dict[str, Any] = {"nodes": 3, "servers": 3, "concurrency": 3, "rate": 10.0}
 """Where every server counts, and little happens besides the faults."""
+PLAIN = {"features": "", "config_style": "0"}
+"""No optional features. They change who wins elections, and so how many faults a kept scenario needs."""
 ALONE: dict[str, Any] = {"nodes": 1, "servers": 1, "time_limit": None}
 """One server, for the workload's own time: enough for a bug that needs no fault."""
 LONG = {"rate": 30.0, "time_limit": 60.0}
@@ -89,7 +91,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "set",
         "network,partition",
         LOSSES,
-        {**SMALL, "rate": 5.0, "time_limit": 10.0, "extra": ONE_AT_A_TIME},
+        {**SMALL, "rate": 5.0, "time_limit": 10.0, "extra": ONE_AT_A_TIME | PLAIN},
     ),
     Mutant(16, "AcknowledgesBeforeSync", "set", "crash-point,disk", LOSSES, SMALL),
     Mutant(17, "CountsOwnUnsyncedEntries", "set", "power,disk", LOSSES, SMALL, seeds=200),
