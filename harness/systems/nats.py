@@ -98,6 +98,8 @@ class Nats(System):
         }
 
     def find_setup_problem(self, options: Options) -> str | None:
+        if len(options.nodes) == 1:
+            return "a JetStream cluster elects no leader with one server: use --nodes=3"
         return (
             nats_settings.find_setting_error(options)
             or describe_missing_dependency(

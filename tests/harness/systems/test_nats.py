@@ -39,6 +39,10 @@ def test_only_what_no_server_has_taken_is_refused() -> None:
         assert raised.type is outcome, error
 
 
+def test_a_single_server_is_refused_before_it_starts():
+    assert "--nodes=3" in Nats().find_setup_problem(Options(NODES[:1], servers=1))
+
+
 def test_a_stream_cannot_have_more_replicas_than_there_are_nodes() -> None:
     for replicas in ("5", "2", "many"):
         said = Nats().find_setup_problem(Options(NODES, servers=3, extra={"replicas": replicas}))
