@@ -3,6 +3,8 @@
 An observer is a generator function with the method's parameters. It runs up to its only `yield` before the
 call. The `yield` then returns the method's result, or raises its exception. The caller gets that result or
 exception even if the observer catches it. An observer changes a run only by raising an error of its own.
+
+The method is looked up once, so a known bug that overrides it must be planted before the observer.
 """
 
 from __future__ import annotations
@@ -13,15 +15,9 @@ from typing import Any
 Observation = Generator[None, Any, None]
 
 
-def get_method(target: object, name: str) -> Callable[..., Any]:
-    """Return the method `name` of `target`. Each call looks it up, as a known bug may swap the class."""
-    own: Callable[..., Any] | None = vars(target).get(name)
-    return own or (lambda *arguments, **named: getattr(type(target), name)(target, *arguments, **named))
-
-
 def observe_before(target: object, name: str, observer: Callable[..., object]) -> None:
     """Call the plain function `observer` with the arguments of each call of a method, before the method."""
-    method = get_method(target, name)
+    method = getattr(target, name)
 
     def call(*arguments: Any, **named: Any) -> Any:
         observer(*arguments, **named)
@@ -32,7 +28,7 @@ def observe_before(target: object, name: str, observer: Callable[..., object]) -
 
 def observe(target: object, name: str, observer: Callable[..., Observation]) -> None:
     """Run `observer` around each call of a method."""
-    method = get_method(target, name)
+    method = getattr(target, name)
 
     def call(*arguments: Any, **named: Any) -> Any:
         observation = observer(*arguments, **named)
@@ -50,7 +46,7 @@ def observe(target: object, name: str, observer: Callable[..., Observation]) -> 
 
 def observe_async(target: object, name: str, observer: Callable[..., Observation]) -> None:
     """Run `observer` around each call of a coroutine method."""
-    setattr(target, name, wrap_async(get_method(target, name), observer))
+    setattr(target, name, wrap_async(getattr(target, name), observer))
 
 
 def wrap_async(function: Callable[..., Any], observer: Callable[..., Observation]) -> Callable[..., Any]:
