@@ -54,6 +54,7 @@ class TransactionChains(NamedTuple):
     chain: NDArray[np.int32]
     """The chain of each transaction, or -1 if it is in none."""
     position: NDArray[np.int32]
+    """The position of each transaction in its chain: 0, 1, 2, ..."""
     number: int
 
 
@@ -312,10 +313,13 @@ def group_writers_by_key(
     writer, key = writer[kept], key[kept]
     number = max(chains.number, 1)
     row = key * number + chains.chain[writer]
-    order = np.lexsort((chains.position[writer], row))
+    # One number for each chain and position, because `np.lexsort` takes several times as long.
+    lengths = np.bincount(chains.chain[chains.chain >= 0], minlength=number)
+    rank = (lengths.cumsum() - lengths)[chains.chain[writer]] + chains.position[writer]
+    order = np.argsort(key.astype(np.int64) * len(chains.chain) + rank)
     row = row[order]
     starts = np.flatnonzero(np.diff(row, prepend=-1))
-    begin = np.searchsorted(writer, np.arange(transaction_count + 1))
+    begin = np.append(0, np.bincount(writer, minlength=transaction_count).cumsum())
     return WritersByKey(
         segments=np.searchsorted(row[starts] // number, np.arange(key_count + 1)),
         chain=(row[starts] % number).astype(np.int32),
@@ -382,7 +386,7 @@ def _find_first_at_least(values: NDArray[np.int32], low: int, high: int, least: 
 @njit(cache=True, nogil=True)
 def infer_rw_edges(
     reads: ReadTable, writers: WritersByKey, chains: TransactionChains, is_on_no_cycle: NDArray[np.bool_],
-    first_chain: int, clocks: NDArray[np.int32], previous_clock_sums: NDArray[np.int64], edge_type: int,
+    first_chain: int, clocks: NDArray[np.int32], has_changed: NDArray[np.bool_], edge_type: int,
     assumed_isolation: int, inferred: InferredEdges, edge_count: int,
 ) -> int:  # fmt: skip
     """Infer RW or WW edges from each reader to the transactions that overwrote the value it read.
@@ -403,15 +407,14 @@ def infer_rw_edges(
     - `clocks` has one vector clock per row, from `compute_successor_vector_clocks`. `clocks[t, c]` is the
       position, in chain `first_chain + c`, of the first transaction that transaction t can reach in the
       graph, or NEVER if there is none. Only writers in these chains are considered.
-    - `previous_clock_sums` has the row sums of `clocks` from the previous call, or NO_SUM, and is updated. A
-      read is skipped if its writer's row is unchanged.
+    - `has_changed` is a mask of the rows of `clocks` that may have changed since the previous call. A read is
+      skipped if its writer's row has not.
     - `assumed_isolation` is the isolation level that the inference assumes. It is recorded in the edges that
       depend on it.
     """
-    clock_sums = sum_clock_rows(clocks)
     for i in range(len(reads.key)):
         reader, writer = reads.reader[i], reads.writer[i]
-        unchanged = writer >= 0 and clock_sums[writer] == previous_clock_sums[writer]
+        unchanged = writer >= 0 and not has_changed[writer]
         if unchanged or not is_on_no_cycle[reader] or (writer >= 0 and not is_on_no_cycle[writer]):
             continue
         k = reads.key[i]
@@ -440,15 +443,13 @@ def infer_rw_edges(
             inferred.edge[edge_count] = edge_type + KINDS * (NONE if certain else assumed_isolation)
             inferred.read[edge_count] = reads.micro[i]
             edge_count += 1
-    for v in range(len(clock_sums)):  # assigning an array to a slice takes seconds to compile
-        previous_clock_sums[v] = clock_sums[v] if edge_count < len(inferred.source) else NO_SUM
     return edge_count
 
 
 @njit(cache=True, nogil=True)
 def infer_ww_edges(
     reads: ReadTable, writers: WritersByKey, chains: TransactionChains, is_on_no_cycle: NDArray[np.bool_],
-    first_chain: int, clocks: NDArray[np.int32], previous_clock_sums: NDArray[np.int64], edge_type: int,
+    first_chain: int, clocks: NDArray[np.int32], has_changed: NDArray[np.bool_], edge_type: int,
     assumed_isolation: int, inferred: InferredEdges, edge_count: int,
 ) -> int:  # fmt: skip
     """Infer the order of writes: the write that a reader saw is the newest of those that precede the reader.
@@ -461,15 +462,13 @@ def infer_ww_edges(
     - `is_on_no_cycle` is a mask of the transactions that are on no cycle. All others are skipped.
     - `clocks` says which transactions precede which. It comes from `compute_predecessor_vector_clocks`,
       called with the same `chains` and `first_chain`.
-    - `previous_clock_sums` has the row sums of `clocks` from the previous call, or NO_SUM, and is updated. A
-      read is skipped if its reader's row is unchanged.
+    - `has_changed` is a mask of the rows of `clocks` that may have changed since the previous call. A read is
+      skipped if its reader's row has not.
     - `edge_type` is the type of the new edges, and `assumed_isolation` the isolation level that they assume.
     """
-    clock_sums = sum_clock_rows(clocks)
     for i in range(len(reads.key)):
         reader, writer = reads.reader[i], reads.writer[i]
-        unchanged = clock_sums[reader] == previous_clock_sums[reader]
-        if unchanged or writer < 0 or not is_on_no_cycle[reader] or not is_on_no_cycle[writer]:
+        if not has_changed[reader] or writer < 0 or not is_on_no_cycle[reader] or not is_on_no_cycle[writer]:
             continue
         k = reads.key[i]
         begin, end = writers.segments[k], writers.segments[k + 1]
@@ -492,8 +491,6 @@ def infer_ww_edges(
             inferred.edge[edge_count] = edge_type + KINDS * assumed_isolation
             inferred.read[edge_count] = reads.micro[i]
             edge_count += 1
-    for v in range(len(clock_sums)):  # assigning an array to a slice takes seconds to compile
-        previous_clock_sums[v] = clock_sums[v] if edge_count < len(inferred.source) else NO_SUM
     return edge_count
 
 

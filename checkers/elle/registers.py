@@ -137,8 +137,7 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
         inference.infer_to_fixed_point(SERIALIZABLE)
         self.guides[level] = inference.graph
         self._record_if_inference_incomplete(inference)
-        chosen = np.zeros(len(self.transactions), np.bool_)
-        chosen[cycles.find_transactions_on_cycles(inference.graph)] = True
+        chosen = inference.is_on_cycle
         if not chosen.any():
             return None
         for _ in range(NEIGHBOURS_MAX):
@@ -148,7 +147,7 @@ class RwRegisterHistory(metaclass=KeepsOldNames):
             history = RwRegisterHistory.from_transactions(self.transactions.select(chosen))
             closer = DependencyInference(history, level)
             closer.infer_to_fixed_point(SERIALIZABLE)
-            if len(cycles.find_transactions_on_cycles(closer.graph)):
+            if closer.is_on_cycle.any():
                 return history, 0
         return self, 0 if len(chosen) <= PART_MAX else level
 
@@ -264,6 +263,8 @@ class DependencyInference:
         self.rounds: list[InferenceRound] = []
         self.finished = True
         """False if the inference stopped at a limit before it reached a fixed point."""
+        self.is_on_cycle = np.zeros(len(history.transactions), np.bool_)
+        """A mask of the transactions on cycles of `graph`, after an inference that assumes SERIALIZABLE."""
         self._work = WORK_MAX
         self._reads = _build_read_table(history, history.reads)
         self._chains = _partition_into_chains(history, level, self.graph)
@@ -278,7 +279,9 @@ class DependencyInference:
         """
         every = np.ones(_graph.KINDS * (SERIALIZABLE + 1), np.bool_)
         if premise == SERIALIZABLE:
-            self._run_rounds_until_stable(premise, every, (("overwriters", RW), ("overwritten", WW)))
+            clocks = self._run_rounds_until_stable(premise, every, (("overwriters", RW), ("overwritten", WW)))
+            clocks.update(self.graph)  # at a limit, they lack the last round's edges
+            self.is_on_cycle = ~clocks.is_on_no_cycle[: self.graph.transactions]
             return
         plain = every & (np.arange(len(every)) % _graph.KINDS != RW)
         # Also infer rw edges first: later rounds skip the transactions that are already on a cycle.
@@ -289,12 +292,13 @@ class DependencyInference:
 
     def _run_rounds_until_stable(
         self, assumed_isolation: int, allowed_edge_types: NDArray[np.bool_], rules: tuple[_Rule, ...]
-    ) -> None:
+    ) -> VectorClocks:
         clocks = VectorClocks(self.graph, self._chains, allowed_edge_types)
         for _ in range(ROUNDS_MAX):
             if not self._run_round(assumed_isolation, rules, clocks):
-                return
+                return clocks
         self.finished = False
+        return clocks
 
     def _run_round(self, assumed_isolation: int, rules: tuple[_Rule, ...], clocks: VectorClocks) -> bool:
         """Apply each of the inference `rules` once, and return whether that added an edge to the graph.
@@ -319,9 +323,7 @@ class DependencyInference:
         for first_chain in range(0, chains.number, _inference.CLOCK):
             for rule, kind in rules:
                 of_successors = rule == "overwriters"
-                known = clocks.sums.get((of_successors, first_chain))
-                if known is None:
-                    known = np.full(graph.nodes, _inference.NO_SUM, np.int64)
+                rows, has_changed = clocks.compute(of_successors, first_chain)
                 infer = _inference.infer_rw_edges if of_successors else _inference.infer_ww_edges
                 used = infer(
                     self._reads,
@@ -329,15 +331,15 @@ class DependencyInference:
                     chains,
                     clocks.is_on_no_cycle,  # anything would follow from a node on a cycle
                     first_chain,
-                    clocks.compute(of_successors, first_chain),
-                    known,
+                    rows,
+                    has_changed,
                     kind,
                     assumed_isolation,
                     inferred,
                     used,
                 )
-                if chains.number <= SUMS_MAX:
-                    clocks.sums[of_successors, first_chain] = known
+                if used == room or chains.number > SUMS_MAX:  # without room, edges may have been left out
+                    clocks.mark_all_changed(of_successors, first_chain)
         if not used:
             return False
         added = Graph(
@@ -390,7 +392,9 @@ def _partition_into_chains(
         return _inference.partition_by_process(process, history.happened, int(process.max(initial=-1)) + 1)
     # An indeterminate transaction has committed by the time that one of its readers completes.
     over = np.where(transactions.outcome == OK, transactions.complete, transactions.event_count)
-    np.minimum.at(over, history.known.source, transactions.complete[history.known.target])
+    writer, read_by = history.known.source, transactions.complete[history.known.target]
+    is_earlier = read_by < over[writer]  # `ufunc.at` is slow, and few readers complete before their writer
+    np.minimum.at(over, writer[is_earlier], read_by[is_earlier])
     over = np.where(history.happened & (over < transactions.event_count), over, -1)
     invoke = np.where(history.happened, transactions.invoke, -1)
     return _inference.partition_by_real_time(transactions.event_count, invoke, over)

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from benchmarks.elle import generate
-from splitbrain.checkers.elle import _clocks, _serial_order
+from splitbrain.checkers.elle import _clocks, _serial_order, cycles, registers
 from splitbrain.checkers.elle._serial_order import find_serial_order
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.registers import RwRegisterHistory
@@ -88,3 +88,13 @@ def test_propagated_clocks_give_the_same_edges_as_computed_ones(seed):
 
     for level in range(3):
         assert list_edges(level, 0) == list_edges(level, 10**9)
+
+
+@pytest.mark.parametrize("rounds", [1, 300])
+def test_the_inference_knows_its_cycles_even_if_it_stops_early(rounds):
+    history = RwRegisterHistory.from_transactions(from_history(generate_history(200, 1, bad=True)))
+    inference = registers.DependencyInference(history, 2)
+    with patch.object(registers, "ROUNDS_MAX", rounds):
+        inference.infer_to_fixed_point(registers.SERIALIZABLE)
+    expected = cycles.find_transactions_on_cycles(inference.graph).tolist()
+    assert expected and np.flatnonzero(inference.is_on_cycle).tolist() == expected
