@@ -7,20 +7,22 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cache, partial
+from math import floor
 from typing import Any, Literal
 
 import msgspec
 
 from splitbrain.harness.generator.core import (
+    EXHAUSTED,
     PENDING,
     Context,
     Generator,
-    GeneratorWrapper,
     Operation,
-    Pending,
+    PassiveWrapper,
     Source,
     Step,
     Thread,
+    is_reactive,
     replace_generator_at,
     to_generator,
     update_generators,
@@ -47,7 +49,7 @@ class _EarliestStepSelector:
     def keep_step_if_earliest(self, step: Step, source_id: Any, weight: int = 1) -> None:
         if step is None:
             return
-        if isinstance(step, Pending):
+        if step is PENDING:
             self.pending = True
             return
         if self.step is not None:
@@ -87,9 +89,15 @@ class _AnyOfGenerator(msgspec.Struct, frozen=True):
         return self if sources is self.sources else _AnyOfGenerator(sources, self.ends)
 
 
+is_reactive.register(_AnyOfGenerator, lambda choice: any(map(is_reactive, choice.sources)))
+
+
 def any_of(*sources: Source) -> Generator:
     """Emit the earliest operation of any source, until all sources are exhausted."""
-    return _AnyOfGenerator(tuple(to_generator(source) for source in sources), "all")
+    generators = tuple(one for one in map(to_generator, sources) if one is not EXHAUSTED)
+    if len(generators) > 1:
+        return _AnyOfGenerator(generators, "all")
+    return generators[0] if generators else EXHAUSTED
 
 
 def shortest_any(*sources: Source) -> Generator:
@@ -103,25 +111,23 @@ class _MixGenerator(msgspec.Struct, frozen=True):
     def op(self, context: Context) -> Step:
         sources = self.sources
         while sources:
-            count = len(sources)
-            first = int(context.random.random() * count)
-            ended: int | None = None
-            for offset in range(count):
-                index = (first + offset) % count
-                step = sources[index].op(context)
+            index = first = floor(context.random.random() * len(sources))
+            while (step := sources[index].op(context)) is not None:
                 if isinstance(step, tuple):
-                    rest = replace_generator_at(sources, index, step[1])
-                    return step[0], self if rest is self.sources else _MixGenerator(rest)
-                if step is None:
-                    ended = index
-                    break
-            if ended is None:
-                return PENDING
-            sources = (*sources[:ended], *sources[ended + 1 :])
+                    if step[1] is not sources[index]:
+                        sources = replace_generator_at(sources, index, step[1])
+                    return step[0], self if sources is self.sources else _MixGenerator(sources)
+                index = (index + 1) % len(sources)
+                if index == first:
+                    return PENDING
+            sources = (*sources[:index], *sources[index + 1 :])
         return None
 
     def update(self, context: Context, event: Op) -> Generator:
         return self
+
+
+is_reactive.register(_MixGenerator, lambda _: False)
 
 
 def mix(*sources: Source) -> Generator:
@@ -164,7 +170,7 @@ def _filter_thread_mask(predicate: Callable[[Thread], bool], concurrency: int, t
     return sum(1 << i for i, name in enumerate(names) if threads >> i & 1 and predicate(name))
 
 
-class _ThreadRestrictedGenerator(GeneratorWrapper, frozen=True):
+class _ThreadRestrictedGenerator(PassiveWrapper, frozen=True):
     mask: Callable[[int, int], int]
     """Maps the concurrency and the mask of available threads to the mask of selected threads."""
 

@@ -18,6 +18,7 @@ from splitbrain.harness.generator.core import (
     GeneratorError,
     GeneratorWrapper,
     Operation,
+    PassiveWrapper,
     Source,
     Step,
     is_generator,
@@ -46,7 +47,7 @@ def phases(*sources: Source) -> Generator:
     return to_generator([synchronize(source) for source in sources])
 
 
-class _BarrierGenerator(GeneratorWrapper, frozen=True):
+class _BarrierGenerator(PassiveWrapper, frozen=True):
     def op(self, context: Context) -> Step:
         return self.source.op(context) if context.free == context.threads else PENDING
 
@@ -59,7 +60,7 @@ def synchronize(source: Source) -> Generator:
 # --- Repeating and limiting --------------------------------------------------------------------------
 
 
-class _CountLimitGenerator(GeneratorWrapper, frozen=True):
+class _CountLimitGenerator(PassiveWrapper, frozen=True):
     remaining: int
 
     def op(self, context: Context) -> Step:
@@ -81,7 +82,7 @@ def once(source: Source) -> Generator:
     return limit(1, source)
 
 
-class _RepeatGenerator(GeneratorWrapper, frozen=True):
+class _RepeatGenerator(PassiveWrapper, frozen=True):
     remaining: int
 
     def op(self, context: Context) -> Step:
@@ -126,7 +127,7 @@ def cycle(source: Source, count: int = -1) -> Generator:
     return _CycleGenerator(generator, generator, count)
 
 
-class _ProcessLimitGenerator(GeneratorWrapper, frozen=True):
+class _ProcessLimitGenerator(PassiveWrapper, frozen=True):
     count: int
     seen: frozenset[int | str]
 
@@ -209,7 +210,7 @@ def until_ok(source: Source) -> Generator:
 # --- Transforming ------------------------------------------------------------------------------------
 
 
-class _MapGenerator(GeneratorWrapper, frozen=True):
+class _MapGenerator(PassiveWrapper, frozen=True):
     function: Callable[[Operation], Operation]
 
     def op(self, context: Context) -> Step:
@@ -239,7 +240,7 @@ def rename_operations(names: dict[str, str], source: Source) -> Generator:
     return map_operations(rename_operation, source)
 
 
-class _FilterGenerator(GeneratorWrapper, frozen=True):
+class _FilterGenerator(PassiveWrapper, frozen=True):
     predicate: Callable[[Operation], bool]
 
     def op(self, context: Context) -> Step:
@@ -280,7 +281,7 @@ def on_update(function: Callable[[Generator, Context, Op], Source], source: Sour
     return _UpdateHookGenerator(to_generator(source), function)
 
 
-class _IndependentlySeededGenerator(GeneratorWrapper, frozen=True):
+class _IndependentlySeededGenerator(PassiveWrapper, frozen=True):
     name: str
     position: int
 
@@ -328,7 +329,7 @@ def trace(label: str, source: Source, write: Callable[[str], None] = _log.info) 
     return _TracingGenerator(to_generator(source), label, write)
 
 
-class _ValidatingGenerator(GeneratorWrapper, frozen=True):
+class _ValidatingGenerator(PassiveWrapper, frozen=True):
     def op(self, context: Context) -> Step:
         try:
             step = self.source.op(context)
@@ -341,7 +342,6 @@ class _ValidatingGenerator(GeneratorWrapper, frozen=True):
         fault = _find_step_error(step, context)
         if fault:
             raise GeneratorError(f"{fault}\nin {step!r}\nfrom {self.source!r}")
-        assert isinstance(step, tuple)
         return step[0], self if step[1] is self.source else _ValidatingGenerator(step[1])
 
     def update(self, context: Context, event: Op) -> Generator:

@@ -8,8 +8,10 @@ from __future__ import annotations
 import enum
 import inspect
 from collections.abc import Callable, Iterable, Iterator
+from functools import singledispatch
+from math import floor
 from random import Random
-from typing import Any, Literal, Protocol, TypeAlias, TypeGuard
+from typing import Any, Final, Literal, Protocol, TypeAlias, TypeGuard
 
 import msgspec
 
@@ -29,7 +31,7 @@ class Pending(enum.Enum):
     PENDING = "pending"
 
 
-PENDING = Pending.PENDING
+PENDING: Final = Pending.PENDING
 """The step of a generator that has no operation yet, but may have one after the next event."""
 
 
@@ -63,6 +65,8 @@ class _SplitMix64(Random):
 
     The algorithm is SplitMix64 (Steele et al., Fast Splittable Pseudorandom Number Generators, OOPSLA 2014).
     """
+
+    __slots__ = ("_x", "gauss_next")
 
     def seek(self, position: int) -> None:
         """Jump to a position in the random sequence. The same position always gives the same numbers."""
@@ -240,8 +244,10 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         if not free:
             return None
         if free & (free - 1):  # more than one
-            for _ in range(int(self.random.random() * free.bit_count())):
+            skipped = floor(self.random.random() * free.bit_count())
+            while skipped:
                 free &= free - 1
+                skipped -= 1
         return self.processes[(free & -free).bit_length() - 1]
 
     # The names of earlier releases.
@@ -306,6 +312,15 @@ def is_generator(source: object) -> TypeGuard[Generator]:
     return hasattr(source, "op") and hasattr(source, "update")
 
 
+@singledispatch
+def is_reactive(generator: Generator) -> bool:
+    """Return whether the generator, or any generator that it turns into, may react to an event.
+
+    If not, the run loop does not call `update`. A class is reactive unless it registers another rule here.
+    """
+    return True
+
+
 def to_generator(source: Source) -> Generator:
     """Convert a source (None, an operation, an iterable, a function or a generator) to a generator.
 
@@ -355,6 +370,7 @@ class ExhaustedGenerator(msgspec.Struct, frozen=True):
 
 
 EXHAUSTED = ExhaustedGenerator()
+is_reactive.register(ExhaustedGenerator, lambda _: False)
 
 
 class SingleOperationGenerator(msgspec.Struct, frozen=True):
@@ -364,10 +380,13 @@ class SingleOperationGenerator(msgspec.Struct, frozen=True):
 
     def op(self, context: Context) -> Step:
         operation = fill_in_process_and_time(self.operation, context)
-        return PENDING if isinstance(operation, Pending) else (operation, EXHAUSTED)
+        return PENDING if operation is PENDING else (operation, EXHAUSTED)
 
     def update(self, context: Context, event: Op) -> Generator:
         return self
+
+
+is_reactive.register(SingleOperationGenerator, lambda _: False)
 
 
 class LazyListNode:
@@ -418,7 +437,7 @@ class IterableGenerator(msgspec.Struct, frozen=True):
                     operation = fill_in_process_and_time(cell.element, context)
                     return (
                         PENDING
-                        if isinstance(operation, Pending)
+                        if operation is PENDING
                         else (operation, IterableGenerator(cell.next_node, None))
                     )
                 current = to_generator(cell.element)
@@ -448,17 +467,14 @@ class FunctionGenerator(msgspec.Struct, frozen=True):
     def op(self, context: Context) -> Step:
         if not context.free:
             return PENDING  # skip the call: its result would be discarded
-        current: Generator | None = self.current
-        for _ in range(1000):
+        current, exhausted = self.current, 0
+        while exhausted < 1000:
             if current is None:
                 result = self.function(context) if self.takes_context else self.function()
                 if isinstance(result, Operation):
                     operation = fill_in_process_and_time(result, context)
-                    return (
-                        PENDING
-                        if isinstance(operation, Pending)
-                        else (operation, self._copy_with_current_source(None))
-                    )
+                    rest = self if self.current is None else self._copy_with_current_source(None)
+                    return PENDING if operation is PENDING else (operation, rest)
                 if result is None:
                     return None
                 if isinstance(result, Pending):
@@ -469,7 +485,7 @@ class FunctionGenerator(msgspec.Struct, frozen=True):
                 return step[0], self._copy_with_current_source(step[1])
             if step is PENDING:
                 return PENDING
-            current = None
+            current, exhausted = None, exhausted + 1
         raise GeneratorError(f"{self.function!r} returned 1000 exhausted generators: return None to end")
 
     def update(self, context: Context, event: Op) -> Generator:
@@ -496,6 +512,17 @@ class GeneratorWrapper(msgspec.Struct, frozen=True):
     def update(self, context: Context, event: Op) -> Generator:
         source = self.source.update(context, event)
         return self if source is self.source else msgspec.structs.replace(self, source=source)
+
+
+class PassiveWrapper(GeneratorWrapper, frozen=True):
+    """Base class of wrappers that need events only for their source, and never switch to another source."""
+
+
+@is_reactive.register(PassiveWrapper)
+def _has_reactive_source(generator: Generator) -> bool:
+    while isinstance(generator, PassiveWrapper):  # without recursion, because each phase adds wrappers
+        generator = generator.source
+    return is_reactive(generator)
 
 
 def replace_generator_at(

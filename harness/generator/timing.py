@@ -13,8 +13,8 @@ from splitbrain.harness.generator.core import (
     Context,
     Generator,
     GeneratorError,
-    GeneratorWrapper,
     Operation,
+    PassiveWrapper,
     Source,
     Step,
     replace_generator_at,
@@ -29,7 +29,7 @@ def nanoseconds(seconds: float) -> int:
     return round(seconds * SECOND)
 
 
-class _TimeLimitGenerator(GeneratorWrapper, frozen=True):
+class _TimeLimitGenerator(PassiveWrapper, frozen=True):
     duration: int
     end: int | None
 
@@ -50,7 +50,7 @@ def time_limit(seconds: float, source: Source) -> Generator:
     return _TimeLimitGenerator(to_generator(source), nanoseconds(seconds), None)
 
 
-class _StaggerGenerator(GeneratorWrapper, frozen=True):
+class _StaggerGenerator(PassiveWrapper, frozen=True):
     interval: int
     next_time: int
 
@@ -59,11 +59,11 @@ class _StaggerGenerator(GeneratorWrapper, frozen=True):
         if not isinstance(step, tuple):
             return step
         operation, source = step
-        assert operation.time is not None
-        if operation.time < self.next_time:
-            operation = _copy_with_time(operation, self.next_time)
         time = operation.time
         assert time is not None
+        if time < self.next_time:
+            time = self.next_time
+            operation = _copy_with_time(operation, time)
         gap = int(context.random.random() * 2 * self.interval)
         return operation, _StaggerGenerator(source, self.interval, time + gap)
 
@@ -77,7 +77,7 @@ def stagger(seconds: float, source: Source) -> Generator:
     return _StaggerGenerator(to_generator(source), nanoseconds(seconds), 0)
 
 
-class _FixedIntervalGenerator(GeneratorWrapper, frozen=True):
+class _FixedIntervalGenerator(PassiveWrapper, frozen=True):
     interval: int
     next_time: int | None
 

@@ -5,8 +5,8 @@ Rules
 1. Each thread performs one operation at a time. The invocation is recorded before the client is called, and
    the completion after the response. All of this runs on one event loop, so the recorded order is the real
    one.
-2. Only `_perform_client_operation` decides an operation's outcome. A result is `ok`. `Refused`, and a
-   client that could not be opened, are `fail`. Everything else, including a timeout, is `info`.
+2. A result is `ok`. `Refused`, and a client that could not be opened, are `fail`. Everything else, including
+   a timeout, is `info` (`_classify_client_error`).
 3. After an `info`, a thread continues as process + concurrency, with a new client of the same node.
 4. An exception that no client should raise is `info` and a problem of the run.
 5. A thread waits at most `PATIENCE` for a response, and then continues as process + concurrency with a new
@@ -33,23 +33,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import Any
 
-import msgspec
-
 from splitbrain.harness.errors import Unanswered, describe_exception
-from splitbrain.harness.generator import (
-    PENDING,
-    Context,
-    Generator,
-    Operation,
-    Source,
-    Thread,
-    to_generator,
-    validate,
-)
-from splitbrain.harness.generator.core import EXHAUSTED
+from splitbrain.harness.generator import PENDING, Generator, Operation, Source, to_generator, validate
+from splitbrain.harness.generator.core import EXHAUSTED, is_reactive
 from splitbrain.harness.history import NEMESIS, Op, OpType
 from splitbrain.harness.run.alarms import Alarm, ReusableTimeout
 from splitbrain.harness.run.recorder import Recorder, UnrecordableValue
+from splitbrain.harness.run.threads import ThreadState, ThreadTable
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.test import Client
 from splitbrain.harness.worlds import InjectionError, SetupError
@@ -112,34 +102,36 @@ class Interpreter:
         self._virtual = self._loop if isinstance(self._loop, VirtualTimeLoop) else None
         self._acted = {True: -1, False: -1}
         """When the nemesis (True) and the clients (False) last acted."""
-        self._context = Context.initial(concurrency, seed)
+        self._threads = ThreadTable([node(thread) for thread in range(concurrency)], seed)
         self._seed = seed
-        self._everyone = self._context.threads
         self._operation_timeout = operation_timeout
         self._waits = waits
         self._recorder = recorder
-        self._nodes = [node(thread) for thread in range(concurrency)]
         self._open_client = open_client
         self._nemesis = nemesis
         self._on_bug = on_bug
         self._on_injection_failure = on_injection_failure
         self._closing: set[asyncio.Task[None]] = set()
-        self._inboxes: dict[Thread, asyncio.Future[Operation]] = {}
         self._workers: dict[asyncio.Task[None], None] = {}
         """The workers in order of creation, so that a simulated run always cancels them in the same order."""
         self._overdue: set[int | str] = set()
         """The processes whose operations continue although their threads have stopped waiting for them."""
-        self._sleeps: dict[Thread, asyncio.TimerHandle] = {}
+        self._sleeps: dict[ThreadState, asyncio.TimerHandle] = {}
         # The state of the current call of `run`:
         self._generator: Generator = EXHAUSTED
+        self._is_reactive = False
+        """Whether the generator needs to see the events."""
         self._deadline: int | None = None
         self._stop_when: Callable[[Op], bool] | None = None
-        self._awaited = self._everyone
+        self._awaited = self._threads.all
         self._await_clients = True
         self._patient = False
         self._ending = True
         self._finished: asyncio.Future[None] | None = None
         self._timer: asyncio.Handle | None = None
+        """The timer for the next dispatch in virtual time, where the order of timers is part of the run."""
+        self._alarm = Alarm(self._dispatch_due_operations)
+        """The cheaper timer for the next dispatch in real time."""
         self._pump_soon = False
 
     async def run(
@@ -168,14 +160,13 @@ class Interpreter:
         """
         assert self._finished is None, "one run at a time"
         if not self._workers:
-            names: list[Thread] = [*range(len(self._nodes)), NEMESIS]
-            self._inboxes = {name: self._loop.create_future() for name in names}
-            for name in names:
-                self._start_worker(name)
-        self._context = self._context.with_random_stream(Random(f"{self._seed}/{purpose}"))
+            for thread in self._threads.by_process.values():
+                self._start_worker(thread)
+        self._threads.random = Random(f"{self._seed}/{purpose}")
         self._generator = validate(to_generator(source))
+        self._is_reactive = is_reactive(self._generator)
         self._deadline, self._stop_when, self._ending = deadline, stop_when, False
-        self._awaited = self._everyone if await_clients else self._context.nemesis_mask
+        self._awaited = self._threads.all if await_clients else self._threads.nemesis.bit
         self._await_clients, self._patient = await_clients, patient
         self._finished = self._loop.create_future()
         try:
@@ -193,23 +184,10 @@ class Interpreter:
 
     def add_threads(self, nodes: Sequence[str]) -> None:
         """Add one client thread for each of these nodes. Call it between calls of `run`, with no operation in
-        progress.
-
-        All threads get new process numbers, because a process's thread is its number modulo the thread count.
+        progress. All clients get new process numbers.
         """
-        old = self._context
-        assert self._finished is None and old.free == old.threads and not self._overdue
-        first = len(self._nodes)
-        self._nodes += nodes
-        new = Context.initial(len(self._nodes), self._seed)
-        highest = max(process for process in old.processes if isinstance(process, int))
-        base = (highest // new.concurrency + 1) * new.concurrency
-        self._context = msgspec.structs.replace(
-            new, processes=(*range(base, base + new.concurrency), NEMESIS)
-        )
-        self._everyone = new.threads
-        for thread in range(first, new.concurrency):
-            self._inboxes[thread] = self._loop.create_future()
+        assert self._finished is None and not self._overdue
+        for thread in self._threads.add_clients(nodes):
             self._start_worker(thread)
 
     def stop(self) -> None:
@@ -229,12 +207,13 @@ class Interpreter:
 
     async def close(self) -> None:
         """Cancel all workers, and close all clients."""
+        self._alarm.close()
         for handle in self._sleeps.values():
             handle.cancel()
         while running := [worker for worker in self._workers if worker.cancel()]:
             # If a client swallows the cancellation, its worker ends when it asks for the next operation.
-            for inbox in self._inboxes.values():
-                inbox.cancel()
+            for thread in self._threads.by_process.values():
+                thread.inbox.cancel()
             await asyncio.wait(running, timeout=_CLEAN_UP_TIMEOUT)
         if self._closing:
             await asyncio.wait(self._closing)
@@ -251,15 +230,13 @@ class Interpreter:
                 if self._deadline is not None and now >= self._deadline:
                     self._start_draining()
                     return
-                context = self._context = self._context.with_time(now)
-                step = self._generator.op(context)
+                step = self._generator.op(self._threads.build_context(now))
                 if step is None:
                     self._start_draining()
                     return
                 if step is PENDING:
                     self._set_dispatch_timer(now + int(_PENDING_POLL * 1e9), now)
                     return
-                assert isinstance(step, tuple)
                 operation, generator = step
                 assert operation.time is not None
                 if operation.time > now:
@@ -269,7 +246,7 @@ class Interpreter:
                     self._set_dispatch_timer(now + 1, now)
                     return
                 self._generator = generator
-                self._begin_operation(operation)
+                self._begin_operation(operation, now)
                 if self._virtual is not None:
                     self._schedule_dispatch()
                     return
@@ -287,62 +264,71 @@ class Interpreter:
     def _set_dispatch_timer(self, time: int, now: int) -> None:
         if self._deadline is not None and time > self._deadline:
             time = self._deadline
-        wake = self._dispatch_due_operations if self._virtual is None else self._schedule_dispatch
-        self._timer = self._loop.call_later((time - now) / 1e9, wake)
+        if self._virtual is None:
+            self._alarm.set((time - now) / 1e9)
+        else:
+            self._timer = self._loop.call_later((time - now) / 1e9, self._schedule_dispatch)
 
     def _cancel_timer(self) -> None:
+        self._alarm.clear()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _begin_operation(self, operation: Operation) -> None:
-        process = operation.process
+    def _begin_operation(self, operation: Operation, now: int) -> None:
+        process, threads = operation.process, self._threads
         assert process is not None
-        thread = self._context.get_thread_of_process(process)
+        thread = threads.by_process[process]
         if operation.kind == "invoke":
-            node = None if isinstance(thread, str) else self._nodes[thread]
-            kind: OpType = "info" if node is None else "invoke"
+            is_nemesis = thread is threads.nemesis
+            kind: OpType = "info" if is_nemesis else "invoke"
             # If this raises, the operation has not begun.
             event = self._recorder.record(
-                kind, process, operation.f, operation.key, operation.value, None, node
+                kind, process, operation.f, operation.key, operation.value, None, thread.node
             )
-            self._acted[process == NEMESIS] = event.time
-            self._context = self._context.with_thread_busy(thread)
-            self._inboxes[thread].set_result(operation)
-            self._generator = self._generator.update(self._context, event)
+            self._acted[is_nemesis] = event.time
+            threads.free &= ~thread.bit
+            thread.inbox.set_result(operation)
+            if self._is_reactive:
+                self._generator = self._generator.update(threads.build_context(now), event)
             return
-        self._context = self._context.with_thread_busy(thread)
+        threads.free &= ~thread.bit
         if operation.kind == "log":
             _log.info("%s", operation.value)
         seconds = operation.value / 1e9 if operation.kind == "sleep" else 0.0
         self._sleeps[thread] = self._loop.call_later(seconds, self._end_sleep_operation, thread)
 
-    def _end_sleep_operation(self, thread: Thread) -> None:
+    def _end_sleep_operation(self, thread: ThreadState) -> None:
         """End the `sleep` or `log` operation of a thread, and mark the thread as free."""
         self._sleeps.pop(thread).cancel()
-        self._context = self._context.with_thread_free(thread)
+        self._threads.free |= thread.bit
         self._on_thread_freed()
 
-    def _record_completion(
-        self, thread: Thread, operation: Operation, kind: OpType, value: Any, error: str | None
-    ) -> Op:
-        process = operation.process
+    def _record_completion(self, thread: ThreadState, operation: Operation, outcome: _Outcome) -> Op:
+        process, threads = operation.process, self._threads
         assert process is not None
-        node = None if isinstance(thread, str) else self._nodes[thread]
-        # If this raises, the operation has not ended.
-        event = self._recorder.record(kind, process, operation.f, operation.key, value, error, node)
-        if process == NEMESIS:
+        kind, value, error = outcome
+        try:
+            event = self._recorder.record(
+                kind, process, operation.f, operation.key, value, error, thread.node
+            )
+        except UnrecordableValue as bug:
+            self._on_bug(str(bug))
+            kind, value, error = "info", operation.value, f"cannot be recorded: {bug}"
+            event = self._recorder.record(
+                kind, process, operation.f, operation.key, value, error, thread.node
+            )
+        if thread is threads.nemesis:
             self._acted[True] = event.time
-        context = self._context.with_time(event.time)
         if process in self._overdue:
             self._overdue.remove(process)
         else:
-            context = context.with_thread_free(thread)
+            threads.free |= thread.bit
             if kind == "info":
-                context = context.with_new_process(thread)
-        self._context = context
+                threads.start_new_process(thread)
         try:
-            self._generator = self._generator.update(context, event)
+            if self._is_reactive:
+                self._generator = self._generator.update(threads.build_context(event.time), event)
             # `stop_when` sees every completion, even while the run is ending.
             if self._stop_when is not None and self._stop_when(event) and not self._ending:
                 self._start_draining()
@@ -355,7 +341,7 @@ class Interpreter:
         """React to a thread becoming free: schedule the next operations, or finish if `run` is ending."""
         if self._ending:
             self._finish_run_if_idle()
-        else:
+        elif not self._pump_soon:
             self._schedule_dispatch()
 
     def _start_draining(self) -> None:
@@ -367,36 +353,31 @@ class Interpreter:
         self._finish_run_if_idle()
 
     def _finish_run_if_idle(self) -> None:
-        idle = not self._awaited & ~self._context.free and not (self._await_clients and self._overdue)
+        idle = not self._awaited & ~self._threads.free and not (self._await_clients and self._overdue)
         if idle and self._finished is not None and not self._finished.done():
             self._finished.set_result(None)
 
     # --- Performing operations -------------------------------------------------------------------------
 
-    def _start_worker(self, thread: Thread) -> None:
+    def _start_worker(self, thread: ThreadState) -> None:
         """Start an asyncio task that performs the operations of a client thread or of the nemesis."""
-        work = self._run_nemesis_worker() if isinstance(thread, str) else self._run_client_worker(thread)
-        worker = asyncio.create_task(work, name=f"worker {thread}")
+        node = thread.node
+        work = self._run_nemesis_worker(thread) if node is None else self._run_client_worker(thread, node)
+        worker = asyncio.create_task(work, name=f"worker {thread.name}")
         self._workers[worker] = None
         worker.add_done_callback(self._workers.pop)
 
-    async def _await_next_operation(self, thread: Thread) -> Operation:
-        operation = await self._inboxes[thread]
-        self._inboxes[thread] = self._loop.create_future()
-        return operation
-
-    async def _run_nemesis_worker(self) -> None:
+    async def _run_nemesis_worker(self, thread: ThreadState) -> None:
         """Perform the nemesis's operations, one at a time."""
         try:
             while True:
-                operation = await self._await_next_operation(NEMESIS)
-                self._record_completion_with_fallback(
-                    NEMESIS, operation, await self._perform_nemesis_operation(operation)
-                )
+                operation = await thread.inbox
+                thread.inbox = self._loop.create_future()
+                self._record_completion(thread, operation, await self._perform_nemesis_operation(operation))
         except Exception as failure:  # a worker must not die silently; `run` raises this
             self.abort_with_error(failure)
 
-    async def _run_client_worker(self, thread: int) -> None:
+    async def _run_client_worker(self, thread: ThreadState, node: str) -> None:
         """Perform one client thread's operations, one after another.
 
         If an operation is too slow, a new task takes over the thread. This task then ends when that operation
@@ -407,22 +388,30 @@ class Interpreter:
         timeout = ReusableTimeout(self._operation_timeout)
         try:
             while True:
-                operation = await self._await_next_operation(thread)
+                operation = await thread.inbox
+                thread.inbox = self._loop.create_future()
                 overdue_alarm.set(PATIENCE + self._waits(operation))
-                why, usable, attempt = None, True, OperationAttempt()
+                why, usable, attempt = None, True, None
                 if client is None:
-                    client, why = await self._open_thread_client(thread)
+                    client, why = await self._open_thread_client(node)
                 if client is None:
                     ended: _Outcome = "fail", operation.value, why
                 else:
-                    ATTEMPT.set(attempt)
-                    ended, usable = await self._perform_client_operation(thread, client, operation, timeout)
+                    if self._virtual is not None:  # only a simulated world sees what an operation changed
+                        ATTEMPT.set(attempt := OperationAttempt())
+                    try:
+                        with timeout:
+                            ended = "ok", await client.invoke(operation), None
+                    except Exception as error:
+                        ended, usable = self._classify_client_error(node, operation, error)
                 overdue_alarm.clear()
                 overdue = operation.process in self._overdue
                 if client is not None and (not usable or overdue):
-                    self._discard_client(thread, client)
+                    self._discard_client(node, client)
                     client = None
-                attempt.complete(self._record_completion_with_fallback(thread, operation, ended))
+                completion = self._record_completion(thread, operation, ended)
+                if attempt is not None:
+                    attempt.complete(completion)
                 if overdue:
                     return
         except Exception as failure:  # as above
@@ -431,9 +420,9 @@ class Interpreter:
             overdue_alarm.close()
             timeout.close()
             if client is not None:
-                self._discard_client(thread, client)
+                self._discard_client(node, client)
 
-    def _abandon_slow_operation(self, thread: int, operation: Operation) -> None:
+    def _abandon_slow_operation(self, thread: ThreadState, operation: Operation) -> None:
         """Stop waiting for a slow operation, so that its client thread can start the next one.
 
         The thread gets a new process number and a new asyncio task. Does nothing if `run` was called with
@@ -443,51 +432,36 @@ class Interpreter:
             return
         assert operation.process is not None
         self._overdue.add(operation.process)
-        self._context = self._context.with_new_process(thread).with_thread_free(thread)
+        self._threads.start_new_process(thread)
+        self._threads.free |= thread.bit
         self._start_worker(thread)
         self._on_thread_freed()
 
-    def _record_completion_with_fallback(self, thread: Thread, operation: Operation, ended: _Outcome) -> Op:
-        try:
-            return self._record_completion(thread, operation, *ended)
-        except UnrecordableValue as bug:
-            self._on_bug(str(bug))
-            return self._record_completion(
-                thread, operation, "info", operation.value, f"cannot be recorded: {bug}"
-            )
-
-    async def _perform_client_operation(
-        self, thread: int, client: Client, operation: Operation, timeout: ReusableTimeout
+    def _classify_client_error(
+        self, node: str, operation: Operation, error: Exception
     ) -> tuple[_Outcome, bool]:
-        """Perform an operation. Return its outcome, and whether the client can be used again."""
-        try:
-            with timeout:
-                return ("ok", await client.invoke(operation), None), True
-        except Refused as refusal:
-            ended: _Outcome = "fail", operation.value, str(refusal) or "refused"
-            return ended, not isinstance(refusal, Disconnected)
-        except Indeterminate as indeterminate:
-            value = (
-                operation.value if indeterminate.received is None else {"received": indeterminate.received}
-            )
-            return ("info", value, str(indeterminate) or "indeterminate"), isinstance(
-                indeterminate, Unanswered
-            )
-        except TimeoutError:
-            return ("info", operation.value, f"no answer within {self._operation_timeout:g} s"), False
-        except SetupError as mistake:  # its message has the remedy
-            self._on_bug(str(mistake))
-            return ("info", operation.value, str(mistake)), False
-        except Exception as bug:  # a client's bug must be reported, and not blamed on the system
-            self._on_bug(f"client of {self._nodes[thread]}, {operation.f}: {describe_exception(bug)}")
-            return ("info", operation.value, f"bug in the client: {type(bug).__name__}: {bug}"), False
+        """Return the outcome of an operation that raised `error`, and whether its client is still usable."""
+        value = operation.value
+        if isinstance(error, Refused):
+            return ("fail", value, str(error) or "refused"), not isinstance(error, Disconnected)
+        if isinstance(error, Indeterminate):
+            if error.received is not None:
+                value = {"received": error.received}
+            return ("info", value, str(error) or "indeterminate"), isinstance(error, Unanswered)
+        if isinstance(error, TimeoutError):
+            return ("info", value, f"no answer within {self._operation_timeout:g} s"), False
+        if isinstance(error, SetupError):  # its message has the remedy
+            self._on_bug(str(error))
+            return ("info", value, str(error)), False
+        # A client's bug must be reported, and not blamed on the system.
+        self._on_bug(f"client of {node}, {operation.f}: {describe_exception(error)}")
+        return ("info", value, f"bug in the client: {type(error).__name__}: {error}"), False
 
-    async def _open_thread_client(self, thread: int) -> tuple[Client | None, str | None]:
+    async def _open_thread_client(self, node: str) -> tuple[Client | None, str | None]:
         """Open a client for the thread's node, and return (client, None).
 
         If that fails, return (None, reason). No operation has been sent in that case.
         """
-        node = self._nodes[thread]
         try:
             async with asyncio.timeout(self._operation_timeout):
                 return await self._open_client(node), None
@@ -497,7 +471,7 @@ class Interpreter:
             ) else f"no client within {self._operation_timeout:g} s"
         except (Refused, Indeterminate, OSError) as error:
             return None, f"no client: {str(error) or type(error).__name__}"
-        except Exception as bug:  # as in `_perform_client_operation`
+        except Exception as bug:  # as in `_classify_client_error`
             self._on_bug(f"opening a client of {node}: {describe_exception(bug)}")
             return None, f"no client: bug: {type(bug).__name__}: {bug}"
 
@@ -513,9 +487,9 @@ class Interpreter:
         self._on_injection_failure(error)
         return "info", value, error
 
-    def _discard_client(self, thread: int, client: Client) -> None:
+    def _discard_client(self, node: str, client: Client) -> None:
         """Close the thread's client without waiting for it."""
-        task = asyncio.create_task(self._close_client(client, self._nodes[thread]))
+        task = asyncio.create_task(self._close_client(client, node))
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)
 
@@ -525,5 +499,5 @@ class Interpreter:
                 await client.close()
         except OSError:
             pass  # the connection is broken already, which does not affect the history
-        except Exception as bug:  # as in `_perform_client_operation`
+        except Exception as bug:  # as in `_classify_client_error`
             self._on_bug(f"closing a client of {node}: {describe_exception(bug)}")

@@ -311,7 +311,7 @@ class _TestRunner:
 
     def _on_event(self, event: Op) -> None:
         self.observer.on_event(event)
-        if self.phases is not None:
+        if event.type != "invoke" and self.phases is not None:
             self.phases.on_event(event)
         if event.error is not None and self.errors.get(event.f) != UNSUPPORTED:
             self.errors[event.f] = event.error

@@ -102,7 +102,7 @@ class PhaseRunner:
                 recorder.record("info", NEMESIS, begun.f, None, begun.value, "ended by a violation", None)
 
     def on_event(self, event: Op) -> None:
-        """Update the state of the phases with an event that has just been recorded."""
+        """Update the state of the phases with a client's completion, or an event of the nemesis."""
         if event.process == NEMESIS:
             self.injector.record_event(event)
         if event.type == "ok":  # the nemesis's events are all `info`
@@ -154,9 +154,9 @@ class PhaseRunner:
                 "clients", gen.stagger(1 / test.rate, test.workload.generator(test))
             )
             script = Script(paced, test.nemesis.generator, final=True)
-        clients, nemesis = gen.clients(script.operations), gen.nemesis(script.faults)
+        clients, faults = gen.clients(script.operations), gen.to_generator(script.faults)
         left = await self.driver.run_generator(
-            gen.any_of(clients, nemesis),
+            clients if faults is gen.EXHAUSTED else gen.any_of(clients, gen.nemesis(faults)),
             deadline=gen.nanoseconds(test.time_limit),
             await_clients=test.script is None,
         )

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable
+from math import floor
 from pathlib import Path
 from typing import Any
 
@@ -51,7 +52,8 @@ class Recorder:
         self._path = path
         self._on_event = on_event
         self._on_error = on_error
-        self._buffer = bytearray()
+        self._lines: list[bytes] = []
+        self._buffered_bytes = 0
         self._flush_due: asyncio.TimerHandle | None = None
         self._failure: UnwritableHistory | None = None
         self.recorded = 0
@@ -61,7 +63,7 @@ class Recorder:
 
     def now(self) -> int:
         """Return the nanoseconds since the recorder began."""
-        return round((self._loop.time() - self._start) * 1e9)
+        return floor((self._loop.time() - self._start) * 1e9 + 0.5)  # `round` is slower
 
     def reset_clock(self) -> None:
         """Reset the clock to 0, before the first event."""
@@ -83,23 +85,22 @@ class Recorder:
         Raises UnrecordableValue if the event cannot be encoded as JSON.
         """
         version = None
-        if value.__class__ is VersionedValue:
+        if type(value) is VersionedValue:
             value, version = value
         op = Op(self.recorded, self.now(), kind, process, f, key, value, error, node, version)
         try:
             line = _encoder.encode(op)
         except Exception as error:  # TypeError, OverflowError or UnicodeEncodeError
             raise UnrecordableValue(f"{f}: {type(error).__name__}: {error}") from error
-        buffer = self._buffer
-        buffer += line
-        buffer += b"\n"
+        self._lines.append(line)
+        self._buffered_bytes += len(line) + 1
         self.recorded += 1
         if process != NEMESIS:
             counts = self.counts.get(f)
             if counts is None:
                 counts = self.counts[f] = {"invoke": 0, "ok": 0, "fail": 0, "info": 0}
             counts[kind] += 1
-        if len(buffer) >= _FLUSH_BYTES:
+        if self._buffered_bytes >= _FLUSH_BYTES:
             self.flush()
         elif self._flush_due is None:
             self._flush_due = self._loop.call_later(FLUSH_SECONDS, self.flush)
@@ -111,10 +112,11 @@ class Recorder:
         if self._flush_due is not None:
             self._flush_due.cancel()
             self._flush_due = None
+        unwritten = b"\n".join([*self._lines, b""])
+        self._lines, self._buffered_bytes = [], 0
         try:
-            while self._buffer and self._failure is None:
-                written = os.write(self._file, self._buffer)
-                del self._buffer[:written]
+            while unwritten and self._failure is None:
+                unwritten = unwritten[os.write(self._file, unwritten) :]
         except OSError as error:
             self._failure = UnwritableHistory(f"{self._path}: {error.strerror}")
             self._on_error(self._failure)
