@@ -9,6 +9,7 @@ Rules (Consul: agent/consul/acl.go)
 2. A blocking query is authorized again each time it is evaluated, so deleting its token ends it.
 3. An unknown token is refused. It is not treated as the anonymous token.
 4. A request that the tables in `permissions` do not list requires `acl:write`.
+5. A leader without a lease catches up before it authorizes a request that only a leader handles (`routing`).
 
 Deviation: a secondary datacenter asks the primary for each token, and stores none of its own.
 """

@@ -297,6 +297,8 @@ class Router:
         assert self._queries is not None
         core, guard, store = self._driver.core, self.guard, self._driver.machine.store
         try:
+            if guard is not None and core.leader == core.id and _needs_leader(request, options):
+                await self._wait_until_state_is_current()
             if isinstance(request, Query):
                 # A server that has never heard from a leader cannot tell how stale its state is.
                 stale = options.consistency == "stale"
@@ -333,6 +335,15 @@ class Router:
         if forwarded:
             raise _RetryableError(NO_LEADER)
         return await self._forward_to_leader(request, options, core.leader, core.term)
+
+    async def _wait_until_state_is_current(self) -> None:
+        """Wait until this leader's state is as current as a default read's. Raises NotLeader.
+
+        Authorization reads tokens and the catalog. A new leader may not have applied their latest changes,
+        and would then accept a revoked token, or refuse a valid request.
+        """
+        if not self.driver.has_lease():
+            await self.driver.wait_for_read_barrier()
 
     async def _validate_and_propose_command(self, command: Command[Result]) -> Result:
         assert self._driver is not None
@@ -447,3 +458,9 @@ class Router:
             if error.is_retryable or error.code is limited:
                 raise _RetryableError(text, error.code) from error
             raise RequestFailed(text, error.code) from error
+
+
+def _needs_leader(request: Request[Result], options: Options) -> bool:
+    if isinstance(request, Query):
+        return options.consistency != "stale"
+    return not isinstance(request, ServerRequest)

@@ -9,6 +9,7 @@ Verifies
 - Lease Quorum: a lease needs the same answers to messages sent within the lease timeout, and no transfer.
 - Verified Reads: a query that is not stale is answered directly after a barrier, or by default under a lease.
   The renewal of a session counts as a default query.
+- Current Permissions: a leader authorizes a command only after it has applied an entry of its own term.
 - Queries Block: a blocking query returns only after its index has passed, or its wait is over.
 """
 
@@ -66,6 +67,8 @@ class QuorumObserver:
         observe(driver, "has_lease", self._observe_lease)
         observe_async(driver, "wait_for_read_barrier", self._observe_barrier)
         observe_async(subject.agent._router._queries, "execute", self._observe_query)
+        if (guard := subject.agent._guard) is not None:
+            observe_before(guard, "authorize_and_propose", self._check_authorization)
 
     def _record_response(self, message: Message, now_ns: int) -> None:
         core, source = self._core, message.source
@@ -140,6 +143,12 @@ class QuorumObserver:
         wait_ns = min(options.wait_ns or DEFAULT_WAIT_NS, DEFAULT_WAIT_NS)
         if reply.index <= options.min_index and now_ns - began_ns < wait_ns:
             subject.report("Queries Block", f"ends a wait for an index after {options.min_index} early")
+
+    def _check_authorization(self, command: object, *arguments: object) -> None:
+        core, applied = self._core, self._driver.machine.last_applied
+        if applied < core.log.base_index or core.log.term_at(applied) != core.term:
+            action = f"authorizes {type(command).__name__} at entry {applied}"
+            self._subject.report("Current Permissions", f"{action}, which is from before term {core.term}")
 
     def _check_verified(self, mode: str, action: str) -> None:
         if not (

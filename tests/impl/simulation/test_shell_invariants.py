@@ -40,6 +40,12 @@ SCENARIOS = {
         healed=6.0,
     ),
     "dead": build(Fault(0.5, "start-kill", "leader"), seconds=12.0),
+    "authorizing": build(
+        Fault(0.0, "start-kill", "all"),
+        Fault(0.1, "stop-kill"),
+        operations=[Invocation(0.5, n, "write", "x", n) for n in range(3)],
+        extra={"features": "acl"},
+    ),
     "two replaced": build(change("replace-minority", "n1", "n2"), nodes=5, seconds=12.0),
     "left": build(change("restart-minority", "n1"), extra=LEAVING, seconds=12.0),
     "dead and left": build(
@@ -95,6 +101,13 @@ CASES = [
         "server.driver:Driver._enqueue_write",
         "not write.effects.must_sync and",
         "",
+    ),
+    (
+        "Current Permissions",
+        "authorizing",
+        "server.routing:Router._wait_until_state_is_current",
+        "not self.driver.has_lease()",
+        "False",
     ),
     ("Hop Limit", "quiet", "server.routing:Router._forward_to_leader", "forwarded=True", "forwarded=False"),
     (

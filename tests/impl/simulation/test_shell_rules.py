@@ -9,6 +9,7 @@ INVARIANTS = {
     "driver 3": ["Commits Are Applied", "Proposals End", "Writes Are Sent Once"],
     "driver 4": ["Synced Before Sent", "Commit Quorum"],
     "guard 1": ["Faithful Forwarding"],
+    "guard 5": ["Current Permissions"],
     "keyring 2": ["Durable Keyring"],
     "keyring 3": ["Durable Keyring"],
     "local 1": ["Changes Wake the Sync", "Changes Are Synced"],
