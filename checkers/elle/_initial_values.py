@@ -16,7 +16,6 @@ Rules
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -35,6 +34,7 @@ from splitbrain.checkers.elle.transactions import (
     NotTransactions,
     Transactions,
     Workload,
+    make_atom,
     strip_keyword_colons,
 )
 from splitbrain.harness.history import FAIL, OK
@@ -153,9 +153,9 @@ class _ValueEncoder:
             return NIL
         if isinstance(value, float) and value.is_integer():
             value = int(value)
-        if type(value) is int:
+        if type(value) is int and -ATOM < value < ATOM:
             return value
-        name = value if isinstance(value, str) else json.dumps(value)
+        name = make_atom(value)
         for one in (name, *strip_keyword_colons([name])):
             if one in self.codes:
                 return self.codes[one]

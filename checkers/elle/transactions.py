@@ -14,6 +14,7 @@ Rules
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
@@ -68,7 +69,7 @@ class Transactions:
     """A list that was read is elements[low:high]. `low` is -1 for other micro-operations."""
     elements: NDArray[np.int64]
     keys: list[int | str]
-    atoms: list[str]
+    atoms: list[str | float]
     line: Callable[[int], int]
     """Maps an event's index to its line number in the source, from 1."""
     by_time: bool = False
@@ -114,7 +115,7 @@ class Transactions:
         return complete if complete >= 0 else int(self.invoke[transaction])
 
     def decode_value(self, value: int) -> Any:
-        """Return the value that the integer code `value` stands for: None, an integer or a string."""
+        """Return the value that the integer code `value` stands for: None, a number or a string."""
         if value == NIL:
             return None
         return self.atoms[value - ATOM] if value >= ATOM else value
@@ -219,6 +220,12 @@ def from_history(history: History) -> Transactions:
     return made
 
 
+def make_atom(value: Any) -> str | float:
+    """Return a value's entry in `atoms`. A number stays a number, so that messages do not quote it."""
+    is_number = type(value) is int or (type(value) is float and math.isfinite(value))
+    return value if is_number or isinstance(value, str) else json.dumps(value)
+
+
 def strip_keyword_colons(names: list[Any]) -> list[Any]:
     """Return `names` without the leading colons of EDN keywords, so that ":x" becomes "x".
 
@@ -256,7 +263,7 @@ class _MicroOperationBuilder:
         self.keys: dict[Any, int] = {}
         self.key_names: list[int | str] = []
         self.atoms: dict[Any, int] = {}
-        self.atom_names: list[str] = []
+        self.atom_names: list[str | float] = []
 
     def add_transaction(self, event: int, transaction: Any) -> int:
         """Append a transaction's micro-operations, and return their number. Raises NotTransactions."""
@@ -291,7 +298,7 @@ class _MicroOperationBuilder:
             return value
         code = self.atoms.setdefault(make_hashable(value), len(self.atoms))
         if code == len(self.atom_names):
-            self.atom_names.append(value if isinstance(value, str) else json.dumps(value))
+            self.atom_names.append(make_atom(value))
         return ATOM + code
 
     def _build_not_a_transaction_error(self, event: int, value: Any) -> NotTransactions:

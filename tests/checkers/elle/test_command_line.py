@@ -301,3 +301,10 @@ def test_it_is_a_program_that_starts_without_loading_what_it_does_not_need() -> 
     )
     assert "elle-py -m MODEL" in done.stdout
     assert "numba" not in done.stderr
+
+
+@pytest.mark.parametrize("value", [str(2**63 - 1), str(-(2**63)), str(2**70), "1.5", '"12"'])
+def test_only_a_string_is_quoted(value: str, stale: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    stale.write_text(STALE.replace(":x 1", f":x {value}"))
+    main(["-m", "list-append", str(stale)])
+    assert f"appended {value} to x" in capsys.readouterr().err

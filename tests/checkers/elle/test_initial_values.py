@@ -9,7 +9,7 @@ import pytest
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.checkers.elle.analysis import Analysis, Options, analyse
 from splitbrain.checkers.elle.transactions import Workload, from_history
-from splitbrain.harness.history import BrokenHistory
+from splitbrain.harness.history import BrokenHistory, History, Op
 from tests.checkers.elle.conftest import in_turn, recorded
 
 
@@ -54,3 +54,15 @@ def test_a_stale_read_of_what_was_there_at_first_breaks_only_what_forbids_stale_
     for model, valid in (("serializable", "valid"), ("strict-serializable", "invalid")):
         assert begun("rw-register", INFER_INITIAL, "wx1", "rx9", model=model).valid == valid
     assert begun("rw-register", INFER_INITIAL, "rx_", "wx1", "rx9", model="serializable").valid == "invalid"
+
+
+@pytest.mark.parametrize("value", [2**63 - 1, -(2**63), 1.5])
+def test_any_number_may_be_an_initial_value(value: float) -> None:
+    events = [
+        Op(0, 0, "invoke", 0, "txn", None, [["r", "x", None], ["w", "x", 1]]),
+        Op(1, 1, "ok", 0, "txn", None, [["r", "x", value], ["w", "x", 1]]),
+        Op(2, 2, "invoke", 0, "txn", None, [["r", "x", None]]),
+        Op(3, 3, "ok", 0, "txn", None, [["r", "x", 1]]),
+    ]
+    options = Options(("serializable",), ("garbage-read",), initial=value)
+    assert analyse(from_history(History(events)), "rw-register", options).valid == "valid"
