@@ -32,7 +32,7 @@ from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.simulation.scenario import Scenario
-    from splitbrain.harness.simulation.sweep import SweepPlan, SweepTotals
+    from splitbrain.harness.simulation.sweep import SeedResult, SweepPlan, SweepTotals
 
 INTERRUPTED = 130
 """The exit code after Ctrl-C. Shells use the same code for a process that SIGINT ended."""
@@ -257,7 +257,6 @@ def _run_sweep(options: argparse.Namespace) -> int:
     from splitbrain.harness.run.checking import pick_most_severe_outcome
     from splitbrain.harness.simulation.scenario import suggest_trust_flag
     from splitbrain.harness.simulation.sweep import (
-        SeedResult,
         SweepTotals,
         get_sweep_weights,
         parse_seeds,
@@ -277,13 +276,17 @@ def _run_sweep(options: argparse.Namespace) -> int:
     console = Console(highlight=False, markup=False, emoji=False)
     last_printed = 0.0
     tally, interrupted = SweepTotals(), False
+    unprinted: list[SeedResult] = []
     with Live("", console=console, transient=True, refresh_per_second=4) as live:
 
         def print_seed_progress(seed: SeedResult, tally: SweepTotals) -> None:
             nonlocal last_printed
             if seed.failure is not None:
-                found = f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary}"
-                console.print(make_printable(found), soft_wrap=True)
+                unprinted.append(seed)
+            if not tally.has_started_run:
+                return  # if no run ever starts, one error replaces these failures
+            while unprinted:
+                console.print(make_printable(_format_failure(unprinted.pop(0))), soft_wrap=True)
             progress = tally.format_progress_line()
             if options.budget is not None:
                 progress += f", {max(0, options.budget - tally.elapsed_seconds):.0f} s left"
@@ -308,14 +311,18 @@ def _run_sweep(options: argparse.Namespace) -> int:
             return _report_error(f"splitbrain sweep: {error}", USAGE_ERROR)
         except KeyboardInterrupt:
             interrupted = True
-    for line in tally.format_summary_lines():
+    if tally.gave_up:
+        reason = f"stopped, because none of {tally.seeds} runs started; {_format_failure(unprinted[0])}"
+        return _report_error(f"splitbrain sweep: {reason}", EXIT_CODES["setup failed"])
+    for line in (*map(_format_failure, unprinted), *tally.format_summary_lines()):
         _print_line(line)
+    if tally.last_kept is not None:
+        command = shlex.join(["splitbrain", "shrink", *suggest_trust_flag(tally.last_kept)])
+        advice = f": minimize them with {command}" if tally.has_started_run else ""
+        _print_line(f"their scenarios are in {options.failures}{advice}")
     if options.budget is not None:
         _print_line("runs: " + ", ".join(f"{name} {tally.runs[name]}" for name in plan.workloads))
     is_reported = options.coverage is None or _report_coverage(tally, options.coverage)
-    if tally.last_kept is not None:
-        command = shlex.join(["splitbrain", "shrink", *suggest_trust_flag(tally.last_kept)])
-        _print_line(f"their scenarios are in {options.failures}: minimize them with {command}")
     if interrupted:
         _print_line("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:
@@ -323,6 +330,12 @@ def _run_sweep(options: argparse.Namespace) -> int:
     if options.budget is not None and not tally.seeds:
         return _report_error("splitbrain sweep: --budget: it ended before the first run", USAGE_ERROR)
     return EXIT_CODES[pick_most_severe_outcome(tally.outcomes)] or (0 if is_reported else USAGE_ERROR)
+
+
+def _format_failure(seed: SeedResult) -> str:
+    # The signature ends with the name of the checker or invariant, and the summary may begin with it.
+    name = (seed.failure or "").rpartition(": ")[2]
+    return f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary.removeprefix(f'{name}: ')}"
 
 
 def _check_sweep_options(options: argparse.Namespace) -> None:

@@ -42,6 +42,8 @@ from splitbrain.harness.workers import capacity
 
 RUNS_PER_PROCESS = 100
 """The number of runs after which worker processes are replaced, in case a simulated program leaks."""
+SETUP_ATTEMPTS = 5
+"""A sweep ends if this many runs, and one of each workload, fail in setup before any run starts."""
 
 
 @dataclass
@@ -68,6 +70,8 @@ class SweepTotals:
     runs: Counter[str] = field(default_factory=Counter)
     """The number of runs of each workload."""
     coverage: CoverageTotals = field(default_factory=CoverageTotals)
+    gave_up: bool = False
+    """Whether the sweep ended early, because every run failed in setup."""
 
     def add_seed_result(self, seed: SeedResult) -> None:
         self.coverage.add_run(seed.coverage)
@@ -83,6 +87,11 @@ class SweepTotals:
             kinds.setdefault(seed.shown, []).append(seed)
         elif seed.outcome == "unknown":
             self.unanswered.append(seed)
+
+    @property
+    def has_started_run(self) -> bool:
+        """Whether any run has got past its setup."""
+        return self.operations > 0 or self.outcomes["setup failed"] < self.seeds
 
     @property
     def elapsed_seconds(self) -> float:
@@ -139,7 +148,8 @@ def sweep(
 
     The scenario of each failure or allowed anomaly is written at once into the directory `failures`. If `on`
     is the address of a Dask scheduler, its workers run the seeds instead of `jobs` local processes. `on_seed`
-    is called after each result. With `fail_fast`, the first failure ends the sweep.
+    is called after each result. With `fail_fast`, the first failure ends the sweep. It also ends if its
+    first runs all fail in setup.
 
     No run starts after `budget` seconds. The workloads share that time in proportion to their `sweep_weight`
     attributes (default: 1). A budget makes `seeds` optional: each run then gets a new seed.
@@ -169,7 +179,9 @@ def sweep(
             on_seed(done, tally)
             if pressed.is_set():
                 raise KeyboardInterrupt
-            if fail_fast and done.failure is not None:
+            has_tried_enough = tally.seeds >= SETUP_ATTEMPTS and tally.runs.keys() >= set(plan.workloads)
+            tally.gave_up = has_tried_enough and not tally.has_started_run
+            if tally.gave_up or (fail_fast and done.failure is not None):
                 break
     return tally
 

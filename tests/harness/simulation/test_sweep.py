@@ -258,8 +258,36 @@ def test_the_command_sweeps_with_progress_and_exits_by_the_weightiest_outcome(
 
     agent = "--bug=AppliesNondeterministically"
     assert main([*arguments, agent, f"--failures={tmp_path / 'some'}"]) == 1
-    assert "invalid: Equal States: 2 of 2" in capsys.readouterr().out
+    output = capsys.readouterr().out
+    assert "invalid: Equal States: 2 of 2" in output
+    assert "seed 0: invalid: Equal States: " in output and "Equal States: Equal States" not in output
     assert len(list((tmp_path / "some").glob("*.json"))) == 2
+
+
+def test_a_sweep_in_which_no_run_starts_stops_with_one_error(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    options = ["--budget=1min", "--workload=register", "--jobs=1", f"--failures={tmp_path}"]
+    assert main(["sweep", "--agent=python nope.py", *options]) == 5
+    output, error = capsys.readouterr()
+    assert not output.strip()
+    assert "none of 5 runs started" in error and error.count("nope.py: No such file") == 1
+
+
+def test_setup_failures_do_not_stop_a_sweep_in_which_a_run_starts(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    failed = run_seed(SweepPlan(workloads=("register",), agent=["python", "nope.py"]), "register", 0)
+    valid = SeedResult("register", 4, "valid", None, "", None, 1, {}, 1.0, 1.0)
+    monkeypatch.setattr(
+        "splitbrain.harness.simulation.sweep.run_seed",
+        lambda plan, workload, seed: valid if seed == 4 else failed,
+    )
+    options = ["--workload=register", "--jobs=1", f"--failures={tmp_path}", f"--coverage={tmp_path}"]
+    assert main(["sweep", "--seeds=0:12", *options]) == 5
+    output = capsys.readouterr().out
+    assert output.count("seed 0: setup failed") == 11
+    assert output.index("11 of 12") < output.index("their scenarios") < output.index("coverage:")
 
 
 def test_wrong_usage_of_a_sweep_names_what_there_is(capsys: pytest.CaptureFixture[str]) -> None:
