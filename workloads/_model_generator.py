@@ -126,7 +126,7 @@ class ModelGenerator(msgspec.Struct, frozen=True):
 def _guess_state(state: State, invocation: Op, completion: Op) -> State:
     with suppress(ModelFailed):  # the checker reports it
         for response in completion, None:
-            if states := execute_call(state, build_call(invocation, response)).states:
+            if states := execute_call(state, build_call(invocation, response)):
                 return next(iter(states))
     return state
 

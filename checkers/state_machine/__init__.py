@@ -22,24 +22,23 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 import msgspec
 
-from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability.models import ModelFailed
 from splitbrain.checkers.state_machine.execution import State, build_call
+from splitbrain.checkers.state_machine.explanation import explain_dead_end, explain_unchanged_version
 from splitbrain.checkers.state_machine.machine import ModelCall, StateMachine, list_rules
-from splitbrain.checkers.state_machine.responses import ANY, Mismatch, format_value
-from splitbrain.checkers.state_machine.search import DeadEnd, Search, SearchTooLarge
+from splitbrain.checkers.state_machine.search import Search, SearchTooLarge
 from splitbrain.harness.faults.kinds import CLOCK
+from splitbrain.harness.faults.timeline import OBSERVATIONS, is_fault_operation, is_fault_start
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 EVIDENCE_MAX = 3
-SHOWN_WRITES_MAX = 12
 UNANSWERED_CALLS_MAX = 4
 """How often a rule may be called without any response, in a run without faults."""
 
@@ -55,6 +54,8 @@ class MatchesModel:
     """The model in its initial state."""
     steps_max: int = 200_000
     """The limit of the search for one key. It counts steps, so that a verdict is the same on any machine."""
+    excused: tuple[str, ...] = ()
+    """The prefixes of errors that are normal without faults, as when a client does not know an ID yet."""
 
     @property
     def name(self) -> str:
@@ -93,7 +94,9 @@ class MatchesModel:
             writes = [call for call in calls if not rules[call.f].read_only]
             calls[:] = [
                 replace(
-                    call, concurrent=_list_concurrent(call, writes), has_true_clocks=call.ended <= skewed_from
+                    call,
+                    concurrent=frozenset(one.f for one in _list_concurrent(call, writes)),
+                    has_true_clocks=call.ended <= skewed_from,
                 )
                 for call in calls
             ]
@@ -101,24 +104,11 @@ class MatchesModel:
 
     def _check_instance(self, history: History, initial: State, calls: Sequence[ModelCall]) -> list[Evidence]:
         search = Search(initial, calls, self.steps_max)
-        if dead_end := search.find_dead_end():
-            return [self._explain_dead_end(history, dead_end)]
         rules = list_rules(initial.model)
+        if dead_end := search.find_dead_end():
+            concurrent = _list_concurrent(dead_end.call, (one for one in calls if not rules[one.f].read_only))
+            return [explain_dead_end(history, dead_end, concurrent, self.model.may_be_stale(dead_end.call))]
         return _find_unchanged_version(history, search, (call for call in calls if rules[call.f].read_only))
-
-    def _explain_dead_end(self, history: History, dead_end: DeadEnd) -> Evidence:
-        call, mismatch, order = dead_end
-        summary = (
-            f"{_describe_response(history, call, mismatch)}, "
-            f"but the model expects {format_value(mismatch.expected)}."
-        )
-        if self.model.may_be_stale(call):
-            summary += " No earlier state gives that response either."
-        elif call.concurrent:
-            summary += " No order of the concurrent writes gives that response."
-        return _build_evidence(
-            history, f"wrong response to {call.f}", summary, order[-SHOWN_WRITES_MAX:], call
-        )
 
     def _build_verdict(
         self, history: History, instances: int, evidence: list[Evidence], undecided: Sequence[int | str]
@@ -127,6 +117,7 @@ class MatchesModel:
         events = [op for op in history.ops if op.key is not None and op.f in rules]
         answered = Counter(op.f for op in events if op.type == "ok")
         details: dict[str, Any] = {"responses": dict(sorted(answered.items())), "instances": instances}
+        unanswered = sorted({op.f for op in events} - answered.keys())
         valid: Validity = "unknown"
         if evidence:
             evidence.sort(key=lambda one: one.accused or 0)
@@ -135,33 +126,52 @@ class MatchesModel:
             summary = f"The search gave up on instance {undecided[0]} after {self.steps_max:,} steps."
         elif all(rules[f].read_only for f in answered):
             summary = "No write got a response, so the model was not tested."
-        elif not history.nemesis and (broken := _find_broken_rule(events, answered)):
-            summary = f"No call of {broken.f} got a response, even without faults: {broken.error}"
+            if write := next((f for f in unanswered if not rules[f].read_only), None):
+                summary += f" The error of {write}: {_find_error(events, write)}"
+        elif not _has_faults(history) and (broken := _find_broken_rule(events, unanswered, self.excused)):
+            summary = (
+                f"No call of {broken} got a response, even without faults: {_find_error(events, broken)}"
+            )
         else:
             valid = "valid"
             summary = f"{answered.total():,} responses to {len(answered)} kinds of operation match the model."
-            if unanswered := sorted({op.f for op in events} - answered.keys()):
-                details["untested"] = f"No call got a response: {', '.join(unanswered)}."
+            if unanswered:
+                listed = ", ".join(f"{f} ({_find_error(events, f)})" for f in unanswered)
+                details["untested"] = f"No call got a response: {listed}."
                 summary += f" {details['untested']}"
         if undecided:
             details["undecided keys"] = list(undecided)
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
 
 
-def _find_broken_rule(events: Iterable[Op], answered: Container[str]) -> Op | None:
-    """Return a failed call of a rule that was called often, and never got a response."""
-    failed = [op for op in events if op.type != "invoke" and op.f not in answered]
-    counts = Counter(op.f for op in failed)
-    return next((op for op in failed if counts[op.f] > UNANSWERED_CALLS_MAX), None)
+def _has_faults(history: History) -> bool:
+    """Return whether the nemesis did more than observe and heal."""
+    actions = {begun.f for begun, _ in history.nemesis} - OBSERVATIONS
+    return any(is_fault_start(f) or not is_fault_operation(f) for f in actions)
 
 
-def _list_concurrent(call: ModelCall, writes: Iterable[ModelCall]) -> frozenset[str]:
+def _find_broken_rule(
+    events: Iterable[Op], unanswered: Iterable[str], excused: tuple[str, ...]
+) -> str | None:
+    """Return one of the `unanswered` rules that often failed with an error that is not excused."""
+    ended = Counter(op.f for op in events if op.type != "invoke" and not (op.error or "").startswith(excused))
+    return next((f for f in unanswered if ended[f] > UNANSWERED_CALLS_MAX), None)
+
+
+def _find_error(events: Sequence[Op], f: str) -> str:
+    """Return an error of the rule `f`. Prefer one that no other rule got, because faults hit all rules."""
+    shared = {op.error for op in events if op.f != f}
+    errors = (op.error for op in events if op.f == f and op.error)
+    return min(errors, key=lambda error: error in shared, default="no error was recorded").strip()
+
+
+def _list_concurrent(call: ModelCall, writes: Iterable[ModelCall]) -> list[ModelCall]:
     invoked, completed = call.version
-    return frozenset(
-        one.f
+    return [
+        one
         for one in writes
         if one is not call and one.version.invoked < completed and invoked < one.version.completed
-    )
+    ]
 
 
 def _find_first_clock_fault_seconds(history: History) -> float:
@@ -178,33 +188,5 @@ def _find_unchanged_version(history: History, search: Search, reads: Iterable[Mo
             continue
         first = seen.setdefault(msgspec.json.encode([read.f, read.arguments, version]), read)
         if mismatch := search.compare_responses(first, read):
-            summary = (
-                f"{_describe_response(history, read, mismatch)} in version {version}, but at "
-                f"{first.ended:.3f} s that version had {format_value(mismatch.expected)}."
-            )
-            return [_build_evidence(history, f"unchanged version of {read.f}", summary, [first], read)]
+            return [explain_unchanged_version(history, first, read, mismatch)]
     return []
-
-
-def _describe_response(history: History, call: ModelCall, mismatch: Mismatch) -> str:
-    invocation = history.ops[call.version.invoked]
-    arguments = ", ".join(f"{name}={format_value(value)}" for name, value in call.arguments.items())
-    node = f" on {invocation.node}" if invocation.node else ""
-    response = format_value(mismatch.actual) + (f" at {mismatch.path}" if mismatch.path else "")
-    return (
-        f"In instance {invocation.key}, {call.f}({arguments}){node} at {call.began:.3f} s returned {response}"
-    )
-
-
-def _build_evidence(
-    history: History, kind: str, summary: str, earlier: Iterable[ModelCall], accused: ModelCall
-) -> Evidence:
-    events = [one.version[:1] if one.response is ANY else one.version for one in (*earlier, accused)]
-    return Evidence(
-        kind=describe.slugify(kind),
-        summary=summary,
-        operations=sorted(int(index) for pair in events for index in pair),
-        accused=accused.version.invoked,
-        key=history.ops[accused.version.invoked].key,
-        details={"kind": kind},
-    )

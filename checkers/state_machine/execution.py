@@ -9,7 +9,7 @@ import traceback
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
@@ -66,19 +66,31 @@ def build_call(invocation: Op, completion: Op | None) -> ModelCall:
     )
 
 
-class Transitions(NamedTuple):
-    """The result of executing a call in one state."""
-
-    states: dict[State, Any]
-    """The state and the expected response after each of the choices that match the recorded response."""
-    mismatch: Mismatch | None
-    """The difference under the first choices that do not."""
+Transitions = dict[State, Any]
+"""The state and the expected response after each of the choices that match the recorded response."""
 
 
 def execute_call(state: State, call: ModelCall) -> Transitions:
     """Execute the call once for each combination of the model's choices. Raises ModelFailed."""
-    states: dict[State, Any] = {}
-    first_mismatch = None
+    states: Transitions = {}
+    for model, expected, mismatch in _execute_each_choice(state, call):
+        if mismatch:
+            continue
+        after = State.capture(model, model._numbers.freeze())
+        if list_rules(state.model)[call.f].read_only and _has_changed(state, after):
+            raise ModelFailed(f"{state.model.__name__}.{call.f} is declared as a read, but changes the state")
+        states[after] = expected
+    return states
+
+
+def list_mismatches(state: State, call: ModelCall) -> list[Mismatch]:
+    """Return how the recorded response differs from each response that the model allows in this state."""
+    return [mismatch for _, _, mismatch in _execute_each_choice(state, call) if mismatch]
+
+
+def _execute_each_choice(
+    state: State, call: ModelCall
+) -> Iterator[tuple[StateMachine, Any, Mismatch | None]]:
     for choices in _enumerate_choices(call.f):
         model, numbers = state.restore(), VersionNumbers(state.numbers)
         model.call, model._choose, model._numbers = call, choices.choose, numbers
@@ -87,14 +99,7 @@ def execute_call(state: State, call: ModelCall) -> Transitions:
             mismatch = find_mismatch(expected, call.response, numbers)
         except Exception as error:
             raise ModelFailed(describe_rule_error(state.model, call.f, error)) from error
-        if mismatch:
-            first_mismatch = first_mismatch or mismatch
-            continue
-        after = State.capture(model, numbers.freeze())
-        if list_rules(state.model)[call.f].read_only and _has_changed(state, after):
-            raise ModelFailed(f"{state.model.__name__}.{call.f} is declared as a read, but changes the state")
-        states[after] = expected
-    return Transitions(states, first_mismatch)
+        yield model, expected, mismatch
 
 
 def _has_changed(before: State, after: State) -> bool:

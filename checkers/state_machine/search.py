@@ -16,7 +16,7 @@ import math
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.state_machine.execution import State, Transitions, execute_call
+from splitbrain.checkers.state_machine.execution import State, Transitions, execute_call, list_mismatches
 from splitbrain.checkers.state_machine.machine import ModelCall
 from splitbrain.checkers.state_machine.responses import Mismatch, find_mismatch
 from splitbrain.checkers.state_machine.versions import VersionNumbers
@@ -30,7 +30,8 @@ class DeadEnd(NamedTuple):
     """The first call whose response no order explains."""
 
     call: ModelCall
-    mismatch: Mismatch
+    mismatches: list[Mismatch]
+    """The difference from each legal response. The first is in the state after `order`."""
     order: list[ModelCall]
     """The calls that changed the state before it, in one legal order."""
 
@@ -62,6 +63,7 @@ class Search:
         root = _Node(self._initial, 0)
         stack: list[tuple[_Node, Iterator[_Node]]] = [(root, iter([root]))]
         furthest, path = -1, [root]
+        stuck: dict[State, None] = {}
         while stack:
             node = next(stack[-1][1], None)
             if node is None:
@@ -76,11 +78,14 @@ class Search:
             if due >= self._completed:
                 return None
             stack.append((node, self._list_successors(node, due)))
-            if due > furthest and not self._execute(node.state, due).states:
-                furthest, path = due, [one for one, _ in stack]
-        mismatch = self._execute(path[-1].state, furthest).mismatch
-        assert mismatch is not None
-        return DeadEnd(self._calls[furthest], mismatch, [one.write for one in path if one.write])
+            if due > furthest and not self._execute(node.state, due):
+                furthest, path, stuck = due, [one for one, _ in stack], {}
+            if due == furthest:
+                stuck[node.state] = None
+        call = self._calls[furthest]
+        tried = (state for state in stuck if (state, furthest) in self._transitions)
+        mismatches = [one for state in tried for one in list_mismatches(state, call)]
+        return DeadEnd(call, mismatches, [one.write for one in path if one.write])
 
     def compare_responses(self, first: ModelCall, second: ModelCall) -> Mismatch | None:
         """Return a difference in the parts that the model predicts. Call it after finding a legal order."""
@@ -90,14 +95,14 @@ class Search:
             match
             for (_, at), transitions in self._transitions.items()
             if self._calls[at] is first
-            for match in transitions.states.items()
+            for match in transitions.items()
         )
         return find_mismatch(expected, second.response, VersionNumbers(after.numbers))
 
     def _place_stale_calls(self, node: _Node) -> _Node:
         placed = node.placed
         for at in self._stale:
-            if not placed >> at & 1 and self._execute(node.state, at).states:
+            if not placed >> at & 1 and self._execute(node.state, at):
                 placed |= 1 << at
         return node._replace(placed=placed)
 
@@ -107,7 +112,7 @@ class Search:
             call = self._calls[at]
             if node.placed >> at & 1 or call.version.invoked > deadline or at in self._stale:
                 continue
-            for state in self._execute(node.state, at).states:
+            for state in self._execute(node.state, at):
                 has_changed = state.fingerprint != node.state.fingerprint
                 if has_changed or at < self._completed:
                     yield _Node(state, node.placed | 1 << at, call if has_changed else None)

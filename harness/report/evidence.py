@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from splitbrain.harness.history import OK, History
+from splitbrain.harness.history import OK, OPEN, History
 from splitbrain.harness.report.formatting import (
     explain_unsuccessful_outcome,
     format_duration,
@@ -206,9 +206,15 @@ def _format_bar_label(history: History, operation_index: int, evidence: Evidence
     complete = int(columns.complete[operation_index])
     outcome = int(columns.outcome[operation_index])
     invoke = history.ops[int(columns.invoke[operation_index])]
-    label = format_operation(invoke, history.ops[complete] if complete >= 0 else None, outcome)
+    # The checker may name the wrong part of a response, which then replaces the whole.
+    wrong = evidence.details.get("wrong response") if culprit else None
+    label = format_operation(
+        invoke, history.ops[complete] if complete >= 0 else None, OPEN if wrong else outcome
+    )
     if "{" in label and len(label) > _STRUCTURE_MAX:
         label = f"{invoke.f} …"
+    if wrong:
+        label = f"{label} → {format_value(wrong)}"
     if invoke.key is not None and evidence.key is None:
         label = f"{label} · key {format_value(invoke.key, 20)}"
     if culprit:

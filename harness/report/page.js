@@ -330,6 +330,14 @@
     if (bar) picture.scrollLeft += Math.max(0, Math.min(bar.right + 4 - box.right, bar.left - box.left));
   }
 
+  // SVG has no sticky positioning, so the row labels are moved as the picture scrolls.
+  function pinRowLabels(picture) {
+    const labels = picture.querySelectorAll("text.row");
+    const move = () => labels.forEach((label) => label.setAttribute("transform", `translate(${picture.scrollLeft})`));
+    picture.addEventListener("scroll", move);
+    move();
+  }
+
   // --- the page -----------------------------------------------------------------------------------------
 
   async function start() {
@@ -345,6 +353,7 @@
 
   all(".picture").forEach(readNotes);
   all(".evidence .picture").forEach(revealCulprit);
+  all(".evidence .picture").forEach(pinRowLabels);
   all(".jump").forEach((button) =>
     button.addEventListener("click", () => jump(Number(button.dataset.start), Number(button.dataset.end))));
   all("[data-do]").forEach((button) => button.addEventListener("click", () => span && act(button.dataset.do)));

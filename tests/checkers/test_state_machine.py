@@ -8,6 +8,7 @@ import pytest
 
 from splitbrain import ANY, History, Op, StateMachine, rule
 from splitbrain.checkers.state_machine import MatchesModel
+from splitbrain.harness.report.evidence import lay_out_diagram
 from tests.support import campaigns
 
 
@@ -141,6 +142,60 @@ def test_a_search_that_gives_up_and_a_run_without_writes_are_unknown():
     verdict = check(PUSH, call("read", [7]), steps_max=1)
     assert (verdict.valid, verdict.details["undecided keys"]) == ("unknown", [0])
     assert check(call("read", [])).valid == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("f", "valid"),
+    [("compare-copies", "unknown"), ("stop-kill", "unknown"), ("start-kill", "valid"), ("kill", "valid")],
+)
+def test_only_a_fault_excuses_a_rule_that_always_fails(f, valid):
+    events = [("invoke", 0, "push", 0, {"value": 7}), ("ok", 0, "push", 0, 1)]
+    for name, error in [("read", "refused"), ("pop_any", "refused"), *[("pop_any", "no such command")] * 4]:
+        events += [("invoke", 0, name, 0, {}), ("fail", 0, name, 0, {}, error)]
+    events += [("info", "nemesis", f)] * 2
+    verdict = MatchesModel(Stack()).check(History([Op(at, at, *one) for at, one in enumerate(events)]))
+    assert verdict.valid == valid
+    assert "no such command" in verdict.summary
+
+
+@pytest.mark.parametrize(
+    ("calls", "expected"),
+    [
+        ([call("pop_any", 9)], "returned 9, but the model expects one of 7, 8."),
+        ([call("pop_any", None, "info"), call("read", [])], "expects one of [7], [8], [7, 8]."),
+        ([call("pop_any", None, "info"), call("read", [7, 9])], "expects 8. Other legal responses differ"),
+    ],
+)
+def test_the_evidence_lists_every_legal_response(calls, expected):
+    assert expected in check(PUSH, call("push", 2, value=8), *calls).summary
+
+
+def test_the_evidence_has_indeterminate_writes_and_counts_omitted_ones():
+    pushes = [call("push", at + 1, value=at) for at in range(14)]
+    (evidence,) = check(call("push", None, "info", value=99), *pushes, call("pop_any")).evidence
+    assert evidence.operations == [0, *range(6, 32)]
+    assert evidence.summary.endswith(
+        "13, 99. No write with an unknown outcome explains it: push(value=99). "
+        "The evidence omits 2 earlier writes."
+    )
+
+
+def test_the_diagram_has_the_concurrent_writes_and_the_wrong_response():
+    history = make_history([(0, 1, *PUSH), (2, 5, *call("push", 2, value=8)), (3, 4, *call("pop_any"))])
+    (evidence,) = MatchesModel(Stack()).check(history).evidence
+    assert evidence.summary.endswith("No order of the concurrent writes gives that response.")
+    assert evidence.operations == [0, 1, 2, 3, 4]
+    labels = [bar.label for bar in lay_out_diagram(history, evidence).bars]
+    assert labels == ["push value=7 → 1", "push value=8 → 2", "pop_any () → null"]
+
+
+def test_calls_that_were_not_sent_are_only_reported():
+    events = [("invoke", 0, "push", 0, {"value": 7}), ("ok", 0, "push", 0, 1)]
+    events += [("invoke", 0, "read", 0, {}), ("fail", 0, "read", 0, {}, "not sent: no ID")] * 5
+    checker = MatchesModel(Stack(), excused=("not sent",))
+    verdict = checker.check(History([Op(at, at, *one) for at, one in enumerate(events)]))
+    assert verdict.valid == "valid"
+    assert "read (not sent: no ID)" in verdict.details["untested"]
 
 
 def test_a_rule_without_any_response_is_reported():

@@ -204,6 +204,11 @@ def test_a_wide_picture_opens_at_the_wrong_operation(chromium: Any, small: Path)
         "const inner = bar.getBoundingClientRect(), outer = picture.getBoundingClientRect();"
         "return picture.scrollLeft > 0 && outer.left <= inner.left && inner.right <= outer.right + 1"
     )
+    assert chromium.execute_script(
+        "const picture = document.querySelector('.evidence .culprit').closest('.picture');"
+        "const label = picture.querySelector('text.row').getBoundingClientRect();"
+        "return Math.abs(label.left - picture.getBoundingClientRect().left) < 5"
+    ), "the row labels stay in view"
 
 
 def test_the_charts_follow_dark_and_light(chromium: Any, small: Path) -> None:
