@@ -33,6 +33,8 @@ from splitbrain.impl.state import Query, StateMachine, Store
 FOLLOWED_MAX = 12
 ROWS_MAX = 20
 """The longest result that is followed, because every entry costs one more evaluation of it."""
+TOMBSTONES_MAX = 50
+"""The same limit for the deleted keys under a prefix, which a query reads for its index."""
 
 _BLOCKING_QUERIES = (
     *(kv.Get, kv.List, kv.ListKeys, sessions.Get, sessions.List, health.ListChecksInState),
@@ -75,10 +77,19 @@ class QueryObserver:
 
     def _follow(self, query: Query[Any]) -> None:
         self._followed.append(new := _Evaluation(query, self._machine.store))
-        if isinstance(new.result, list | tuple | dict) and len(new.result) > ROWS_MAX:
+        if self._is_too_expensive(new):
             self._followed.pop().close()
         elif len(self._followed) > FOLLOWED_MAX:
             self._followed.pop(0).close()
+
+    def _is_too_expensive(self, evaluation: _Evaluation) -> bool:
+        query, result = evaluation.query, evaluation.result
+        if isinstance(result, list | tuple | dict) and len(result) > ROWS_MAX:
+            return True
+        return (
+            isinstance(query, kv.List | kv.ListKeys)
+            and len(self._machine.store[kv.TOMBSTONES].list_rows_with_prefix(query.prefix)) > TOMBSTONES_MAX
+        )
 
     def _observe_entry(self, entry: int, data: bytes) -> Observation:
         yield
