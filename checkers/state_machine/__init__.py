@@ -129,9 +129,8 @@ class MatchesModel:
             if write := next((f for f in unanswered if not rules[f].read_only), None):
                 summary += f" The error of {write}: {_find_error(events, write)}"
         elif not _has_faults(history) and (broken := _find_broken_rule(events, unanswered, self.excused)):
-            summary = (
-                f"No call of {broken} got a response, even without faults: {_find_error(events, broken)}"
-            )
+            error = _find_error([op for op in events if not _is_excused(op, self.excused)], broken)
+            summary = f"No call of {broken} got a response, even without faults: {error}"
         else:
             valid = "valid"
             summary = f"{answered.total():,} responses to {len(answered)} kinds of operation match the model."
@@ -154,8 +153,12 @@ def _find_broken_rule(
     events: Iterable[Op], unanswered: Iterable[str], excused: tuple[str, ...]
 ) -> str | None:
     """Return one of the `unanswered` rules that often failed with an error that is not excused."""
-    ended = Counter(op.f for op in events if op.type != "invoke" and not (op.error or "").startswith(excused))
+    ended = Counter(op.f for op in events if op.type != "invoke" and not _is_excused(op, excused))
     return next((f for f in unanswered if ended[f] > UNANSWERED_CALLS_MAX), None)
+
+
+def _is_excused(event: Op, excused: tuple[str, ...]) -> bool:
+    return (event.error or "").startswith(excused)
 
 
 def _find_error(events: Sequence[Op], f: str) -> str:

@@ -32,7 +32,7 @@ def explain_dead_end(
         summary += " No order of the concurrent writes gives that response."
     if indeterminate:
         listed = _join_abridged([_format_call(one) for one in indeterminate])
-        summary += f" No write with an unknown outcome explains it: {listed}."
+        summary += f" Given the earlier responses, no write with an unknown outcome explains it: {listed}."
     if omitted := len(earlier) + len(concurrent) - len(shown):
         summary += f" The evidence omits {omitted} earlier write{'s' * (omitted != 1)}."
     return _build_evidence(history, f"wrong response to {call.f}", summary, shown, call, mismatches[0])

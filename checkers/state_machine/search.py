@@ -83,7 +83,8 @@ class Search:
             if due == furthest:
                 stuck[node.state] = None
         call = self._calls[furthest]
-        tried = (state for state in stuck if (state, furthest) in self._transitions)
+        stuck |= dict.fromkeys(one.state for one in path)  # a slow call spans earlier states too
+        tried = (state for state in stuck if self._transitions.get((state, furthest)) == {})
         mismatches = [one for state in tried for one in list_mismatches(state, call)]
         return DeadEnd(call, mismatches, [one.write for one in path if one.write])
 

@@ -193,9 +193,9 @@ class _FindingExplainer:
     ) -> list[involved_nodes.InvolvedNode]:
         if not (finding.client_node and self._has_peers):
             return []
-        nearest = [
-            span for one in nearby if one.distance_seconds == nearby[0].distance_seconds for span in one.spans
-        ]
+        # The faults between a write and its loss come first, although another may be nearer to the write.
+        reach = nearby[0].spans[0].compute_distance_seconds(finding.at) if nearby else 0.0
+        nearest = [span for one in nearby if one.distance_seconds <= reach for span in one.spans]
         return [
             involved_nodes.describe_contacted_node(finding, self._roles, self._leadership),
             involved_nodes.describe_leader(finding, self._roles, self._leadership, announced),
@@ -232,8 +232,9 @@ class _FindingExplainer:
                 groups.append(_FaultGroup(spans[0].compute_distance_seconds(at), title, spans))
 
         # A fault that cuts off another node touches this one too, but is not a fault "on" it.
-        is_hit = all(one.hit_nodes.intersection(finding.nodes) for one in faults_on_nodes)
-        add_group(faults_on_nodes, f"{'on' if is_hit or not finding.nodes else 'around'} {where}")
+        around = [one for one in faults_on_nodes if finding.nodes and one.hit_nodes.isdisjoint(finding.nodes)]
+        add_group([one for one in faults_on_nodes if one not in around], f"on {where}")
+        add_group(around, f"around {where}")
         if (later := self._select_faults_in_window(finding)) and finding.is_loss:
             groups.append(_FaultGroup(0.0, "Before it was found missing", later))  # the loss may be as late
         elif later:

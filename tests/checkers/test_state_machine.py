@@ -170,12 +170,17 @@ def test_the_evidence_lists_every_legal_response(calls, expected):
     assert expected in check(PUSH, call("push", 2, value=8), *calls).summary
 
 
+def test_a_slow_call_may_have_the_response_of_any_state_that_it_spans():
+    history = make_history([(0, 1, *PUSH), (2, 5, *call("read", [])), (3, 4, *call("push", 2, value=8))])
+    assert "expects one of [7], [7, 8]." in MatchesModel(Stack()).check(history).summary
+
+
 def test_the_evidence_has_indeterminate_writes_and_counts_omitted_ones():
     pushes = [call("push", at + 1, value=at) for at in range(14)]
     (evidence,) = check(call("push", None, "info", value=99), *pushes, call("pop_any")).evidence
     assert evidence.operations == [0, *range(6, 32)]
     assert evidence.summary.endswith(
-        "13, 99. No write with an unknown outcome explains it: push(value=99). "
+        "13, 99. Given the earlier responses, no write with an unknown outcome explains it: push(value=99). "
         "The evidence omits 2 earlier writes."
     )
 
@@ -196,6 +201,9 @@ def test_calls_that_were_not_sent_are_only_reported():
     verdict = checker.check(History([Op(at, at, *one) for at, one in enumerate(events)]))
     assert verdict.valid == "valid"
     assert "read (not sent: no ID)" in verdict.details["untested"]
+    events += [("invoke", 0, "read", 0, {}), ("fail", 0, "read", 0, {}, "HTTP 500")] * 5
+    verdict = checker.check(History([Op(at, at, *one) for at, one in enumerate(events)]))
+    assert verdict.summary.endswith("even without faults: HTTP 500")
 
 
 def test_a_rule_without_any_response_is_reported():

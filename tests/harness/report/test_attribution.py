@@ -158,6 +158,22 @@ def test_the_clients_node_the_leader_and_the_victim_are_told_apart(story: Story)
     assert "<dt>Hit by the nearest fault</dt><dd>n3</dd>" in report.write(story.directory).read_text()
 
 
+def test_a_direct_hit_is_told_apart_from_a_fault_around_the_node(story: Story) -> None:
+    story.inject("partition", 2, 7, cut=[["n3", "n1"], ["n1", "n3"], ["n3", "n2"], ["n2", "n3"]])
+    story.inject("pause", 3, 6, nodes=["n2"])
+    story.read_stale_value(5, "n2")
+    text = " ".join(story.explain())
+    assert "In effect on n2: pause of n2" in text and "In effect around n2: partition of n3" in text
+
+
+def test_a_fault_just_before_a_lost_write_is_among_the_nearest(story: Story) -> None:
+    story.inject("kill", 0.5, 0.9, nodes=["n1"])
+    story.call(1, "n1", "add", 1)
+    story.inject("pause", 6, 7, nodes=["n2"])
+    story.call(9, "n3", "read", None, [])
+    assert story.explain(SetFull())[1].endswith("Hit by the nearest faults: n1 n2.")
+
+
 def test_a_fault_that_never_completed_has_no_known_victim(story: Story) -> None:
     story.run.add(2, "info", "nemesis", "start-pause")
     story.read_stale_value(5, "n2")
