@@ -444,6 +444,7 @@ def test_a_hint_predicts_what_a_process_without_the_adapter_needs(file, flag, ra
 
 def test_the_hint_after_a_sweep_has_trust_for_an_agent(capsys, monkeypatch):
     def sweep(plan, seeds, *, tally, **_):
+        tally.seeds = 1
         tally.last_kept = Path(scenario("failures/s.json", agent=["python", "agent.py"]))
 
     monkeypatch.setattr("splitbrain.harness.simulation.sweep.sweep", sweep)
