@@ -3,6 +3,8 @@
 In the simulator, a node's wall clock jumps and its monotonic clock runs fast or slow. On a real node, each
 fault is a jump, a drift, or a strobe (rapid jumps back and forth). The offset is measured once a second from
 outside, in an operation called `check-offsets` as in Jepsen.
+
+`clock:constant` sets all clocks apart for the whole run, as in a cluster without time synchronization.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import NO_SKEW, InjectionError, Skew
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
+from splitbrain.nemesis.schedule import CONSTANT, FaultTiming, UnknownTarget, schedule_faults
 
 RATES = (0.85, 1.15)
 """The range of a clock's speed. It stays within what a leader's lease tolerates: half a heartbeat timeout."""
@@ -35,6 +37,9 @@ PERIODS = (0.001, 0.03, 1.0)
 
 KINDS = {"jump": "clock offset", "drift": "clock drift", "strobe": "clock strobe"}
 """The capability that a world needs for each kind of clock fault on real nodes."""
+
+SPACING_SECONDS = 60.0
+"""The least difference between two clocks under `clock:constant`. It exceeds most timeouts."""
 
 _TARGETS = ("one", "majority", "all")
 
@@ -62,6 +67,9 @@ class ClockNemesis:
         note: dict[str, Any] = {}
         if isinstance(operation.value, Mapping):
             skews = {node: Skew(**clock) for node, clock in operation.value["clocks"].items()}
+        elif operation.value == CONSTANT:
+            order = environment.random.sample(cluster.nodes, len(cluster.nodes))
+            skews = {node: Skew(rank * SPACING_SECONDS) for rank, node in enumerate(order, 1)}
         else:
             target, kind = (operation.value, None) if isinstance(operation.value, str) else operation.value
             nodes, note = await targets.choose_nodes(environment, target)
@@ -114,10 +122,16 @@ def build_clock_package(
     readings = [
         Operation(CHECK_OFFSETS, time=nanoseconds(second)) for second in range(1, int(timing.time_limit))
     ]
-    schedule = schedule_faults("clock", specifications or _TARGETS, timing, random)
+    needs_offset = CONSTANT in timing.targets or not (kinds or "clock rate" in capabilities)
+    if CONSTANT not in timing.targets:
+        schedule = schedule_faults("clock", specifications or _TARGETS, timing, random)
+    elif len(timing.targets) == 1:
+        schedule = [Operation("start-clock", CONSTANT, time=0)]
+    else:
+        raise UnknownTarget(f"{CONSTANT} sets all clocks apart all the time: name no other target")
     return Package(
         name="clock",
-        capabilities=frozenset() if kinds or "clock rate" in capabilities else frozenset({"clock offset"}),
+        capabilities=frozenset({"clock offset"} if needs_offset else ()),
         nemesis=ClockNemesis(),
         generator=gen.any_of(schedule, readings) if "clock reading" in capabilities else schedule,
         final_generator=Operation("stop-clock"),

@@ -12,14 +12,12 @@ from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.grudges import compute_majority_size
 from splitbrain.nemesis.kill import restart_nodes
-from splitbrain.nemesis.schedule import LEADER, FaultTiming, UnknownTarget, schedule_faults
+from splitbrain.nemesis.schedule import CONSTANT, LEADER, FaultTiming, UnknownTarget, schedule_faults
 
 CONDITIONS = ("full", "failing", "rotten", "misdirected", "read-only")
 """The conditions of a broken disk."""
 STALLED = "stalled"
 """The condition of a disk that completes no flush. `disk` has it only if it is named: `disk:stalled`."""
-CONSTANT = "constant"
-"""The target that keeps all disks slow for the whole main phase, during every other fault."""
 _PERMANENT = ("rotten", "misdirected")
 """The conditions that a heal does not undo."""
 

@@ -32,6 +32,8 @@ from splitbrain.harness.history import NEMESIS, Op
 
 LEADER = "leader"
 NEXT_LEADER = "next-leader"
+CONSTANT = "constant"
+"""The target of `disk` and `clock` that affects all nodes for the whole run."""
 
 SEVERAL_DATACENTERS = "datacenters"
 """The capability of a run with several datacenters, which allows cuts between them and the loss of one."""

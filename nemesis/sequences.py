@@ -8,6 +8,8 @@
                 leader, or all nodes.
     successive  Each leader is hit when its predecessor comes back. With `pause`, both are paused for a time,
                 and then the predecessor wakes first.
+    straggler   One node at a time stays out for several intervals. It misses the elections that other faults
+                cause, and has to catch up from a leader that had to catch up itself.
 """
 
 from __future__ import annotations
@@ -20,6 +22,8 @@ from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.nemesis.schedule import LEAD_IN, LEADER, FaultTiming, UnknownTarget
 
 ROLLING, RELAPSE, SUCCESSIVE = SEQUENCES = ("rolling", "relapse", "successive")
+STRAGGLER = "straggler"
+"""A schedule that is useful only beside another fault, so it is not drawn among `SEQUENCES`."""
 
 POSITION = "node-"
 """The prefix of a target that gives a node's position among the servers, counted from 1."""
@@ -32,6 +36,8 @@ _GAP_RANGE = 100
 """The longest gap between two faults, divided by the shortest. Recoveries take milliseconds or seconds."""
 _RELAPSE_SHARE = 0.25
 """The length of the second fault of a relapse, as a share of the first one's."""
+_STRAGGLER_INTERVALS = (2.0, 4.0)
+"""The range of a straggler's absence, in intervals."""
 
 _Step = tuple[str | None, float]
 """The target of a start, or None for a stop; and the seconds until the next step."""
@@ -42,7 +48,7 @@ def is_fault_sequence_selected(timing: FaultTiming) -> bool:
 
     Raises UnknownTarget if a sequence is combined with another target.
     """
-    named = [target for target in timing.targets if target in SEQUENCES]
+    named = [target for target in timing.targets if target in (*SEQUENCES, STRAGGLER)]
     if named and len(set(timing.targets)) > 1:
         raise UnknownTarget(f"{named[0]} cannot be combined with other targets")
     return bool(named)
@@ -59,6 +65,7 @@ def schedule_fault_sequence(kind: str, nodes: int, timing: FaultTiming, random: 
         ROLLING: steps.draw_rolling_faults,
         RELAPSE: steps.draw_faults_during_recovery,
         SUCCESSIVE: steps.draw_faults_on_successive_leaders,
+        STRAGGLER: steps.draw_long_absences,
     }
     at = min(LEAD_IN, timing.time_limit / 10)
     schedule = []
@@ -71,7 +78,7 @@ def schedule_fault_sequence(kind: str, nodes: int, timing: FaultTiming, random: 
 
 
 class _FaultSequencePlanner:
-    """Generates the endless, random steps of the fault sequences `rolling`, `relapse` and `successive`.
+    """Generates the endless, random steps of each fault sequence.
 
     A step is a pair: the target of a fault to start (None to stop the fault), and the seconds until the next
     step.
@@ -116,6 +123,13 @@ class _FaultSequencePlanner:
                 yield None, self._quiet
             else:
                 yield None, self._draw_gap_seconds()
+
+    def draw_long_absences(self) -> Iterator[_Step]:
+        """Yield steps that keep each node in turn out for several intervals, and give it one to catch up."""
+        interval = self._duration + self._quiet
+        for position in cycle(self._random.sample(self._positions, len(self._positions))):
+            yield position, self._random.uniform(*_STRAGGLER_INTERVALS) * interval
+            yield None, interval
 
     def _draw_fault_seconds(self) -> float:
         return self._random.uniform(0.5, 1.5) * self._duration

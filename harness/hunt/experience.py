@@ -34,7 +34,8 @@ class TrialStatistics:
         self._drawn: Counter[tuple[str, bool]] = Counter()
         """The number of trials with each workload and operator action, with and without a `--moment`."""
         self._drawn_kinds: set[str] = set()
-        self._drawn_pairs: set[tuple[str, str]] = set()
+        self._drawn_options: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
+        """The options that trials have had, by workload and part of `--nemesis`."""
         self._has_appeared: dict[str, bool] = {}
         """For each log text at which a trial aimed, whether any such trial saw it."""
         known: set[str] = set()
@@ -43,7 +44,8 @@ class TrialStatistics:
             self._drawn.update((name, bool(moment)) for name in (entry.workload, *entry.nemesis.split(",")))
             kinds = {name.partition(":")[0] for name in entry.nemesis.split(",")}
             self._drawn_kinds |= kinds
-            self._drawn_pairs.update((entry.workload, name) for name in entry.nemesis.split(","))
+            for name in entry.nemesis.split(","):
+                self._drawn_options[entry.workload, name].update(entry.options)
             for run in entry.trial_runs[:1]:
                 assert run.trial is not None
                 choices = {entry.workload, *kinds}
@@ -91,8 +93,17 @@ class TrialStatistics:
         no earlier trial has run with this workload. `faults` has the comma-separated parts of the trial's
         `--nemesis`.
         """
-        untried = sum((workload, name) not in self._drawn_pairs for name in faults) / len(faults)
+        untried = sum((workload, name) not in self._drawn_options for name in faults) / len(faults)
         return self.compute_novelty_weight(workload) * (1 + UNTRIED_PAIR_BONUS * untried)
+
+    def draw_untried_setting(self, words: Sequence[str], workload: str, nemesis: str, random: Random) -> str:
+        """Choose among `words`, the `--setting` options for the values of one setting.
+
+        Prefer the value that has met the fewest of these faults under this workload. Some bugs need all
+        three, and independent draws would repeat combinations before they have covered the others.
+        """
+        tried = [self._drawn_options.get((workload, name), ()) for name in nemesis.split(",")]
+        return min(random.sample(words, len(words)), key=lambda word: sum(word in one for one in tried))
 
     def draw_underused_choice(self, weights: Mapping[str, float], random: Random, *, has_moment: bool) -> str:
         """Make a weighted random choice among the keys of `weights`, favouring those that earlier trials

@@ -13,6 +13,7 @@ from splitbrain.harness.faults.kinds import (
     MAINTENANCE,
     MEMBERSHIP,
     NETWORK,
+    PARTITION,
     PAUSE,
     POWER,
     SYSCALL,
@@ -24,10 +25,11 @@ from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.options import Options, get_option_value, parse_options
 from splitbrain.harness.store.night import EntryRecord
-from splitbrain.nemesis.disk import CONSTANT, STALLED
+from splitbrain.nemesis.disk import STALLED
 from splitbrain.nemesis.moments import ACTION, ELECTION, LOG
 from splitbrain.nemesis.pause import HELD
-from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, SUCCESSIVE
+from splitbrain.nemesis.schedule import CONSTANT
+from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, STRAGGLER, SUCCESSIVE
 from splitbrain.nemesis.syscall import CATCH_UP, RECOVERY, RUNNING
 
 Anomaly = Literal["lost write", "stale read"]
@@ -53,6 +55,10 @@ _SYSCALL_PARTS = ((), ("hold-kill",), ("hold-kill", "write"), ("sync", "rename")
 _MAINTENANCE_CHANCE = 1 / 2
 _OPERATIONS_MAX = 3
 _HELD_PAUSES = 10
+_LONG_PARTITIONS = 4
+_FAULTS_BESIDE_STRAGGLER = 8
+_SKEW_CHANCE = 1 / 3
+"""How often the clocks are apart for a whole trial. That takes no node out, so it hides few other bugs."""
 _COMPANION_CHANCE = 1 / 2
 """How often a sequence runs beside another kind of fault."""
 _AIM_CHANCE = 3 / 4
@@ -80,6 +86,10 @@ class TrialFaults:
     """The anomaly that the faults aim at, if most workloads would not notice it."""
     turns: int = 0
     """How many faults the trial should have time for, if that makes it longer than usual."""
+    needs_spare_nodes: bool = False
+    """Whether two nodes are out at once, so that the trial should have the largest cluster."""
+    needs_load: bool = False
+    """Whether the faults aim at races with requests in flight, which a low rate would miss."""
 
     @property
     def nemesis(self) -> str:
@@ -108,16 +118,19 @@ def draw_faults(
     faults = draw.draw_independent_faults() if moment is not None else None
     needs_faults = any(get_option_value(given, name) for name in ("interval", "fault-duration", "upgrade-to"))
     styles: dict[Callable[[], TrialFaults | None], int] = {
-        draw.draw_independent_faults: 10,
-        draw.draw_back_to_back_faults: 8,
-        draw.draw_flapping_faults: 6,
+        draw.draw_independent_faults: 7,
+        draw.draw_back_to_back_faults: 7,
+        draw.draw_long_partitions: 6,
+        draw.draw_elections_without_straggler: 5,
+        draw.draw_operator_actions: 3,
+        draw.draw_flapping_faults: 4,
         draw.draw_fault_after_operator_action: 7,
         draw.draw_whole_cluster_kills: 2,
         # A single node has no peer to make up for what it loses, so its disk gets more attention.
         draw.draw_power_cut_on_slow_disk: 2 if has_peers else 16,
         draw.draw_disk_stalls: 3,
-        draw.draw_pauses_with_held_messages: 4,
-        draw.draw_message_holding_faults: 3,
+        draw.draw_pauses_with_held_messages: 6,
+        draw.draw_message_holding_faults: 2,
         draw.draw_syscall_faults: 5 if has_peers else 12,
         draw.draw_syscall_fault_after_operator_action: 3,
         draw.draw_fault_after_log_event: 2,
@@ -130,7 +143,8 @@ def draw_faults(
     while faults is None:
         faults = random.choices([*styles], [*styles.values()])[0]()
     upgrade = [UPGRADE.name] * (UPGRADE.name in space.kinds[nodes])
-    return replace(faults, names=[*faults.names, *upgrade], moment=moment or faults.moment)
+    faults = replace(faults, names=[*faults.names, *upgrade], moment=moment or faults.moment)
+    return draw.maybe_add_clock_skew(faults)
 
 
 class _FaultSampler:
@@ -195,6 +209,55 @@ class _FaultSampler:
             others = [other for other in self._kinds if other not in self._isolating]
             names += map(self._add_random_target, self._draw_fault_kinds(others, 1))
         return self.draw_timing_for_faults(names, _LONG[1:] if sequence == SUCCESSIVE else _BRIEF + _LONG)
+
+    def draw_long_partitions(self) -> TrialFaults | None:
+        """Draw partitions that outlast failure detection, without any other fault.
+
+        Nodes lose their connections, but keep their state and their clients. A restart would clear whatever
+        the partition has left stuck.
+        """
+        if PARTITION.name not in self._kinds:
+            return None
+        name = PARTITION.name + self._random.choice(["", ":one", ":one"])
+        return replace(self.draw_timing_for_faults([name], _LONG[2:3], _QUIET[2:5]), turns=_LONG_PARTITIONS)
+
+    def draw_elections_without_straggler(self) -> TrialFaults | None:
+        """Draw faults on one leader after another, while a second kind of fault keeps one node out."""
+        if PARTITION.name not in self._kinds:
+            return None
+        kinds = self._draw_fault_kinds([kind for kind in self._isolating if kind != PARTITION.name], 1)
+        if not kinds:
+            return None
+        names = [f"{PARTITION.name}:{STRAGGLER}", f"{kinds[0]}:{'leader' if self._has_leader else ROLLING}"]
+        # A killed leader is deposed however soon it returns. A paused one must miss a timeout.
+        duration = self._random.choice(_LONG[:2] if get_fault_kind(kinds[0]).kills else _LONG[2:3])
+        return TrialFaults(
+            names,
+            duration,
+            self._random.choice(_QUIET[2:5]),
+            anomaly=self._draw_aim("lost write"),
+            turns=_FAULTS_BESIDE_STRAGGLER,
+            needs_spare_nodes=True,
+        )
+
+    def draw_operator_actions(self) -> TrialFaults | None:
+        """Draw maintenance in quick succession under load, without any other fault.
+
+        Many operations require a healthy cluster, so they are mostly refused in the other patterns.
+        """
+        if not self._maintenance:
+            return None
+        names = self._random.sample(self._maintenance, (len(self._maintenance) + 1) // 2)
+        return replace(self.draw_timing_for_faults(names, _BRIEF[:2], _SHORT_QUIET[1:]), needs_load=True)
+
+    def maybe_add_clock_skew(self, faults: TrialFaults) -> TrialFaults:
+        """Return `faults`, by chance with clocks that are apart for the whole trial."""
+        kinds = {name.partition(":")[0] for name in faults.names}
+        # A `--moment` applies to every fault, so the skew would wait for it.
+        is_possible = self._has_peers and CLOCK.name in set(self._kinds) - kinds and not faults.moment
+        if kinds and is_possible and self._random.random() < _SKEW_CHANCE:
+            return replace(faults, names=[*faults.names, f"{CLOCK.name}:{CONSTANT}"])
+        return faults
 
     def draw_whole_cluster_kills(self) -> TrialFaults | None:
         """Draw brief kills of all nodes at once."""

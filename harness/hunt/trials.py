@@ -111,13 +111,15 @@ def draw_trial(
         nodes = random.choice(space.nodes)
         style = style_quantile if attempt < _ATTEMPTS_IN_STYLE else None
         faults = draw_faults(space, given, nodes, experience, random, style)
+        if faults.needs_spare_nodes:
+            nodes = max(space.nodes, key=lambda count: count or 0)
         # A trial without faults can find only races, so it always has a high load.
         is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
         if (model := faults.model) is None:
             name = _draw_workload(space, faults, experience, random)
             workload = assembly.find_workload(name)
-            words = [*_draw_load_options(given, nodes, workload, faults.anomaly, is_high, random)]
-            words += _draw_settings(space, settings, random)
+            words = [*_draw_load_options(given, nodes, workload, faults, is_high, random)]
+            words += _draw_settings(space, settings, name, faults, experience, random)
         else:
             name, nodes = model.workload, get_option_value(parse_options(model.options), "nodes")
             words = [word for word in model.options if word.startswith(_OF_MODEL) and word not in space.fixed]
@@ -180,14 +182,16 @@ def _draw_load_options(
     given: Options,
     nodes: int | None,
     workload: Workload,
-    anomaly: Anomaly | None,
+    faults: TrialFaults,
     is_high: bool,
     random: Random,
 ) -> Iterator[str]:
     size = (nodes or get_option_value(given, "nodes") or 5) * get_option_value(given, "datacenters")
     clients = size * random.choice(_HIGH_CLIENTS_PER_NODE if is_high else _CLIENTS_PER_NODE)
     rate = workload.rate * random.choice(_HIGH_RATES if is_high else _RATES)
-    if anomaly == "stale read":  # every node needs a reader and a writer, with requests in flight
+    if faults.needs_load:
+        clients, rate = max(clients, size * max(_CLIENTS_PER_NODE)), max(rate, workload.rate * max(_RATES))
+    if faults.anomaly == "stale read":  # every node needs a reader and a writer, with requests in flight
         clients, rate = max(clients, 2 * size), max(rate, workload.rate)
     yield f"--concurrency={max(2, clients)}"
     yield f"--rate={min(rate, max(_RATE_MAX, workload.rate)):g}"
@@ -231,8 +235,16 @@ def _draw_speed_option(
     return [f"--speed={factor}"] if factor > 1 else []
 
 
-def _draw_settings(space: TrialSpace, settings: Settings, random: Random) -> Iterator[str]:
+def _draw_settings(
+    space: TrialSpace,
+    settings: Settings,
+    workload: str,
+    faults: TrialFaults,
+    experience: TrialStatistics,
+    random: Random,
+) -> Iterator[str]:
     chance = {"none": 0.0, "all": 1.0, "some": random.choice(_SETTING_CHANCES)}[settings]
     for name, values in space.settings.items():
         if random.random() < chance:
-            yield f"--setting={name}={random.choice(values)}"
+            words = [f"--setting={name}={value}" for value in values]
+            yield experience.draw_untried_setting(words, workload, faults.nemesis, random)
