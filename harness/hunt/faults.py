@@ -122,7 +122,7 @@ def draw_faults(
         draw.draw_back_to_back_faults: 7,
         draw.draw_long_partitions: 6,
         draw.draw_elections_without_straggler: 5,
-        draw.draw_operator_actions: 3,
+        draw.draw_operator_actions: 4,
         draw.draw_flapping_faults: 4,
         draw.draw_fault_after_operator_action: 7,
         draw.draw_whole_cluster_kills: 2,
@@ -241,13 +241,15 @@ class _FaultSampler:
         )
 
     def draw_operator_actions(self) -> TrialFaults | None:
-        """Draw maintenance in quick succession under load, without any other fault.
+        """Draw maintenance and membership changes in quick succession under load, without other faults.
 
         Many operations require a healthy cluster, so they are mostly refused in the other patterns.
         """
-        if not self._maintenance:
-            return None
         names = self._random.sample(self._maintenance, (len(self._maintenance) + 1) // 2)
+        if MEMBERSHIP.name in self._kinds and (not names or self._random.random() < _COMPANION_CHANCE):
+            names.append(self._add_random_target(MEMBERSHIP.name))
+        if not names:
+            return None
         return replace(self.draw_timing_for_faults(names, _BRIEF[:2], _SHORT_QUIET[1:]), needs_load=True)
 
     def maybe_add_clock_skew(self, faults: TrialFaults) -> TrialFaults:
