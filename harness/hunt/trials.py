@@ -45,6 +45,7 @@ _LENGTHS = (2.0, 3.0, 3.0)
 """The main phase of a trial with faults, in units of `System.get_fault_duration_seconds`."""
 _RATES = (0.25, 0.25, 0.5, 0.5, 0.5, 1.0, 1.0, 2.0)
 """In units of the workload's own rate. Operations take most of a trial's processor time."""
+_LOWEST_RATE = 0.15
 _HIGH_RATES = (4.0, 8.0)
 _RATE_MAX = 1000.0
 """One event loop performs and records all operations, and does not get much further."""
@@ -115,16 +116,20 @@ def draw_trial(
             nodes = max(space.nodes, key=lambda count: count or 0)
         # A trial without faults can find only races, so it always has a high load.
         is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
-        if (model := faults.model) is None:
-            name = _draw_workload(space, faults, experience, random)
-            workload = assembly.find_workload(name)
-            words = [*_draw_load_options(given, nodes, workload, faults, is_high, random)]
+        model = faults.model
+        name = _draw_workload(space, faults, experience, random) if model is None else model.workload
+        workload = assembly.find_workload(name)
+        words = [*_draw_timing_options(space, given, workload, faults, is_high, random)]
+        if model is None:
+            seconds = get_option_value(parse_options(words), "time-limit")
+            words += _draw_load_options(given, nodes, workload, faults, is_high, seconds, random)
             words += _draw_settings(space, settings, name, faults, experience, random)
         else:
-            name, nodes = model.workload, get_option_value(parse_options(model.options), "nodes")
-            words = [word for word in model.options if word.startswith(_OF_MODEL) and word not in space.fixed]
+            nodes = get_option_value(parse_options(model.options), "nodes")
+            words += [
+                word for word in model.options if word.startswith(_OF_MODEL) and word not in space.fixed
+            ]
         words += [f"--nodes={nodes}"] if nodes else []
-        words += _draw_timing_options(space, given, assembly.find_workload(name), faults, is_high, random)
         words += _draw_speed_option(space, words, settings, experience, seed)
         # The user's options come last, so they override the drawn ones.
         options = parse_options([*words, *space.fixed])
@@ -184,11 +189,16 @@ def _draw_load_options(
     workload: Workload,
     faults: TrialFaults,
     is_high: bool,
+    seconds: float,
     random: Random,
 ) -> Iterator[str]:
     size = (nodes or get_option_value(given, "nodes") or 5) * get_option_value(given, "datacenters")
     clients = size * random.choice(_HIGH_CLIENTS_PER_NODE if is_high else _CLIENTS_PER_NODE)
-    rate = workload.rate * random.choice(_HIGH_RATES if is_high else _RATES)
+    factor = random.choice(_HIGH_RATES if is_high else _RATES)
+    if workload.time_limit <= Workload.time_limit:
+        # A trial that is long because of its faults needs no more operations than a short one.
+        factor = max(_LOWEST_RATE, round(factor * min(1, TIME_LIMIT_SECONDS / seconds), 2))
+    rate = workload.rate * factor
     if faults.needs_load:
         clients, rate = max(clients, size * max(_CLIENTS_PER_NODE)), max(rate, workload.rate * max(_RATES))
     if faults.anomaly == "stale read":  # every node needs a reader and a writer, with requests in flight
