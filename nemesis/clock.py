@@ -68,7 +68,8 @@ class ClockNemesis:
         if isinstance(operation.value, Mapping):
             skews = {node: Skew(**clock) for node, clock in operation.value["clocks"].items()}
         elif operation.value == CONSTANT:
-            order = environment.random.sample(cluster.nodes, len(cluster.nodes))
+            # No clock is behind, because a program that waits until a time of day would then spin.
+            order = environment.random.sample(cluster.nodes, max(1, len(cluster.nodes) - 1))
             skews = {node: Skew(rank * SPACING_SECONDS) for rank, node in enumerate(order, 1)}
         else:
             target, kind = (operation.value, None) if isinstance(operation.value, str) else operation.value

@@ -257,7 +257,8 @@ class _FaultSampler:
         kinds = {name.partition(":")[0] for name in faults.names}
         # A `--moment` applies to every fault, so the skew would wait for it.
         is_possible = self._has_peers and CLOCK.name in set(self._kinds) - kinds and not faults.moment
-        if kinds and is_possible and self._random.random() < _SKEW_CHANCE:
+        chance = _SKEW_CHANCE * self._experience.compute_novelty_weight(CLOCK.name)
+        if kinds and is_possible and self._random.random() < chance:
             return replace(faults, names=[*faults.names, f"{CLOCK.name}:{CONSTANT}"])
         return faults
 
