@@ -59,6 +59,8 @@ ACTIONS = ("hold-kill", "hold-kill", "hold-kill", "kill", "hold")
 _HOLD_SECONDS = {"hold-kill": (0.005, 0.02, 0.05, 0.2), "hold": (0.02, 0.2, 1.0, 3.0)}
 """The other threads need time to get ahead of a held one, but in a long hold they may save its data too."""
 _ORDINAL_MAX = 100
+_SETUP_CALLS_MAX = 10
+"""A call that each node has made more often than this before the first fault is part of its steady work."""
 _SHORT_FAULT_SECONDS = 1.5
 """The least length of the faults into which a long one is split."""
 
@@ -88,6 +90,8 @@ class SyscallNemesis:
         self._ever_hit: set[str] = set()
         self._at_first_startup: Counter[tuple[Call, str]] | None = None
         """The start-up calls before the first fault. Many only create files, and a restart lacks them."""
+        self._before_first_fault: Counter[tuple[Call, str]] = Counter()
+        """The other calls before the first fault. They include the creation of tables, streams or queues."""
         self._misses: Counter[tuple[Call, str, bool]] = Counter()
         """The misses in a row of each call and file, with and without a restart."""
         self._restarts: dict[asyncio.Task[None], bool] = {}
@@ -141,12 +145,7 @@ class SyscallNemesis:
         """
         random, cluster = environment.random, environment.cluster
         totals = self._count_calls_in_phase(counts, phase)
-        seen = sorted(pair for pair in totals if pair[0] in self._calls)
-        # A call that no node has made yet, such as the rename of a first snapshot, gets its share too.
-        unseen = [(call, ANY_FILE) for call in self._calls if all(call != other for other, _ in seen)]
-        pairs = [*seen, *unseen]
-        weights = [1 / (1 + self._misses[call, file, phase != RUNNING]) for call, file in pairs]
-        [(call, file)] = random.choices(pairs, weights)
+        call, file = self._draw_call_and_file(totals, phase, len(cluster.nodes), random)
         # The node must be likely to make so many calls while the fault lasts.
         processes = len(cluster.exits) + (0 if phase == RECOVERY else len(cluster.nodes))
         per_process = totals[call, file] / max(1, processes)
@@ -163,6 +162,22 @@ class SyscallNemesis:
             absence=absence.get(phase),
         )
 
+    def _draw_call_and_file(
+        self, totals: Counter[tuple[Call, str]], phase: str, node_count: int, random: Random
+    ) -> tuple[Call, str]:
+        """Choose a system call and a class of files, given how often the nodes have made each in `phase`."""
+        seen = sorted(pair for pair in totals if pair[0] in self._calls)
+        # A call that no node has made yet, such as the rename of a first snapshot, gets its share too.
+        unseen = [(call, ANY_FILE) for call in self._calls if all(call != other for other, _ in seen)]
+        weights = {pair: 1 / (1 + self._misses[(*pair, phase != RUNNING)]) for pair in [*seen, *unseen]}
+        if phase != RECOVERY:
+            # A set-up may write dozens of files that are never touched again, so they get one share in all.
+            most = _SETUP_CALLS_MAX * node_count
+            of_setup = [pair for pair in seen if totals[pair] <= min(self._before_first_fault[pair], most)]
+            for pair in of_setup:
+                weights[pair] /= len(of_setup)
+        return random.choices([*weights], [*weights.values()])[0]
+
     def _count_calls_in_phase(self, counts: Sequence[FileCallCount], phase: str) -> Counter[tuple[Call, str]]:
         """Sum the nodes' `counts` by (system call, class of files), keeping the calls that belong to `phase`.
 
@@ -175,7 +190,7 @@ class SyscallNemesis:
             at_startup[count.call, count.file] += count.at_startup
             later[count.call, count.file] += count.later
         if self._at_first_startup is None:
-            self._at_first_startup = at_startup
+            self._at_first_startup, self._before_first_fault = at_startup, later
         at_restarts = at_startup - self._at_first_startup
         return {RUNNING: +later, RECOVERY: at_restarts, CATCH_UP: at_restarts + later}[phase]
 

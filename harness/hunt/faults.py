@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable
+from dataclasses import replace
 from random import Random
-from typing import Literal
 
 from splitbrain.harness.faults.kinds import (
     CLOCK,
@@ -18,10 +17,19 @@ from splitbrain.harness.faults.kinds import (
     POWER,
     SYSCALL,
     UPGRADE,
-    FaultKind,
     get_fault_kind,
 )
 from splitbrain.harness.hunt.experience import TrialStatistics
+from splitbrain.harness.hunt.fault_choices import (
+    BRIEF,
+    LONG,
+    LONGEST,
+    QUIET,
+    SHORT_QUIET,
+    FaultChooser,
+    TrialFaults,
+    needs_restart,
+)
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.options import Options, get_option_value, parse_options
 from splitbrain.harness.store.night import EntryRecord
@@ -32,68 +40,16 @@ from splitbrain.nemesis.schedule import CONSTANT
 from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, STRAGGLER, SUCCESSIVE
 from splitbrain.nemesis.syscall import CATCH_UP, RECOVERY, RUNNING
 
-Anomaly = Literal["lost write", "stale read"]
-
-# These times are in units of `System.get_fault_duration_seconds`, which is ample for one failover.
-_BRIEF = (0.02, 0.05, 0.1)
-"""A fault that is over before the other nodes react."""
-_LONG = (0.3, 0.4, 0.7, 1.2)
-"""A fault that causes a failover, and leaves its node far behind."""
-_LONGEST = 3.0
-"""A fault that outlasts slower timers too, such as those of sessions and idle connections."""
-_QUIET = (0.1, 0.15, 0.25, 0.25, 0.4, 0.6)
-"""From the end of a fault to the next one of its kind."""
-_SHORT_QUIET = (0.02, 0.04, 0.04, 0.07, 0.1)
-"""The same after a fault that causes neither a failover nor a restart, and so needs no recovery."""
-
-_DELAYS_SECONDS = (0.0, 0.003, 0.02, 0.1, 0.5)
-"""The longest delay from a moment to its fault. Some work takes a millisecond, and some a second."""
 _KIND_COUNTS = (1, 2, 2, 2, 3, 3, 3, 4)
-_CHANGES = ("", "", ":replace", ":replace", ":restart", ":hand-over")
 _SYSCALL_PARTS = ((), ("hold-kill",), ("hold-kill", "write"), ("sync", "rename"))
 """The actions and calls to which a trial restricts `syscall`. Without "write", nodes run faster."""
-_MAINTENANCE_CHANCE = 1 / 2
-_OPERATIONS_MAX = 3
 _HELD_PAUSES = 10
 _LONG_PARTITIONS = 4
 _FAULTS_BESIDE_STRAGGLER = 8
-_SKEW_CHANCE = 1 / 3
-"""How often the clocks are apart for a whole trial. That takes no node out, so it hides few other bugs."""
 _COMPANION_CHANCE = 1 / 2
 """How often a sequence runs beside another kind of fault."""
-_AIM_CHANCE = 3 / 4
-"""How often the workload must detect the typical anomaly of faults that can cause others too."""
 _AIMED_TRIALS_MIN = 3
 """How many of the first trials with held pauses always have such a workload. A short hunt has no more."""
-
-
-@dataclass(frozen=True, slots=True)
-class TrialFaults:
-    """The faults chosen for one trial of a hunt, and their timing.
-
-    `duration` is the length of a fault, and `quiet` is the gap between two faults. Both are multiples of the
-    system's `System.get_fault_duration_seconds`.
-    """
-
-    names: Sequence[str]
-    """The parts of `--nemesis`."""
-    duration: float
-    quiet: float
-    moment: str = ""
-    model: EntryRecord | None = None
-    """An earlier trial in which the trigger occurred. Its workload, size, load and settings are reused."""
-    anomaly: Anomaly | None = None
-    """The anomaly that the faults aim at, if most workloads would not notice it."""
-    turns: int = 0
-    """How many faults the trial should have time for, if that makes it longer than usual."""
-    needs_spare_nodes: bool = False
-    """Whether two nodes are out at once, so that the trial should have the largest cluster."""
-    needs_load: bool = False
-    """Whether the faults aim at races with requests in flight, which a low rate would miss."""
-
-    @property
-    def nemesis(self) -> str:
-        return ",".join(sorted(self.names)) or "none"
 
 
 def draw_faults(
@@ -147,29 +103,11 @@ def draw_faults(
     return draw.maybe_add_clock_skew(faults)
 
 
-class _FaultSampler:
+class _FaultSampler(FaultChooser):
     """A random sampler of a trial's faults, with one method per fault pattern, such as flapping faults.
 
     A method returns None if the system, the world or the earlier trials rule out its pattern.
     """
-
-    def __init__(
-        self,
-        space: TrialSpace,
-        nodes: int | None,
-        has_peers: bool,
-        experience: TrialStatistics,
-        random: Random,
-    ) -> None:
-        self._space = space
-        self._experience = experience
-        self._random = random
-        self._has_peers = has_peers
-        self._has_leader = has_peers and space.has_leader
-        self._kinds = [kind for kind in space.kinds[nodes] if kind not in (MAINTENANCE.name, UPGRADE.name)]
-        self._isolating = [kind for kind in self._kinds if get_fault_kind(kind).isolates_nodes]
-        operations = space.operations if MAINTENANCE.name in space.kinds[nodes] else ()
-        self._maintenance = [f"{MAINTENANCE.name}:{operation}" for operation in operations]
 
     def draw_no_faults(self) -> TrialFaults:
         return self.draw_timing_for_faults([])
@@ -179,20 +117,20 @@ class _FaultSampler:
         overlap."""
         kinds = self._draw_fault_kinds(self._kinds, self._random.choice(_KIND_COUNTS))
         names = [*map(self._add_random_target, kinds), *self._draw_maintenance_operations()]
-        return self.draw_timing_for_faults(names, (*_BRIEF, *_BRIEF, *_LONG, _LONGEST))
+        return self.draw_timing_for_faults(names, (*BRIEF, *BRIEF, *LONG, LONGEST))
 
     def draw_flapping_faults(self) -> TrialFaults | None:
         """Draw up to three fault types that start and stop faster than the system can react.
 
         Such faults interrupt requests, retransmissions and maintenance many times in one trial.
         """
-        possible = [name for name in self._kinds if not _needs_restart(get_fault_kind(name))]
+        possible = [name for name in self._kinds if not needs_restart(get_fault_kind(name))]
         kinds = self._draw_fault_kinds(possible, 3)
         # The nemesis does one thing at a time. Looking for a leader, or waiting for maintenance on a paused
         # node, would hold up all other faults for seconds.
         names = [kind if kind == CLOCK.name or not self._has_peers else f"{kind}:one" for kind in kinds]
         names += [] if PAUSE.name in kinds else self._draw_maintenance_operations()
-        return self.draw_timing_for_faults(names, _BRIEF[:2], _SHORT_QUIET[:3]) if kinds else None
+        return self.draw_timing_for_faults(names, BRIEF[:2], SHORT_QUIET[:3]) if kinds else None
 
     def draw_back_to_back_faults(self) -> TrialFaults | None:
         """Draw one fault type that is injected several times in quick succession. See `nemesis.sequences`.
@@ -208,7 +146,7 @@ class _FaultSampler:
             # A second kind that takes nodes out would seldom leave a majority.
             others = [other for other in self._kinds if other not in self._isolating]
             names += map(self._add_random_target, self._draw_fault_kinds(others, 1))
-        return self.draw_timing_for_faults(names, _LONG[1:] if sequence == SUCCESSIVE else _BRIEF + _LONG)
+        return self.draw_timing_for_faults(names, LONG[1:] if sequence == SUCCESSIVE else BRIEF + LONG)
 
     def draw_long_partitions(self) -> TrialFaults | None:
         """Draw partitions that outlast failure detection, without any other fault.
@@ -219,7 +157,7 @@ class _FaultSampler:
         if PARTITION.name not in self._kinds:
             return None
         name = PARTITION.name + self._random.choice(["", ":one", ":one"])
-        return replace(self.draw_timing_for_faults([name], _LONG[2:3], _QUIET[2:5]), turns=_LONG_PARTITIONS)
+        return replace(self.draw_timing_for_faults([name], LONG[2:3], QUIET[2:5]), turns=_LONG_PARTITIONS)
 
     def draw_elections_without_straggler(self) -> TrialFaults | None:
         """Draw faults on one leader after another, while a second kind of fault keeps one node out."""
@@ -230,11 +168,11 @@ class _FaultSampler:
             return None
         names = [f"{PARTITION.name}:{STRAGGLER}", f"{kinds[0]}:{'leader' if self._has_leader else ROLLING}"]
         # A killed leader is deposed however soon it returns. A paused one must miss a timeout.
-        duration = self._random.choice(_LONG[:2] if get_fault_kind(kinds[0]).kills else _LONG[2:3])
+        duration = self._random.choice(LONG[:2] if get_fault_kind(kinds[0]).kills else LONG[2:3])
         return TrialFaults(
             names,
             duration,
-            self._random.choice(_QUIET[2:5]),
+            self._random.choice(QUIET[2:5]),
             anomaly=self._draw_aim("lost write"),
             turns=_FAULTS_BESIDE_STRAGGLER,
             needs_spare_nodes=True,
@@ -250,22 +188,12 @@ class _FaultSampler:
             names.append(self._add_random_target(MEMBERSHIP.name))
         if not names:
             return None
-        return replace(self.draw_timing_for_faults(names, _BRIEF[:2], _SHORT_QUIET[1:]), needs_load=True)
-
-    def maybe_add_clock_skew(self, faults: TrialFaults) -> TrialFaults:
-        """Return `faults`, by chance with clocks that are apart for the whole trial."""
-        kinds = {name.partition(":")[0] for name in faults.names}
-        # A `--moment` applies to every fault, so the skew would wait for it.
-        is_possible = self._has_peers and CLOCK.name in set(self._kinds) - kinds and not faults.moment
-        chance = _SKEW_CHANCE * self._experience.compute_novelty_weight(CLOCK.name)
-        if kinds and is_possible and self._random.random() < chance:
-            return replace(faults, names=[*faults.names, f"{CLOCK.name}:{CONSTANT}"])
-        return faults
+        return replace(self.draw_timing_for_faults(names, BRIEF[:2], SHORT_QUIET[1:]), needs_load=True)
 
     def draw_whole_cluster_kills(self) -> TrialFaults | None:
         """Draw brief kills of all nodes at once."""
         kinds = self._draw_fault_kinds([kind for kind in self._isolating if get_fault_kind(kind).kills], 1)
-        return self.draw_timing_for_faults([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
+        return self.draw_timing_for_faults([f"{kinds[0]}:all"], BRIEF, QUIET[2:]) if kinds else None
 
     def draw_power_cut_on_slow_disk(self) -> TrialFaults | None:
         """Draw brief power cuts together with slow disks.
@@ -280,7 +208,7 @@ class _FaultSampler:
             else ""
         )
         names = [POWER.name + target, f"{DISK.name}:{CONSTANT}"]
-        return replace(self.draw_timing_for_faults(names, _BRIEF, _QUIET[2:]), anomaly="lost write")
+        return replace(self.draw_timing_for_faults(names, BRIEF, QUIET[2:]), anomaly="lost write")
 
     def draw_disk_stalls(self) -> TrialFaults | None:
         """Draw disk stalls that last longer than a leader failover.
@@ -292,7 +220,7 @@ class _FaultSampler:
             return None
         names = [f"{DISK.name}:{STALLED}", *self._draw_maintenance_operations()]
         names += [] if self._has_leader else [f"{DISK.name}:one"]
-        return self.draw_timing_for_faults(names, _LONG[2:], _QUIET[2:])
+        return self.draw_timing_for_faults(names, LONG[2:], QUIET[2:])
 
     def draw_pauses_with_held_messages(self) -> TrialFaults | None:
         """Draw process pauses that last longer than a leader failover, with the node's messages held back.
@@ -303,7 +231,7 @@ class _FaultSampler:
         if not self._space.can_hold_messages or not self._has_peers or PAUSE.name not in self._kinds:
             return None
         target = "leader" if self._has_leader else "one"
-        faults = self.draw_timing_for_faults([f"{PAUSE.name}:{HELD}{target}"], _LONG[2:3], _QUIET[:2])
+        faults = self.draw_timing_for_faults([f"{PAUSE.name}:{HELD}{target}"], LONG[2:3], QUIET[:2])
         is_early = self._experience.count_trials(faults.nemesis) < _AIMED_TRIALS_MIN
         return replace(
             faults, anomaly="stale read" if is_early else self._draw_aim("stale read"), turns=_HELD_PAUSES
@@ -320,7 +248,7 @@ class _FaultSampler:
         names = [f"{NETWORK.name}:held=true+links={links}", *self._draw_maintenance_operations()]
         if MEMBERSHIP.name in self._kinds and self._random.random() < _COMPANION_CHANCE:
             names.append(self._add_random_target(MEMBERSHIP.name))
-        return self.draw_timing_for_faults(names, _BRIEF + _LONG[:3], _SHORT_QUIET[1:] + _QUIET[1:3])
+        return self.draw_timing_for_faults(names, BRIEF + LONG[:3], SHORT_QUIET[1:] + QUIET[1:3])
 
     def draw_syscall_faults(self) -> TrialFaults | None:
         """Draw faults that delay a node's file system call, or kill the node at such a call.
@@ -333,10 +261,10 @@ class _FaultSampler:
         parts = [phase, *self._random.choice(_SYSCALL_PARTS), *["one"] * (phase == CATCH_UP)]
         names = [*(f"{SYSCALL.name}:{part}" for part in parts), *self._draw_maintenance_operations()]
         if phase == CATCH_UP:  # the node is down for half of the time
-            return self.draw_timing_for_faults(names, _LONG[2:], _QUIET[:3])
+            return self.draw_timing_for_faults(names, LONG[2:], QUIET[:3])
         # A fault at a frequent call fires at once, and only a rare call needs time.
-        durations = (_BRIEF[2], _BRIEF[2], _LONG[0]) if phase == RUNNING else _LONG[:2]
-        faults = self.draw_timing_for_faults(names, durations, _QUIET[:2])
+        durations = (BRIEF[2], BRIEF[2], LONG[0]) if phase == RUNNING else LONG[:2]
+        faults = self.draw_timing_for_faults(names, durations, QUIET[:2])
         return replace(faults, anomaly="lost write" if phase == RUNNING else None)
 
     def draw_syscall_fault_after_operator_action(self) -> TrialFaults | None:
@@ -347,7 +275,7 @@ class _FaultSampler:
         names = [f"{SYSCALL.name}:{part}" for part in ("one", RUNNING, *self._random.choice(_SYSCALL_PARTS))]
         line = self._space.moments.get(action.partition(":")[2])
         moment = LOG + line if line and not self._experience.is_log_trigger_unseen(line) else ACTION
-        faults = self.draw_timing_for_faults([*names, action], _LONG[:2], _QUIET[2:-1])
+        faults = self.draw_timing_for_faults([*names, action], LONG[:2], QUIET[2:-1])
         return replace(faults, moment=moment, anomaly=self._draw_aim("lost write"))
 
     def draw_fault_after_operator_action(self) -> TrialFaults | None:
@@ -370,8 +298,8 @@ class _FaultSampler:
             self._random.choice([ACTION, LOG + line, LOG + line]) if line else ACTION
         )
         target = "one" if self._random.random() < 3 / 4 or not get_fault_kind(kind).kills else "all"
-        durations = _BRIEF if get_fault_kind(kind).kills and self._random.random() < 3 / 4 else _LONG[:-1]
-        faults = self.draw_timing_for_faults([f"{kind}:{target}", action], durations, _QUIET[2:-1])
+        durations = BRIEF if get_fault_kind(kind).kills and self._random.random() < 3 / 4 else LONG[:-1]
+        faults = self.draw_timing_for_faults([f"{kind}:{target}", action], durations, QUIET[2:-1])
         anomaly = self._draw_aim("lost write") if get_fault_kind(kind).kills else None
         return replace(faults, moment=moment, anomaly=anomaly)
 
@@ -393,7 +321,7 @@ class _FaultSampler:
         if actions := _list_operator_actions(model):
             [kind] = self._draw_fault_kinds(self._isolating, 1)
             return replace(
-                self.draw_timing_for_faults([f"{kind}:one", *actions], _BRIEF), moment=moment, model=model
+                self.draw_timing_for_faults([f"{kind}:one", *actions], BRIEF), moment=moment, model=model
             )
         # A node that comes back may be what logs the event. So the faults are of the model's kinds, and the
         # next one has to be waiting by then.
@@ -402,7 +330,7 @@ class _FaultSampler:
         duration = (get_option_value(parse_options(model.options), "fault-duration") or 0.0) / (
             self._space.fault_seconds or 1.0
         )
-        duration = max(duration, _LONG[1])
+        duration = max(duration, LONG[1])
         return TrialFaults([f"{kind}:{ROLLING}"], duration, duration / 20, moment, model)
 
     def draw_faults_at_election(self) -> TrialFaults | None:
@@ -414,88 +342,8 @@ class _FaultSampler:
         ]
         # The run stands still while a fault waits for an election, so these faults are few.
         return replace(
-            self.draw_timing_for_faults(names, quiets=_QUIET[4:]), moment=self._add_random_delay(ELECTION)
+            self.draw_timing_for_faults(names, quiets=QUIET[4:]), moment=self._add_random_delay(ELECTION)
         )
-
-    def draw_timing_for_faults(
-        self,
-        names: Sequence[str],
-        durations: Sequence[float] = _BRIEF * 2 + _LONG,
-        quiets: Sequence[float] | None = None,
-    ) -> TrialFaults:
-        """Return a `TrialFaults` with the given names, and a random fault duration and pause between faults.
-
-        The pause grows with the number of fault types that isolate nodes, so that the system still has time
-        to serve requests.
-        """
-        kinds = [get_fault_kind(name.partition(":")[0]) for name in names]
-        duration = self._random.choice(durations)
-        quiet = self._random.choice(quiets or self._list_fault_gap_choices(kinds, duration))
-        isolating = sum(kind.isolates_nodes for kind in kinds)
-        return TrialFaults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
-
-    def _list_fault_gap_choices(self, kinds: Sequence[FaultKind], duration: float) -> Sequence[float]:
-        """Return the pauses between two faults to choose from, for faults of these `kinds` and `duration`.
-
-        The pauses are short only if the faults are brief, and none of them restarts a node.
-        """
-        if duration not in _BRIEF:
-            return _QUIET
-        if not any(map(_needs_restart, kinds)):
-            return _SHORT_QUIET
-        return _QUIET[:4] if self._has_peers else _QUIET
-
-    def _draw_fault_kinds(self, possible: Sequence[str], count: int) -> list[str]:
-        left, drawn = list(possible), []
-        for _ in range(min(count, len(left))):
-            weights = [_get_fault_weight(kind) * self._experience.compute_fault_weight(kind) for kind in left]
-            drawn.append(self._random.choices(left, weights)[0])
-            left.remove(drawn[-1])
-        return drawn
-
-    def _draw_maintenance_operations(self) -> list[str]:
-        if not self._maintenance or self._random.random() >= _MAINTENANCE_CHANCE:
-            return []
-        count = self._random.randint(1, min(len(self._maintenance), _OPERATIONS_MAX))
-        return self._random.sample(self._maintenance, count)
-
-    def _draw_action_to_interrupt(self, actions: Sequence[str]) -> str:
-        weights = dict.fromkeys(actions, 1.0)
-        return self._experience.draw_underused_choice(weights, self._random, has_moment=True)
-
-    def _draw_aim(self, anomaly: Anomaly) -> Anomaly | None:
-        return anomaly if self._random.random() < _AIM_CHANCE else None
-
-    def _add_random_target(self, kind: str) -> str:
-        if kind == MEMBERSHIP.name:
-            return kind + (self._random.choice(_CHANGES) if self._has_peers else ":restart")
-        if get_fault_kind(kind).isolates_nodes and self._has_peers:
-            return kind + self._random.choice(["", "", ":leader" if self._has_leader else "", ":one"])
-        return kind
-
-    def _add_random_delay(self, moment: str) -> str:
-        name, colon, text = moment.partition(":")
-        delay = self._random.choice(_DELAYS_SECONDS)
-        return f"{name}+{delay:g}{colon}{text}" if delay else moment
-
-    def _shuffle_entries(self, entries: Sequence[EntryRecord]) -> list[EntryRecord]:
-        return self._random.sample(entries, len(entries))
-
-
-def _needs_restart(kind: FaultKind) -> bool:
-    return kind.kills or kind.restarts != "never"
-
-
-def _get_fault_weight(name: str) -> int:
-    """Return the relative probability with which a hunt draws the fault type `name`.
-
-    Faults that isolate nodes or change the membership are the most likely. A power cut is less likely than a
-    kill, because it has a similar effect and needs a more expensive disk.
-    """
-    kind = get_fault_kind(name)
-    if kind.isolates_nodes:
-        return 2 if kind.loses_unsynced else 4
-    return 3 if kind.operator_action else 1
 
 
 def _list_operator_actions(entry: EntryRecord) -> list[str]:

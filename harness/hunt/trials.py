@@ -24,7 +24,8 @@ from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt import speed
 from splitbrain.harness.hunt.experience import TrialStatistics
-from splitbrain.harness.hunt.faults import Anomaly, TrialFaults, draw_faults
+from splitbrain.harness.hunt.fault_choices import Anomaly, TrialFaults
+from splitbrain.harness.hunt.faults import draw_faults
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.night import plan
 from splitbrain.harness.options import Options, get_option_value, parse_options, resolve
