@@ -2,7 +2,7 @@
 
 space       what the trials can draw from, given the system, the world and the user's options
 trials      from a seed to a trial
-faults      the faults of a trial
+faults      the styles of a trial's faults, built from `fault_choices`
 experience  what earlier trials mean for a draw
 session     runs the trials and shows their progress
 nightly     the hunts of a night's plan

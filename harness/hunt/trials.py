@@ -44,13 +44,17 @@ _EXTENDED_SECONDS_MAX = 50.0
 """The longest main phase to which `TrialFaults.turns` extends a trial."""
 _LENGTHS = (2.0, 3.0, 3.0)
 """The main phase of a trial with faults, in units of `System.get_fault_duration_seconds`."""
+_TURNS_MIN = 2.25
+"""The fewest intervals in a trial: a lead-in and two faults."""
+_TURNS_ENOUGH = 8
+"""A trial with so many faults is not extended to one of `_LENGTHS`."""
 _RATES = (0.25, 0.25, 0.5, 0.5, 0.5, 1.0, 1.0, 2.0)
 """In units of the workload's own rate. Operations take most of a trial's processor time."""
 _LOWEST_RATE = 0.15
 _HIGH_RATES = (4.0, 8.0)
 _RATE_MAX = 1000.0
 """One event loop performs and records all operations, and does not get much further."""
-_HIGH_LOAD_CHANCE = 1 / 10
+_HIGH_LOAD_CHANCE = 1 / 8
 _CLIENTS_PER_NODE = (1, 2, 4)
 _HIGH_CLIENTS_PER_NODE = (4, 8)
 _SETTING_CHANCES = (0.25, 0.5, 0.75, 1.0)
@@ -115,8 +119,7 @@ def draw_trial(
         faults = draw_faults(space, given, nodes, experience, random, style)
         if faults.needs_spare_nodes:
             nodes = max(space.nodes, key=lambda count: count or 0)
-        # A trial without faults can find only races, so it always has a high load.
-        is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
+        is_high = _draw_is_high_load(space, faults, random)
         model = faults.model
         name = _draw_workload(space, faults, experience, random) if model is None else model.workload
         workload = assembly.find_workload(name)
@@ -184,6 +187,14 @@ def _draw_workload(
     return experience.draw_underused_choice(weights, random, has_moment=bool(faults.moment))
 
 
+def _draw_is_high_load(space: TrialSpace, faults: TrialFaults, random: Random) -> bool:
+    if faults.nemesis == "none":  # such a trial can find only races
+        return True
+    # A high load occupies the machine, so it must not last through long faults.
+    seconds = max(_TURNS_MIN, faults.turns) * (faults.duration + faults.quiet) * space.fault_seconds
+    return seconds <= TIME_LIMIT_SECONDS and random.random() < _HIGH_LOAD_CHANCE
+
+
 def _draw_load_options(
     given: Options,
     nodes: int | None,
@@ -225,7 +236,7 @@ def _draw_timing_options(
         yield f"--interval={interval}"
         yield f"--fault-duration={interval * share:.3g}"
         length = min(_LENGTHS) if is_high else random.choice(_LENGTHS)
-        seconds = max(seconds, unit * length, 2.25 * interval)  # a lead-in and two turns
+        seconds = max(seconds, min(unit * length, _TURNS_ENOUGH * interval), _TURNS_MIN * interval)
         if not is_high:
             seconds = max(seconds, min(faults.turns * interval, _EXTENDED_SECONDS_MAX))
     yield f"--time-limit={seconds:g}"
