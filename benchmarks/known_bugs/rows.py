@@ -98,7 +98,7 @@ ROWS = (
     _row(13, "An old leader ends a catch-up early", f"{_NATS}/pull/6943",
          "nats 2.11.4 2.11.6", _DIVERGED),
     _row(14, "A paused server loses unflushed writes", f"{_NATS}/pull/7594",
-         "nats 2.12.1 2.12.3", _DIVERGED, "pause|clock"),
+         "nats 2.12.1 2.12.3", f"{_DIVERGED}|delivery/lost", "pause|clock"),
     _row(15, "A removed peer counts towards the quorum", f"{_NATS}/pull/7589",
          "nats 2.12.1 2.12.3", _LOST, _REMOVAL),
     _row(16, "A crash during a catch-up loses transactions", f"{_ZOOKEEPER}/pull/2111",
