@@ -61,6 +61,8 @@ _STRETCH = 8
 """The number of completions in a stretch."""
 _HEAD_START = 2
 """The configurations per completion that the depth-first search visits before the second search starts."""
+_SPARSENESS_MAX = 4
+"""Up to this many ids for each mention of a value, larger arrays are cheaper than sorting."""
 
 Ints = NDArray[np.int64]
 Shorts = NDArray[np.int32]
@@ -129,6 +131,8 @@ def search_for_linearization(
     `step(state, operation_id)` returns the model's next state, or -1 if the operation is illegal in that
     state.
     """
+    if step is None:
+        problem = _renumber_values(problem)
     values = 1 + max(problem.initial, _max_or_zero(problem.observed), _max_or_zero(problem.written))
     problem_arrays = build_search_arrays(
         problem.kind, problem.observed, problem.written, problem.start, problem.finish, problem.horizon,
@@ -157,6 +161,21 @@ def search_for_linearization(
         passed,
         len(problem_arrays.completion_order),
     )
+
+
+def _renumber_values(problem: SearchProblem) -> SearchProblem:
+    """Number a register's values from 0, if their ids are sparse. Negative ids, which mean no value, stay.
+
+    The search has arrays with an entry for each id. A history's ids span all of its keys, so its time would
+    otherwise be quadratic in their number.
+    """
+    count = len(problem.kind)
+    ids = np.concatenate([problem.observed, problem.written, [problem.initial]])
+    if ids.max() < _SPARSENESS_MAX * len(ids):
+        return problem
+    is_value = ids >= 0
+    ids[is_value] = np.unique(ids[is_value], return_inverse=True)[1]
+    return replace(problem, observed=ids[:count], written=ids[count:-1], initial=int(ids[-1]))
 
 
 def _max_or_zero(numbers: Ints) -> int:

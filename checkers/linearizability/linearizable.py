@@ -105,6 +105,11 @@ STATE_BYTES = 200
 OPERATIONS_MAX = 100
 """The maximum number of operations shown for one violation. The last ones are kept."""
 
+_SMALL_KEY_OPERATIONS = 16
+"""The search of such a key takes less time than its set-up, so threads would only compete for the GIL."""
+_SMALL_KEY_SECONDS = 1.0
+"""The least time limit of a small key. Among many keys, an equal share could end during the set-up."""
+
 
 @dataclass(frozen=True, slots=True)
 class Linearizable:
@@ -438,11 +443,13 @@ class _LinearizabilityCheck:
         memory_bytes_max = self.checker.memory_limit // workers
         end = read_checker_clock() + self.checker.time_limit
         tasks = sorted(tasks, key=lambda one: len(one.rows))
+        small = sum(len(one.rows) <= _SMALL_KEY_OPERATIONS for one in tasks)
 
         def run_search_task(task_index: int) -> tuple[SearchProblem, SearchResult]:
             one = tasks[task_index]
             now = read_checker_clock()
-            deadline = now + min(1.0, workers / (len(tasks) - task_index)) * (end - now)
+            share = workers / (len(tasks) - task_index) * (end - now)
+            deadline = min(end, now + max(share, _SMALL_KEY_SECONDS if task_index < small else 0.0))
             problem = one.problem()
             step = None if one.table is None else one.table.compute_next_state
             try:
@@ -453,11 +460,10 @@ class _LinearizabilityCheck:
                 result = _search.SearchResult("out of memory", 0)
             return problem, result
 
-        if workers == 1:
-            results = [run_search_task(0)]
-        else:
-            with ThreadPoolExecutor(workers) as pool:
-                results = list(pool.map(run_search_task, range(len(tasks))))
+        serial = len(tasks) if workers == 1 else small
+        results = list(map(run_search_task, range(serial)))
+        with ThreadPoolExecutor(workers) as pool:
+            results += pool.map(run_search_task, range(serial, len(tasks)))
         for one, (problem, result) in zip(tasks, results, strict=True):
             self._record_search_result(one, problem, result)
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from splitbrain.checkers.linearizability import _search
 from splitbrain.checkers.linearizability._explanation import ZoneExplainer
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import UnknownModel
@@ -338,3 +339,17 @@ def test_only_what_is_shown_is_put_into_words(monkeypatch: pytest.MonkeyPatch) -
     verdict = Linearizable(evidence_max=2).check(History(ops))
     assert "20 of 20 keys" in verdict.summary
     assert len(verdict.evidence) == len(told) == 2
+
+
+def test_the_search_of_a_key_does_not_grow_with_the_number_of_keys(recorded, monkeypatch):
+    sizes, build = [], _search.build_search_arrays
+    monkeypatch.setattr(_search, "build_search_arrays", lambda *all_: sizes.append(all_[-1]) or build(*all_))
+    steps = [
+        (0, type_, f, value, key)
+        for key in range(100)
+        for f, value in (("write", 1), ("cas", [1, 1]), ("write", 2), ("read", 1 if key == 90 else 2))
+        for type_ in ("invoke", "ok")
+    ]
+    verdict = invalid(recorded(*((time, *step) for time, step in enumerate(steps))), "stale-read")
+    assert [one.summary.partition(":")[0] for one in verdict.evidence] == ["Stale read on key 90"]
+    assert len(sizes) >= 100 and max(sizes) < 40
