@@ -193,7 +193,7 @@ class _Connection(asyncio.Protocol):
             return
         self._cancel_head_timer()
         self._head_bytes, self._discarded_bytes, self._in_body = 0, 0, True
-        url = httptools.parse_url(self._url)
+        url = httptools.parse_url(self._url.replace(b"#", b"%23"))  # a request has no fragment
         if url.path is None or not url.path.isascii():
             raise ValueError("the URL has no valid path")
         request = PendingRequest(

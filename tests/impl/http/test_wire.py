@@ -50,6 +50,16 @@ def test_responses_do_not_depend_on_how_requests_are_split(api, sent, expected, 
     SimulatedLoop().run(scenario())
 
 
+def test_an_unescaped_hash_is_part_of_the_key(api):
+    async def scenario():
+        protocol, wire = await connected(api)
+        protocol.data_received((PUT % b"").replace(b"/a", b"/a#b") + GET + GET.replace(b"/a", b"/a%23b"))
+        await asyncio.sleep(1)
+        assert list_responses(wire) == [b"200 true", b"404 ", b"200 hi"]
+
+    SimulatedLoop().run(scenario())
+
+
 def test_a_client_that_does_not_read_is_not_read_from(api):
     async def scenario():
         protocol, wire = await connected(api)
