@@ -188,7 +188,7 @@ class _FaultSampler(FaultChooser):
             names.append(self._add_random_target(MEMBERSHIP.name))
         if not names:
             return None
-        return replace(self.draw_timing_for_faults(names, BRIEF[:2], SHORT_QUIET[1:]), needs_load=True)
+        return replace(self.draw_timing_for_faults(names, BRIEF[:2]), needs_load=True)
 
     def draw_whole_cluster_kills(self) -> TrialFaults | None:
         """Draw brief kills of all nodes at once."""

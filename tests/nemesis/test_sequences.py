@@ -63,6 +63,15 @@ def test_a_paused_leader_wakes_before_its_paused_successor(tmp_path):
     assert both == first | second
 
 
+def test_a_straggler_stays_out_through_several_other_faults(tmp_path):
+    words = ["--interval=2", "--fault-duration=0.5", "--time-limit=12"]
+    faults = list_effective_faults(run(tmp_path, "partition:straggler,pause:rolling", *words))
+    first, second, *_ = (fault for fault in faults if fault.kind == "partition")
+    assert sum(first.begin_ns < fault.begin_ns < first.end_ns for fault in faults) >= 2
+    assert second.begin_ns - first.end_ns > 1.9 * SECOND
+    assert first.value["cut"] != second.value["cut"]
+
+
 def test_a_fault_follows_an_action_on_its_node_within_the_delay(tmp_path):
     words = ["--moment=action+0.2", "--interval=2", "--fault-duration=0.5", "--time-limit=12"]
     faults = list_effective_faults(run(tmp_path, "maintenance:reload,pause:one", *words))
@@ -98,6 +107,7 @@ def test_a_moment_may_have_a_delay():
     ("nemesis", "words", "message"),
     [
         ("kill:rolling,kill:leader", [], "rolling cannot be combined"),
+        ("clock:constant,clock:one", [], "name no other target"),
         ("kill", ["--moment=action"], "needs an operator's action"),
     ],
 )

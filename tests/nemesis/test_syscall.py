@@ -160,6 +160,25 @@ def test_rare_calls_get_their_share_and_start_up_calls_come_with_a_restart():
     assert {plan.absence for plan in draw("catch-up")} == {4.0}
 
 
+def test_the_files_of_the_set_up_do_not_crowd_out_the_log():
+    counts = [FileCallCount("write", f"table-{letter}", 0, 2) for letter in "abcdefghijklmnopqrst"]
+    counts.append(FileCallCount("write", "log", 0, 500))
+
+    class Cluster:
+        nodes, exits = NODES, ()
+
+    nemesis = SyscallNemesis(SYSCALL, ["write"], catch_up_seconds=4.0)
+    environment = Environment(Cluster(), Memory(), Options(NODES, servers=1), Random(1))
+
+    def draw():
+        plans = (nemesis._draw_fault_plan(environment, ["n1"], "kill", "running", counts) for _ in range(300))
+        return Counter(plan.file for plan in plans)
+
+    assert 120 < draw()["log"] < 180
+    counts[0] = FileCallCount("write", "table-a", 0, 3)
+    assert draw()["table-a"] > 70
+
+
 def test_targets_narrow_the_faults_and_the_watched_calls():
     timing = FaultTiming(60, targets=("leader", "kill", "recovery", "sync"))
     package = build_syscall_package(3, timing, Random(1), ABLE)

@@ -151,6 +151,40 @@ def test_a_hundred_trials_have_every_shape_of_fault():
     assert max(get_option_value(one, "rate") for one in options) >= 400
 
 
+def test_a_straggler_gets_the_largest_cluster_and_a_second_fault(trials):
+    drawn = [trial for trial in trials if "partition:straggler" in trial.nemesis]
+    assert drawn
+    for trial in drawn:
+        assert get_option_value(parse_options(trial.options), "nodes") == 5
+        assert ":leader" in trial.nemesis
+
+
+def test_constant_skew_joins_other_faults_but_never_waits_for_a_moment(trials):
+    skewed = [trial for trial in trials if "clock:constant" in trial.nemesis]
+    assert 5 < len(skewed) < len(trials) / 2
+    assert all("," in trial.nemesis and not moment_of(trial) for trial in skewed)
+
+
+def test_long_faults_do_not_multiply_the_operations(declare):
+    declare(get_fault_duration_seconds=lambda self, options: 30.0)
+    space = build_trial_space([*OWN, "--workload=register", "--nemesis=kill"])
+    options = [parse_options(draw_trial(space, seed).options) for seed in range(30)]
+    long = [one for one in options if get_option_value(one, "interval") > 10]
+    assert long
+    assert max(get_option_value(one, "rate") * get_option_value(one, "time-limit") for one in long) < 3700
+
+
+def test_a_setting_gets_a_value_that_has_not_met_the_workload_and_the_fault(trials):
+    words = ["--setting=batch=1", "--setting=batch=9"]
+    statistics = TrialStatistics([replace(trials[0], workload="set", nemesis="kill", options=words[:1])])
+
+    def draw(workload, nemesis):
+        return {statistics.draw_untried_setting(words, workload, nemesis, Random(seed)) for seed in range(20)}
+
+    assert draw("set", "kill,pause") == {words[1]}
+    assert draw("set", "pause") == draw("lock", "kill") == set(words)
+
+
 def test_only_faults_that_need_no_recovery_follow_each_other_at_once():
     space = build_trial_space([*SIMULATED, "--workload=set"])
     options = parse_options([], "hunt")
@@ -238,8 +272,9 @@ def test_kills_replace_the_power_cuts_that_a_system_does_not_promise_to_survive(
     store = type("Store", (Proconsul,), {"promises": promises})
     monkeypatch.setattr(sys.modules["own_store"], "Store", store)
     space = build_trial_space([*SIMULATED, "--system=own_store:Store", "--nodes=3"])
-    outage = 0.55  # the position of the style that stops all nodes at once
-    assert {draw_trial(space, seed, style_quantile=outage).nemesis for seed in range(20)} == {"kill:all"}
+    outage = 0.6  # the position of the style that stops all nodes at once
+    drawn = {draw_trial(space, seed, style_quantile=outage).nemesis for seed in range(20)}
+    assert drawn == {"kill:all", "clock:constant,kill:all"}
 
 
 def test_settings_with_which_the_system_promises_nothing_are_seldom_drawn(declare):
