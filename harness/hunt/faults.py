@@ -9,6 +9,7 @@ from random import Random
 from splitbrain.harness.faults.kinds import (
     CLOCK,
     DISK,
+    KILL,
     MAINTENANCE,
     MEMBERSHIP,
     NETWORK,
@@ -45,7 +46,7 @@ _SYSCALL_PARTS = ((), ("hold-kill",), ("hold-kill", "write"), ("sync", "rename")
 """The actions and calls to which a trial restricts `syscall`. Without "write", nodes run faster."""
 _HELD_PAUSES = 10
 _LONG_PARTITIONS = 4
-_FAULTS_BESIDE_STRAGGLER = 8
+_FAULTS_BESIDE_STRAGGLER = 10
 _COMPANION_CHANCE = 1 / 2
 """How often a sequence runs beside another kind of fault."""
 _AIMED_TRIALS_MIN = 3
@@ -77,7 +78,7 @@ def draw_faults(
         draw.draw_independent_faults: 7,
         draw.draw_back_to_back_faults: 7,
         draw.draw_long_partitions: 6,
-        draw.draw_elections_without_straggler: 5,
+        draw.draw_elections_without_straggler: 6,
         draw.draw_operator_actions: 4,
         draw.draw_flapping_faults: 4,
         draw.draw_fault_after_operator_action: 7,
@@ -160,20 +161,17 @@ class _FaultSampler(FaultChooser):
         return replace(self.draw_timing_for_faults([name], LONG[2:3], QUIET[2:5]), turns=_LONG_PARTITIONS)
 
     def draw_elections_without_straggler(self) -> TrialFaults | None:
-        """Draw faults on one leader after another, while a second kind of fault keeps one node out."""
-        if PARTITION.name not in self._kinds:
+        """Draw kills of one leader after another, while a partition keeps one node out.
+
+        A killed leader is deposed however soon it returns, so kills give the most elections in a trial.
+        """
+        if not {PARTITION.name, KILL.name} <= set(self._kinds):
             return None
-        kinds = self._draw_fault_kinds([kind for kind in self._isolating if kind != PARTITION.name], 1)
-        if not kinds:
-            return None
-        names = [f"{PARTITION.name}:{STRAGGLER}", f"{kinds[0]}:{'leader' if self._has_leader else ROLLING}"]
-        # A killed leader is deposed however soon it returns. A paused one must miss a timeout.
-        duration = self._random.choice(LONG[:2] if get_fault_kind(kinds[0]).kills else LONG[2:3])
         return TrialFaults(
-            names,
-            duration,
-            self._random.choice(QUIET[2:5]),
-            anomaly=self._draw_aim("lost write"),
+            [f"{PARTITION.name}:{STRAGGLER}", f"{KILL.name}:{'leader' if self._has_leader else ROLLING}"],
+            LONG[0],
+            self._random.choice(QUIET[1:4]),
+            anomaly="lost write",
             turns=_FAULTS_BESIDE_STRAGGLER,
             needs_spare_nodes=True,
         )
