@@ -40,7 +40,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers._common import describe
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import Evidence, Validity, Verdict
+from splitbrain.harness.verdict import CONTROLLED, Evidence, Validity, Verdict
 
 _PUBLISHES = ("publish", "flush")
 _EXAMPLES_MAX = 100
@@ -118,6 +118,7 @@ class PublisherRecoveryChecker:
             outcome="liveness",
             summary=evidence[0].summary if evidence else "No connection was found stalled.",
             evidence=evidence[:5],
+            details={CONTROLLED: True} if evidence else {},
         )
 
 

@@ -19,6 +19,9 @@ import msgspec
 
 Validity = Literal["valid", "allowed", "unknown", "invalid"]
 
+CONTROLLED = "controlled"
+"""The key in `Verdict.details` that marks a liveness verdict as valid on a saturated machine too. The same
+request, sent in another way to the same node at the same time, has succeeded."""
 EXCUSED_BY = "excused by"
 """The key in `Verdict.details` that lists the kinds of problem, such as "crash", after which the violations
 prove nothing."""

@@ -42,6 +42,7 @@ from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
 from splitbrain.harness.systems import client_program
 from splitbrain.harness.test import Test, get_online_checkers
+from splitbrain.harness.verdict import CONTROLLED
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld, SetupError, World
 
 _INTERPRETER_SECONDS = 15.0
@@ -178,6 +179,9 @@ def _check_trial_history(
     # The recovery has repeated its wait. A checker's bound, such as that of availability, was not extended.
     crowded = ProblemRecord(kind="crowded", message=CROWDED)
     verdicts = [downgrade_unreliable_verdict(verdict, [crowded]) for verdict in results.verdicts]
+    failed = [verdict for verdict in results.verdicts if verdict.valid == "invalid"]
+    if failed and all(verdict.details.get(CONTROLLED) for verdict in failed):
+        return results
     if results.outcome == "no liveness" or verdicts != results.verdicts:
         results.verdicts, results.problems = verdicts, [*results.problems, crowded]
         results.outcome, results.summary = decide_outcome(

@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from random import Random
 
-from splitbrain.harness.hunt.speed import count_speed_factor_halvings
+from splitbrain.harness.hunt.speed import count_speed_factor_halvings, is_awaiting_first_result
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.night import EntryRecord
 
@@ -28,6 +28,7 @@ class TrialStatistics:
     def __init__(self, entries: Sequence[EntryRecord] = ()) -> None:
         self.slowdowns = count_speed_factor_halvings(entries)
         """How often the highest speed is halved, because faster trials came to no verdict."""
+        self.may_speed_up = not is_awaiting_first_result(entries)
         self.trials_by_event: defaultdict[str, list[EntryRecord]] = defaultdict(list)
         self._tried: Counter[str] = Counter()
         self._wasted: Counter[str] = Counter()

@@ -41,6 +41,7 @@ _MAINTENANCE_CHANCE = 1 / 2
 _OPERATIONS_MAX = 3
 _AIM_CHANCE = 3 / 4
 """How often the workload must detect the typical anomaly of faults that can cause others too."""
+CONSTANT_SKEW = f"{CLOCK.name}:{CONSTANT}"
 _SKEW_CHANCE = 1 / 3
 """How often the clocks are apart for a whole trial. That takes no node out, so it hides few other bugs."""
 
@@ -102,7 +103,7 @@ class FaultChooser:
         is_possible = self._has_peers and CLOCK.name in set(self._kinds) - kinds and not faults.moment
         chance = _SKEW_CHANCE * self._experience.compute_novelty_weight(CLOCK.name)
         if kinds and is_possible and self._random.random() < chance:
-            return replace(faults, names=[*faults.names, f"{CLOCK.name}:{CONSTANT}"])
+            return replace(faults, names=[*faults.names, CONSTANT_SKEW])
         return faults
 
     def draw_timing_for_faults(

@@ -114,6 +114,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     # Only in `netns` is this machine known to be the one that has to afford the speed.
     if (
         is_local
+        and declared.faster_time
         and world.name == REAL_WORLD
         and get_option_value(given, "speed") is None
         and not test.options.client

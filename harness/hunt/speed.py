@@ -77,6 +77,16 @@ def count_speed_factor_halvings(entries: Iterable[EntryRecord]) -> int:
     return int(excess / (2 * (1 - _TOLERATED_SHARE)))
 
 
+def is_awaiting_first_result(entries: Iterable[EntryRecord]) -> bool:
+    """Return whether a sped-up trial is under way, and none has come to a verdict at its speed.
+
+    No second one should start then: a system that cannot run faster would fill the machine with them.
+    """
+    faster = [entry for entry in entries if any(word.startswith("--speed=") for word in entry.options)]
+    has_worked = any(entry.runs and entry.runs[0].outcome in KEPT | FAILED for entry in faster)
+    return not has_worked and any(entry.state == "running" for entry in faster)
+
+
 def draw_speed(highest: int, slowdowns: int, rate: float, random: Random) -> int:
     """Draw the `--speed` factor of a trial with `rate` operations per second.
 

@@ -17,6 +17,7 @@ Rules
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from random import Random
 from typing import Literal
 
@@ -24,7 +25,7 @@ from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt import speed
 from splitbrain.harness.hunt.experience import TrialStatistics
-from splitbrain.harness.hunt.fault_choices import Anomaly, TrialFaults
+from splitbrain.harness.hunt.fault_choices import CONSTANT_SKEW, Anomaly, TrialFaults
 from splitbrain.harness.hunt.faults import draw_faults
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.night import plan
@@ -74,6 +75,8 @@ _DETECTORS: Mapping[Anomaly, frozenset[str]] = {
 """The workloads that show a single occurrence of an anomaly. For a lost write, they must keep a record of
 every acknowledged write. For a stale read, they must read often, also on a node where writes hang, and check
 the reads in real-time order."""
+_NEED_TRUE_CLOCKS = frozenset({"leases"})
+"""The workloads whose checkers allow violations under a clock fault, so a constant one would hide all."""
 _PROMISES_TESTED = {"revisions": 3}
 """The workloads that test several promises at once, and get a share for each. `revisions` tests reads and
 writes, the history of revisions, and watches."""
@@ -123,6 +126,8 @@ def draw_trial(
         model = faults.model
         name = _draw_workload(space, faults, experience, random) if model is None else model.workload
         workload = assembly.find_workload(name)
+        if name in _NEED_TRUE_CLOCKS and not get_option_value(given, "nemesis"):
+            faults = replace(faults, names=[one for one in faults.names if one != CONSTANT_SKEW])
         words = [*_draw_timing_options(space, given, workload, faults, is_high, random)]
         if model is None:
             seconds = get_option_value(parse_options(words), "time-limit")
@@ -248,9 +253,9 @@ def _draw_speed_option(
     """Draw a random speed for a trial, and return it as `["--speed=N"]`, or as `[]` for normal speed.
 
     `words` has the trial's other command-line options, whose request rate limits the speed. The hunt's first
-    two trials, whose `settings` are "none" and "all", always run at normal speed.
+    two trials, whose `settings` are "none" and "all", run at normal speed, to show whether the system starts.
     """
-    if space.highest_speed == 1 or settings != "some":  # the first two trials show whether the system starts
+    if space.highest_speed == 1 or settings != "some" or not experience.may_speed_up:
         return []
     rate = get_option_value(parse_options([*words, *space.fixed]), "rate") or Workload.rate
     factor = speed.draw_speed(space.highest_speed, experience.slowdowns, rate, Random(f"{seed}/speed"))

@@ -9,6 +9,7 @@ Rules
 3. A system that does not recover has failed only if the processors were not saturated during the last wait.
    One large cluster can saturate a small machine by itself.
 4. A checker's time bound cannot be extended. If one is missed on a saturated machine, the run has no verdict.
+   The exception is a verdict with a control (`harness.verdict.CONTROLLED`).
 """
 
 from __future__ import annotations

@@ -49,7 +49,7 @@ exit $status"""
 """Prefers the Erlang beside the server. A failed boot is retried once: 3.10 has a race on busy machines
 (`ensure_working_fhc`). The server's script may exit with 0 then, so the crash dump decides."""
 
-_SMALL_MACHINE = "+S 1:1 +SDcpu 1:1 +SDio 2 +sbwt none +stbt u +P 65536 +Q 4096"
+_SMALL_MACHINE = "+S 1:1 +SDcpu 1:1 +SDio 2 +sbwt none +sbwtdcpu none +sbwtdio none +stbt u +P 65536 +Q 4096"
 """One scheduler that neither spins nor binds itself to a processor, and small tables."""
 _LIST_APPLICATION = 'ls -d "$(dirname "$(readlink -f "$(command -v "$1")")")"/../plugins/rabbit-[0-9]*'
 

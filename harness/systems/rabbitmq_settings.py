@@ -54,6 +54,7 @@ SEARCH_SPACE = SearchSpace(
         "a broker lost its connection to another": "down: net_tick_timeout",
         "a broker entered maintenance mode": "being put into maintenance",
     },
+    faster_time=False,  # a traced broker takes minutes to boot
 )
 
 _ARGUMENT = "x-"

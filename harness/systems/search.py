@@ -49,3 +49,5 @@ class SearchSpace:
     events: Mapping[str, str] = field(default_factory=dict)
     """Events that a thorough hunt should cause, such as "a member installed a snapshot", each with a text
     that a node logs then. The hunt's result lists the events that never happened."""
+    faster_time: bool = True
+    """Whether trials may draw `--speed`. Turn it off for a runtime that tracing slows down too much."""
