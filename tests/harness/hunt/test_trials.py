@@ -165,6 +165,11 @@ def test_constant_skew_joins_other_faults_but_never_waits_for_a_moment(trials):
     assert all("," in trial.nemesis and not moment_of(trial) for trial in skewed)
 
 
+def test_leases_get_no_constant_skew_because_it_would_allow_every_expiry():
+    space = build_trial_space([*SIMULATED, "--workload=leases"])
+    assert not any("clock:constant" in draw_trial(space, seed).nemesis for seed in range(20))
+
+
 def test_long_faults_do_not_multiply_the_operations(declare):
     declare(get_fault_duration_seconds=lambda self, options: 30.0)
     space = build_trial_space([*OWN, "--workload=register", "--nemesis=kill"])
@@ -437,6 +442,12 @@ def test_only_a_system_with_long_timeouts_is_sped_up_and_less_if_that_wastes_tri
     repeated = replace(faster, runs=[RunRecord(), RunRecord(outcome="valid")])
     assert list_drawn_speeds(space, TrialStatistics([repeated, passed, passed, passed] * 5)) == {1, 8}
     assert list_drawn_speeds(space, TrialStatistics([repeated] * 2)) == {1, 4}
+    running = replace(faster, state="running", outcome=None)
+    assert list_drawn_speeds(space, TrialStatistics([running])) == {1}
+    assert TrialStatistics([passed, running]).may_speed_up
+    with monkeypatch.context() as patch:
+        patch.setattr(Proconsul, "search_space", SearchSpace(faster_time=False))
+        assert build_trial_space(fixed).highest_speed == 1
 
     monkeypatch.setattr(
         "splitbrain.harness.hunt.speed.explain_unsupported_speedup", lambda world: "no ptrace"

@@ -1,13 +1,15 @@
 """A trial on a saturated machine is not blamed for being late, only for not recovering on idle cores."""
 
 import sys
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
+from splitbrain.checkers.streams import PublisherRecoveryChecker
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.execution import _check_trial_history
-from splitbrain.harness.history import History
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.work import EntryJob, EntryRunner, TrialContext
 from splitbrain.harness.options import parse_options
@@ -64,3 +66,19 @@ def test_a_late_recovery_does_not_excuse_a_later_failure_to_recover():
     test = build_test(build_test_record(parse_options(["--world=memory", "--system=memory"]), "set", "none"))
     problems = [Problem("crowded", CROWDED), Problem("recovery", "no operation succeeded on n1")]
     assert _check_trial_history(test, History([]), problems, CpuLoadMonitor()).outcome == "no liveness"
+
+
+@pytest.mark.parametrize(("has_control", "outcome"), [(True, "no liveness"), (False, "unknown")])
+def test_only_a_stall_with_a_control_counts_on_a_saturated_machine(monkeypatch, has_control, outcome):
+    flush = {"process": 0, "f": "flush", "node": "n1"}
+    stall = {"acknowledged": [[1, "b"]], "stalled": 12.0}
+    history = History(
+        [Op(index=0, time=0, type="invoke", **flush), Op(index=1, time=1, type="ok", value=stall, **flush)]
+    )
+    verdict = PublisherRecoveryChecker().check(history)
+    verdict = verdict if has_control else replace(verdict, details={})
+    checker = SimpleNamespace(name=verdict.checker, check=lambda _: verdict)
+    monkeypatch.setattr("splitbrain.harness.execution.build_in_process_checkers", lambda _: [checker])
+    monkeypatch.setattr(CpuLoadMonitor, "was_saturated", lambda _: True)
+    test = build_test(build_test_record(parse_options(["--world=memory", "--system=memory"]), "set", "none"))
+    assert _check_trial_history(test, history, [], CpuLoadMonitor()).outcome == outcome

@@ -1,0 +1,44 @@
+"""`clock:constant`, as real processes see it."""
+
+import asyncio
+import time
+from random import Random
+
+import pytest
+
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.systems import Options
+from splitbrain.harness.test import Environment
+from splitbrain.harness.worlds.conformance import ProbeClient
+from splitbrain.harness.worlds.netns.cluster import Netns
+from splitbrain.nemesis.clock import ClockNemesis
+from tests.nemesis.probe_system import ProbeSystem
+
+NODES = ("n1", "n2", "n3")
+
+
+def test_clocks_stay_a_minute_apart_across_restarts_until_the_heal(tmp_path):
+    async def read_minutes_ahead(probes):
+        return sorted(
+            [round(((await probes.ask(node, "clocks"))[1] / 1e9 - time.time()) / 60) for node in NODES]
+        )
+
+    async def main():
+        cluster = await Netns().open(NODES, tmp_path)
+        try:
+            if "clock offset" not in cluster.capabilities:
+                pytest.skip("this machine cannot skew clocks")
+            probes, nemesis = ProbeClient(cluster), ClockNemesis()
+            await asyncio.gather(*map(probes.start, NODES))
+            environment = Environment(cluster, ProbeSystem(), Options(NODES, servers=3), Random(1))
+            await nemesis.invoke(environment, Operation("start-clock", "constant"))
+            assert await read_minutes_ahead(probes) == [0, 1, 2]
+            await asyncio.gather(*map(cluster.kill, NODES))
+            await asyncio.gather(*map(probes.start, NODES))
+            assert await read_minutes_ahead(probes) == [0, 1, 2]
+            await nemesis.invoke(environment, Operation("stop-clock"))
+            assert await read_minutes_ahead(probes) == [0, 0, 0]
+        finally:
+            await cluster.close()
+
+    asyncio.run(main())
