@@ -20,8 +20,8 @@ import msgspec
 Validity = Literal["valid", "allowed", "unknown", "invalid"]
 
 CONTROLLED = "controlled"
-"""The key in `Verdict.details` that marks a liveness verdict as valid on a saturated machine too. The same
-request, sent in another way to the same node at the same time, has succeeded."""
+"""The key in `Verdict.details` that marks a liveness verdict as reliable on a saturated machine too,
+because the same node repeatedly served a control request while the failed one waited."""
 EXCUSED_BY = "excused by"
 """The key in `Verdict.details` that lists the kinds of problem, such as "crash", after which the violations
 prove nothing."""

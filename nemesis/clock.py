@@ -4,7 +4,7 @@ In the simulator, a node's wall clock jumps and its monotonic clock runs fast or
 fault is a jump, a drift, or a strobe (rapid jumps back and forth). The offset is measured once a second from
 outside, in an operation called `check-offsets` as in Jepsen.
 
-`clock:constant` sets all clocks apart for the whole run, as in a cluster without time synchronization.
+`clock:constant` sets all clocks apart for the main phase, as in a cluster without time synchronization.
 """
 
 from __future__ import annotations

@@ -33,7 +33,7 @@ from splitbrain.harness.history import NEMESIS, Op
 LEADER = "leader"
 NEXT_LEADER = "next-leader"
 CONSTANT = "constant"
-"""The target of `disk` and `clock` that affects all nodes for the whole run."""
+"""The target of `disk` and `clock` that lasts for the whole main phase, during every other fault."""
 
 SEVERAL_DATACENTERS = "datacenters"
 """The capability of a run with several datacenters, which allows cuts between them and the loss of one."""

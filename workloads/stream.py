@@ -39,6 +39,8 @@ FLUSH_SECONDS = 2.0
 STALL_SECONDS = 12.0
 """How long a connection may go without acknowledgements once the system has recovered. This is the harness's
 allowance: systems document no bound."""
+CONTROLS = 2
+"""How many new connections must work while the old one does not. On a busy machine, one could be lucky."""
 
 
 class Stream(Workload):
@@ -180,6 +182,7 @@ class StreamClient:
         self._connect = connect
         self._is_reading = False
         self._flushing_since: float | None = None
+        self._controls = 0
         self.close = client.close
 
     async def invoke(self, operation: Operation) -> Any:
@@ -213,8 +216,8 @@ class StreamClient:
 
         If `first` is not acknowledged, and the first call of this method was at least STALL_SECONDS ago,
         compare with a new connection: publish the message `control` on the new connection, and then the
-        message `last` on the old one. If only the new connection gets an acknowledgement, the result reports
-        the old connection as "stalled".
+        message `last` on the old one. If only the new connection gets an acknowledgement, in CONTROLS calls,
+        the result reports the old connection as "stalled".
         """
         now = asyncio.get_running_loop().time()
         if self._flushing_since is None:
@@ -233,6 +236,9 @@ class StreamClient:
         except Refused as error:  # the first message has been sent
             raise Indeterminate(str(error)) from error
         if on_other and not on_own:
+            self._controls += 1
+            if self._controls < CONTROLS:
+                raise Unanswered("only a new connection got an acknowledgement")
             return {"acknowledged": on_other, "stalled": round(now - self._flushing_since, 1)}
         return _build_publish_result(on_other + on_own)
 

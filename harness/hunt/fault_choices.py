@@ -102,7 +102,7 @@ class FaultChooser:
         # A `--moment` applies to every fault, so the skew would wait for it.
         is_possible = self._has_peers and CLOCK.name in set(self._kinds) - kinds and not faults.moment
         chance = _SKEW_CHANCE * self._experience.compute_novelty_weight(CLOCK.name)
-        if kinds and is_possible and self._random.random() < chance:
+        if kinds and is_possible and self._space.allows_constant_skew and self._random.random() < chance:
             return replace(faults, names=[*faults.names, CONSTANT_SKEW])
         return faults
 

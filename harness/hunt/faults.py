@@ -78,7 +78,7 @@ def draw_faults(
         draw.draw_independent_faults: 7,
         draw.draw_back_to_back_faults: 7,
         draw.draw_long_partitions: 6,
-        draw.draw_elections_without_straggler: 6,
+        draw.draw_straggler_and_leader_kills: 6,
         draw.draw_operator_actions: 4,
         draw.draw_flapping_faults: 4,
         draw.draw_fault_after_operator_action: 7,
@@ -150,7 +150,7 @@ class _FaultSampler(FaultChooser):
         return self.draw_timing_for_faults(names, LONG[1:] if sequence == SUCCESSIVE else BRIEF + LONG)
 
     def draw_long_partitions(self) -> TrialFaults | None:
-        """Draw partitions that outlast failure detection, without any other fault.
+        """Draw partitions that outlast failure detection, without any restart.
 
         Nodes lose their connections, but keep their state and their clients. A restart would clear whatever
         the partition has left stuck.
@@ -160,7 +160,7 @@ class _FaultSampler(FaultChooser):
         name = PARTITION.name + self._random.choice(["", ":one", ":one"])
         return replace(self.draw_timing_for_faults([name], LONG[2:3], QUIET[2:5]), turns=_LONG_PARTITIONS)
 
-    def draw_elections_without_straggler(self) -> TrialFaults | None:
+    def draw_straggler_and_leader_kills(self) -> TrialFaults | None:
         """Draw kills of one leader after another, while a partition keeps one node out.
 
         A killed leader is deposed however soon it returns, so kills give the most elections in a trial.
@@ -177,7 +177,7 @@ class _FaultSampler(FaultChooser):
         )
 
     def draw_operator_actions(self) -> TrialFaults | None:
-        """Draw maintenance and membership changes in quick succession under load, without other faults.
+        """Draw maintenance and membership changes in quick succession under load, on healthy nodes.
 
         Many operations require a healthy cluster, so they are mostly refused in the other patterns.
         """

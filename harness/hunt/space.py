@@ -58,6 +58,7 @@ class TrialSpace:
     """The faults and settings that no trial can have, each with the reason."""
     highest_speed: int = 1
     """The highest `--speed` that may be drawn."""
+    allows_constant_skew: bool = True
 
     @property
     def choices_by_category(self) -> dict[str, list[str]]:
@@ -138,6 +139,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         has_leader=type(system).fetch_leader_node is not System.fetch_leader_node,
         left_out={**test.nemesis.skipped, **left_out},
         highest_speed=highest_speed,
+        allows_constant_skew=declared.constant_skew,
     )
 
 

@@ -75,8 +75,8 @@ _DETECTORS: Mapping[Anomaly, frozenset[str]] = {
 """The workloads that show a single occurrence of an anomaly. For a lost write, they must keep a record of
 every acknowledged write. For a stale read, they must read often, also on a node where writes hang, and check
 the reads in real-time order."""
-_NEED_TRUE_CLOCKS = frozenset({"leases"})
-"""The workloads whose checkers allow violations under a clock fault, so a constant one would hide all."""
+_NEED_TRUE_CLOCKS = frozenset({"agent", "leases", "model", "tokens"})
+"""The workloads that check expiry times, which they cannot do under a clock fault."""
 _PROMISES_TESTED = {"revisions": 3}
 """The workloads that test several promises at once, and get a share for each. `revisions` tests reads and
 writes, the history of revisions, and watches."""

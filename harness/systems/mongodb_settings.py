@@ -67,6 +67,7 @@ SEARCH_SPACE = SearchSpace(
         "a member recovered from a crash": "Detected unclean shutdown",
         "a primary stepped down": "Stepping down from primary",
     },
+    constant_skew=False,  # its threads wait by the wall clock
 )
 
 

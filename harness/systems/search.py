@@ -51,3 +51,5 @@ class SearchSpace:
     that a node logs then. The hunt's result lists the events that never happened."""
     faster_time: bool = True
     """Whether trials may draw `--speed`. Turn it off for a runtime that tracing slows down too much."""
+    constant_skew: bool = True
+    """Whether trials may add `clock:constant`. Turn it off if timers stall when the clock is set back."""

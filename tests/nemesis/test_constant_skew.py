@@ -18,10 +18,11 @@ NODES = ("n1", "n2", "n3")
 
 
 def test_clocks_stay_a_minute_apart_across_restarts_until_the_heal(tmp_path):
+    if why := Netns().find_setup_problem():
+        pytest.skip(why)
+
     async def read_minutes_ahead(probes):
-        return sorted(
-            [round(((await probes.ask(node, "clocks"))[1] / 1e9 - time.time()) / 60) for node in NODES]
-        )
+        return sorted([round(((await probes.ask(node, "clocks"))[1] - time.time()) / 60) for node in NODES])
 
     async def main():
         cluster = await Netns().open(NODES, tmp_path)

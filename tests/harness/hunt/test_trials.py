@@ -170,6 +170,12 @@ def test_leases_get_no_constant_skew_because_it_would_allow_every_expiry():
     assert not any("clock:constant" in draw_trial(space, seed).nemesis for seed in range(20))
 
 
+def test_an_adapter_can_turn_constant_skew_off(monkeypatch):
+    monkeypatch.setattr(Proconsul, "search_space", SearchSpace(constant_skew=False))
+    space = build_trial_space([*SIMULATED, "--workload=set"])
+    assert not any("clock:constant" in draw_trial(space, seed).nemesis for seed in range(20))
+
+
 def test_long_faults_do_not_multiply_the_operations(declare):
     declare(get_fault_duration_seconds=lambda self, options: 30.0)
     space = build_trial_space([*OWN, "--workload=register", "--nemesis=kill"])
