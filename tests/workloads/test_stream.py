@@ -27,9 +27,13 @@ def test_a_publish_without_acknowledgements_keeps_the_client(operation):
         invoke(answering([]), None, operation)
 
 
-def test_a_connection_is_stalled_only_if_it_fails_after_a_new_one_succeeded(monkeypatch):
+def test_a_connection_is_stalled_only_if_it_fails_after_two_new_ones_succeeded(monkeypatch):
     monkeypatch.setattr(stream, "STALL_SECONDS", 0.0)
-    assert "stalled" in invoke(answering([], []), answering([(1, "b")]), FLUSH)
+    other = answering([(1, "b")], [(2, "b")])
+    client = stream.StreamClient(answering([], [], [], []), AsyncMock(return_value=other))
+    with pytest.raises(Unanswered, match="only a new connection"):
+        asyncio.run(client.invoke(FLUSH))
+    assert "stalled" in asyncio.run(client.invoke(FLUSH))
     recovered = invoke(answering([], [(2, "c")]), answering([(1, "b")]), FLUSH)
     assert recovered == {"acknowledged": [[1, "b"], [2, "c"]]}
     with pytest.raises(Unanswered):
