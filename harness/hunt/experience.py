@@ -26,6 +26,7 @@ class TrialStatistics:
     """
 
     def __init__(self, entries: Sequence[EntryRecord] = ()) -> None:
+        self.trial_count = len(entries)
         self.slowdowns = count_speed_factor_halvings(entries)
         """How often the highest speed is halved, because faster trials came to no verdict."""
         self.may_speed_up = not is_awaiting_first_result(entries)

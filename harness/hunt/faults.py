@@ -32,6 +32,7 @@ from splitbrain.harness.hunt.fault_choices import (
     needs_restart,
 )
 from splitbrain.harness.hunt.space import TrialSpace
+from splitbrain.harness.hunt.speed import LONG_FAULT_SECONDS
 from splitbrain.harness.options import Options, get_option_value, parse_options
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.nemesis.disk import STALLED
@@ -46,6 +47,9 @@ _SYSCALL_PARTS = ((), ("hold-kill",), ("hold-kill", "write"), ("sync", "rename")
 """The actions and calls to which a trial restricts `syscall`. Without "write", nodes run faster."""
 _HELD_PAUSES = 10
 _LONG_PARTITIONS = 4
+_OPENING_TRIALS = 4
+"""A hunt on a system with slow failovers may get only a dozen trials. It begins with this many long
+partitions, the most basic test, which also needs no expensive restart."""
 _FAULTS_BESIDE_STRAGGLER = 10
 _COMPANION_CHANCE = 1 / 2
 """How often a sequence runs beside another kind of fault."""
@@ -94,6 +98,9 @@ def draw_faults(
         draw.draw_faults_at_election: 1,
         draw.draw_no_faults: 0 if needs_faults else 2,
     }
+    is_opening = experience.trial_count < _OPENING_TRIALS and space.fault_seconds >= LONG_FAULT_SECONDS
+    if faults is None and style_quantile is not None and is_opening:
+        faults = draw.draw_long_partitions()
     if faults is None and style_quantile is not None:
         tickets = [style for style, weight in styles.items() for _ in range(weight)]
         faults = tickets[int(style_quantile * len(tickets))]()

@@ -176,6 +176,12 @@ def test_an_adapter_can_turn_constant_skew_off(monkeypatch):
     assert not any("clock:constant" in draw_trial(space, seed).nemesis for seed in range(20))
 
 
+def test_a_hunt_with_slow_failovers_begins_with_partitions():
+    space = replace_field(build_trial_space([*SIMULATED, "--workload=leases"]), fault_seconds=15.0)
+    drawn = [trial.nemesis in ("partition", "partition:one") for trial in draw_hunt(space, 0, 8)]
+    assert all(drawn[:4]) and not all(drawn[4:])
+
+
 def test_long_faults_do_not_multiply_the_operations(declare):
     declare(get_fault_duration_seconds=lambda self, options: 30.0)
     space = build_trial_space([*OWN, "--workload=register", "--nemesis=kill"])
