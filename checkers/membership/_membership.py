@@ -14,7 +14,11 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from splitbrain.harness.faults.timeline import ClusterFaultState, list_cluster_fault_states
+from splitbrain.harness.faults.timeline import (
+    ClusterFaultState,
+    find_kills_that_forced_elections,
+    list_cluster_fault_states,
+)
 from splitbrain.harness.history import History
 
 SEEN_ALIVE = frozenset({"alive", "suspect"})
@@ -70,7 +74,7 @@ class MembershipHistory:
         names = tuple(nodes) or tuple(sorted({sample.observer for sample in found}))
         departures = list(_find_graceful_leaves(history))
         end_ns = int(history.time[-1]) if len(history) else 0
-        injected = list_cluster_fault_states(history)
+        injected = list(_iter_states_with_election_kills(history))
         known = injected
         for departure in departures:
             known = list(_mark_node_dead_after_graceful_leave(known, departure))
@@ -182,6 +186,18 @@ class MembershipHistory:
             if observer in component:
                 return [node for node in self.nodes if node not in component]
         return []  # the observer is not running
+
+
+def _iter_states_with_election_kills(history: History) -> Iterator[ClusterFaultState]:
+    """Yield the cluster's states, and an instant of death for each leader that `--moment=election` restarted.
+
+    Such a restart lies within one operation of the nemesis, so the node is alive in both adjacent states.
+    """
+    killed = {kill.begin_ns: kill.nodes for kill in find_kills_that_forced_elections(history)}
+    for state in list_cluster_fault_states(history):
+        yield state
+        if nodes := killed.get(state.end_ns):
+            yield replace(state, begin_ns=state.end_ns, dead=state.dead | nodes, paused=state.paused - nodes)
 
 
 def _read_membership_views(history: History) -> Iterator[MembershipView]:

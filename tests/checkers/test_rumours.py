@@ -126,6 +126,16 @@ def test_an_agent_that_lives_does_not_forget_what_it_delivered(recorded: Recorde
     )
 
 
+def test_only_a_leader_that_was_restarted_for_an_election_may_forget(recorded):
+    def judge(leader, restarted):
+        value = {"cut": [], "moment": "election", "deposed": {"leader": leader}, "restarted": restarted}
+        election = fault(2.2, "start-partition", value)
+        return judged(recorded, fire(1, "a"), looks(2, **all_of("a")), election, looks(3, n1="a", n2="a"))
+
+    assert judge("n3", ["n3"]).valid == "valid"
+    assert kinds(judge("n3", [])) == kinds(judge("n1", ["n1"])) == {"forgotten": 1}
+
+
 def test_those_out_of_reach_need_not_hear_of_it(recorded: Recorded) -> None:
     links = [["n3", "n1"], ["n1", "n3"], ["n3", "n2"], ["n2", "n3"]]
     apart = fault(0.5, "start-partition", {"cut": links})
