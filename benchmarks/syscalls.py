@@ -1,32 +1,39 @@
 """Measure what it costs to watch a system's calls on its files while none is held.
 
-    python -m benchmarks.syscalls [--system=etcd] [--seconds=5] [--rounds=5]
+    python -m benchmarks.syscalls [--system=etcd] [--seconds=5] [--rounds=8]
 
-The table has the median writes per second of a three-node cluster with 20 clients, in the `netns` world. The
-filters take turns in each round. Set TMPDIR to choose the disk. The target is a loss of less than 5%.
-A loss is the median of the rounds' losses. If the rounds disagree about the target, the result is "unclear".
+A round starts one three-node cluster for each filter, in the `netns` world. The clusters take turns under the
+load of 20 writers, several times a second, so that changes in the machine's speed affect all alike. Set
+TMPDIR to choose the disk.
+
+The table has the mean loss of throughput, plus or minus two standard errors. The target is a loss of less
+than 5%. If that lies within the range, the result is "unclear".
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import math
+import random
 import statistics
 import sys
 import tempfile
 import time
-from contextlib import suppress
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
 from splitbrain.harness import registry
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 NODES = ("n1", "n2", "n3")
 CLIENTS = 20
 LOSS_MAX = 0.05
+TURN_SECONDS = 0.25
 
 FILTERS = {
     "none": frozenset[str](),
@@ -35,53 +42,71 @@ FILTERS = {
 }
 
 
-async def measure_write_rate(name: str, needed: frozenset[str], seconds: float) -> float:
-    """Return the system's writes per second while the calls of the capabilities `needed` are watched."""
+async def start_cluster(stack: AsyncExitStack, name: str, needed: frozenset[str]) -> list[KV]:
+    """Start a cluster that watches the calls of the capabilities `needed`, and return its clients."""
     system, options, world = registry.create_system(name), Options(NODES, servers=len(NODES)), Netns()
     world.needed = needed
+    cluster = await world.open(NODES, Path(stack.enter_context(tempfile.TemporaryDirectory())))
+    stack.push_async_callback(cluster.close)
+    for step in (system.install, system.start):
+        for node in NODES:
+            await step(cluster, options, node)
+    await system.await_ready(cluster, options, 60.0)
+    clients = []
+    for number in range(CLIENTS):
+        clients.append(await system.open_key_value_client(cluster, options, NODES[number % len(NODES)]))
+        stack.push_async_callback(clients[-1].close)
+    return clients
 
-    async def count_writes(client: int) -> int:
-        kv, count = await system.open_key_value_client(cluster, options, NODES[client % len(NODES)]), 0
-        while time.perf_counter() < end:
+
+async def measure_turn(clients: Sequence[KV]) -> float:
+    """Write with all `clients` for one turn, and return the writes per second."""
+    began = time.perf_counter()
+
+    async def count_writes(number: int) -> int:
+        count = 0
+        while time.perf_counter() < began + TURN_SECONDS:
             with suppress(Refused, Indeterminate):
-                await kv.write(f"key-{client}", count)
+                await clients[number].write(f"key-{number}", count)
                 count += 1
-        await kv.close()
         return count
 
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = await world.open(NODES, Path(directory))
-        try:
-            for step in (system.install, system.start):
-                for node in NODES:
-                    await step(cluster, options, node)
-            await system.await_ready(cluster, options, 60.0)
-            end = time.perf_counter() + seconds
-            return sum(await asyncio.gather(*map(count_writes, range(CLIENTS)))) / seconds
-        finally:
-            await cluster.close()
+    counts = await asyncio.gather(*map(count_writes, range(len(clients))))
+    return sum(counts) / (time.perf_counter() - began)
+
+
+async def measure_round(system: str, seconds: float) -> dict[str, float]:
+    """Return the writes per second with each filter."""
+    rates: dict[str, list[float]] = {name: [] for name in FILTERS}
+    async with AsyncExitStack() as stack:
+        clusters = [(name, await start_cluster(stack, system, needed)) for name, needed in FILTERS.items()]
+        for _ in range(1 + math.ceil(seconds / TURN_SECONDS)):
+            random.shuffle(clusters)
+            for name, clients in clusters:
+                rates[name].append(await measure_turn(clients))
+    return {name: statistics.mean(turns[1:]) for name, turns in rates.items()}  # the first turn connects
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--system", default="etcd")
-    parser.add_argument("--seconds", type=float, default=5.0, help="for each measurement")
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=5.0, help="for each filter in each round")
+    parser.add_argument("--rounds", type=int, default=8)
     options = parser.parse_args()
-    rates: dict[str, list[float]] = {name: [] for name in FILTERS}
+    if options.rounds < 2 or options.seconds <= 0:
+        parser.error("--rounds must be at least 2, and --seconds positive")
+    rounds = []
     for number in range(1, options.rounds + 1):
-        # The order alternates, so that a machine that slows down does not always favour the same filter.
-        for name, needed in list(FILTERS.items())[:: 1 if number % 2 else -1]:
-            rates[name].append(asyncio.run(measure_write_rate(options.system, needed, options.seconds)))
-            print(f"round {number} of {options.rounds}, {name}: {rates[name][-1]:,.0f}", file=sys.stderr)
-    print("| watched calls | writes a second | range | loss | target |\n|---|--:|--:|--:|---|")
-    for name, found in rates.items():
-        median = statistics.median(found)
-        losses = [1 - rate / base for rate, base in zip(found, rates["none"], strict=True)]
-        loss = f"{statistics.median(losses):.1%} ({min(losses):.0%} to {max(losses):.0%})"
-        verdict = "met" if max(losses) < LOSS_MAX else "missed" if min(losses) >= LOSS_MAX else "unclear"
-        target = verdict if FILTERS[name] else ""
-        print(f"| {name} | {median:,.0f} | {min(found):,.0f} to {max(found):,.0f} | {loss} | {target} |")
+        rounds.append(asyncio.run(measure_round(options.system, options.seconds)))
+        found = "; ".join(f"{name} {rate:,.0f}" for name, rate in rounds[-1].items())
+        print(f"round {number} of {options.rounds}: {found}", file=sys.stderr)
+    print("| watched calls | writes a second | loss | target |\n|---|--:|--:|---|")
+    for name, needed in FILTERS.items():
+        losses = [1 - rates[name] / rates["none"] for rates in rounds]
+        loss, margin = statistics.mean(losses), 2 * statistics.stdev(losses) / math.sqrt(len(losses))
+        verdict = "met" if loss + margin < LOSS_MAX else "missed" if loss - margin >= LOSS_MAX else "unclear"
+        result = f"{loss:.1%} ± {margin:.1%} | {verdict}" if needed else "|"
+        print(f"| {name} | {statistics.mean(rates[name] for rates in rounds):,.0f} | {result} |")
 
 
 if __name__ == "__main__":
