@@ -8,6 +8,9 @@ A filter cannot see paths. Watching `write` therefore also delays each `write` t
 `send`. `node.descriptors` spares Go programs that cost. Writes to descriptors 0 to 2, through `mmap` or
 through io_uring are not seen.
 
+Looking up a file costs more than the trap itself. The result is cached for high descriptors, whose opens the
+init sees. Calls of the armed fault's kind bypass the cache, so it affects only the counts.
+
 Until the init has received a call, which takes microseconds, a signal whose handler lacks SA_RESTART makes
 the call fail with EINTR. After that, only SIGKILL ends the wait.
 """
@@ -72,6 +75,10 @@ _OPENAT = 257
 _RECEIVE, _SEND, _IS_VALID, _SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082102, 0x40082104
 _CONTINUE, _SYNC_WAKE_UP = 1, 1
 _NOTIFICATION, _RESPONSE = struct.Struct("QI4xi12x6Q"), struct.Struct("QqiI")
+_EMPTY_NOTIFICATION = bytes(_NOTIFICATION.size)
+_ID, _CALL_SITE = slice(0, 8), slice(8, 36)
+"""Parts of a notification. A call site has the thread, the call's number and address, and the descriptor."""
+_PROCEED_AFTER_ID = _RESPONSE.pack(0, 0, 0, _CONTINUE)[_ID.stop :]
 _AT_FDCWD = -100 & 0xFFFFFFFF
 _PATH_BYTES_MAX = 4096
 _STDERR = 2
@@ -79,6 +86,10 @@ _FILTER_FLAGS = seccomp.NEW_LISTENER | seccomp.WAIT_KILLABLE_RECV
 
 _COUNTS_MAX = 300
 """The most pairs of call and file that are counted. Random names would otherwise overflow a response."""
+
+_CACHE_HITS_MAX = 100
+"""How often a lookup is reused. A file can get a new name without a watched call."""
+_CACHE_SIZE_MAX = 1000
 
 _classify_file = lru_cache(maxsize=1024)(classify_file)
 
@@ -111,7 +122,7 @@ def _assemble_filter(calls: Collection[str], *, has_high_descriptors: bool = Fal
             is_narrow = has_high_descriptors and syscall.name in _SOCKET_WRITES
             unwatched = descriptors.FIRST_HIGH - 1 if is_narrow else _STDERR
             rules[number] = seccomp.build_argument_greater_than_rule(0, unwatched, notify)
-    if has_high_descriptors and "write" in calls:
+    if has_high_descriptors and ("write" in calls or "sync" in calls):
         allow = seccomp.build_return_rule(seccomp.ALLOW)
         rules[_OPENAT] = seccomp.build_argument_equals_rule(2, os.O_RDONLY, allow, os.O_ACCMODE) + notify
     return seccomp.assemble_filter(rules)
@@ -123,6 +134,12 @@ class _BlockedSyscall:
     notification: int
     since: float
     fault: SyscallFault
+
+
+@dataclass(slots=True)
+class _CachedLookup:
+    counts: list[int]
+    hits_left: int = _CACHE_HITS_MAX
 
 
 class SyscallSupervisor:
@@ -154,6 +171,9 @@ class SyscallSupervisor:
         self._startup_ends: float | None = None
         self._counts: dict[tuple[Call, str], list[int]] = {}
         """The number of calls during start-ups and outside them."""
+        self._has_high_descriptors = False
+        self._lookups: dict[bytes, _CachedLookup] = {}
+        """The cache, by call site. The thread reads it and counts its hits without the lock."""
         os.register_at_fork(after_in_child=self._install_filter)
         threading.Thread(target=self._serve, daemon=True).start()
 
@@ -169,7 +189,8 @@ class SyscallSupervisor:
         """
         with self._lock:
             self._startup_ends, self._has_killed = None, False
-            is_narrow = use_high_descriptors and not self._has_missed_file
+            is_narrow = self._has_high_descriptors = use_high_descriptors and not self._has_missed_file
+            self._lookups.clear()
         self._filter_for_children = _assemble_filter(self._calls, has_high_descriptors=is_narrow)
         try:
             yield
@@ -199,6 +220,7 @@ class SyscallSupervisor:
             self._release_held_call()
             self._fault, self._calls_left, self._outcome = fault, fault.ordinal, None
             self._armed_at = time.monotonic()
+            self._lookups.clear()
 
     def disarm(self) -> dict[str, Any] | None:
         """Disarm the fault, and end the delay of any system call that it is holding back.
@@ -266,7 +288,7 @@ class SyscallSupervisor:
             if fd == self._from_children.fileno():
                 poll.register(self._receive_seccomp_listener_fd(), select.POLLIN)
             elif events & select.POLLIN:
-                self._handle_next_notification(fd)
+                self._handle_notifications(poll, fd)
             elif events & select.POLLHUP:  # the last process with this filter is gone
                 with self._lock:
                     if self._held is not None and self._held.listener == fd:
@@ -281,15 +303,32 @@ class SyscallSupervisor:
             fcntl.ioctl(listener, _SET_FLAGS, _SYNC_WAKE_UP)
         return listener
 
-    def _handle_next_notification(self, listener: int) -> None:
-        received = bytearray(_NOTIFICATION.size)
-        try:
-            fcntl.ioctl(listener, _RECEIVE, received)
-        except (FileNotFoundError, InterruptedError):  # a signal has interrupted the caller, or this thread
-            return
+    def _handle_notifications(self, poll: select.poll, listener: int) -> None:
+        """Handle the pending notification, and further ones for as long as they hit the cache.
+
+        This loop runs for nearly every call, with cold processor caches, so it does as little as it can.
+        """
+        only_this_listener = [(listener, select.POLLIN)]
+        while True:
+            try:
+                received = fcntl.ioctl(listener, _RECEIVE, _EMPTY_NOTIFICATION)
+            except (FileNotFoundError, InterruptedError):  # a signal interrupted the caller, or this thread
+                return
+            cached = self._lookups.get(received[_CALL_SITE])
+            if cached is None or not cached.hits_left:
+                self._handle_uncached_notification(listener, received)
+                return
+            cached.hits_left -= 1
+            cached.counts[1] += 1
+            _send_packed_response(listener, received[_ID] + _PROCEED_AFTER_ID)
+            if self._held is not None or poll.poll() != only_this_listener:
+                return
+
+    def _handle_uncached_notification(self, listener: int, received: bytes) -> None:
         notification, thread, number, *arguments = _NOTIFICATION.unpack(received)
         if number == _OPENAT:
             with self._lock:
+                self._lookups.clear()
                 self._handle_open(listener, notification, thread, arguments)
             return
         syscall = _SYSCALLS[number]
@@ -298,7 +337,12 @@ class SyscallSupervisor:
             _send_seccomp_response(listener, notification)
             return
         with self._lock:
-            fault = self._count_call_and_match_fault(syscall.call, _classify_file(path))
+            file = _classify_file(path)
+            fault = self._count_call_and_match_fault(syscall.call, file)
+            if syscall.call == "rename":
+                self._lookups.clear()
+            elif self._has_high_descriptors and arguments[0] >= descriptors.FIRST_HIGH:
+                self._cache_lookup(received[_CALL_SITE], syscall.call, file)
             if fault is None:
                 _send_seccomp_response(listener, notification)
                 return
@@ -310,6 +354,14 @@ class SyscallSupervisor:
                 self._kill_node()
             else:
                 _send_seccomp_response(listener, notification, getattr(errno, fault.action))
+
+    def _cache_lookup(self, site: bytes, call: Call, file: str) -> None:
+        counts = self._counts.get((call, file))
+        has_started = self._startup_ends is not None and time.monotonic() >= self._startup_ends
+        if counts is not None and has_started and (self._fault is None or self._fault.call != call):
+            if len(self._lookups) >= _CACHE_SIZE_MAX:
+                self._lookups.clear()
+            self._lookups[site] = _CachedLookup(counts)
 
     def _handle_open(self, listener: int, notification: int, thread: int, arguments: Sequence[int]) -> None:
         """Respond to an `openat`: with a high descriptor for a data file, or else by letting it proceed."""
@@ -396,6 +448,10 @@ def _send_seccomp_response(
 ) -> None:
     """Make a waiting system call fail with the errno `error`, or return `result`, or else proceed."""
     response = _RESPONSE.pack(notification, result or 0, -error, _CONTINUE * (not error and result is None))
+    _send_packed_response(listener, response)
+
+
+def _send_packed_response(listener: int, response: bytes) -> None:
     while True:
         try:
             fcntl.ioctl(listener, _SEND, response)

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
+from splitbrain.harness.worlds.file_calls import STARTUP_SECONDS, SYSCALL_CAPABILITIES, SyscallFault
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.node.descriptors import FIRST_HIGH, is_go_program
 from tests.support.privileges import require_syscall_faults
@@ -53,16 +53,26 @@ assert os.path.getsize("data/a") == 1 and not os.path.exists("data/b")
 """
 
 
-def count_writes(directory, program, starts=1):
+AFTER_STARTUP = f"""
+import time
+os.fsync(log := create("data/log")), time.sleep({STARTUP_SECONDS})
+for _ in range(149):
+    os.fsync(log)
+"""
+
+
+def count_calls(directory, program, starts=1, needed=SYSCALL_CAPABILITIES, meanwhile=None):
     async def scenario():
         world = Netns()
-        world.needed = SYSCALL_CAPABILITIES
+        world.needed = needed
         cluster = await world.open(("n1",), directory)
         try:
             exits = asyncio.Queue()
             cluster.on_exit(exits.put_nowait)
             for _ in range(starts):
                 await cluster.start("n1", [str(launcher), sys.executable, "-S", "-c", PRELUDE + program], {})
+                if meanwhile:
+                    await asyncio.wait_for(meanwhile(cluster), 60)
                 ended = await asyncio.wait_for(exits.get(), 60)
                 assert ended.status == "exit status 0", cluster.get_log_path("n1").read_text()
             return {one.file: one.at_startup + one.later for one in await cluster.count_file_calls("n1")}
@@ -77,7 +87,43 @@ def count_writes(directory, program, starts=1):
 
 
 def test_only_writable_data_files_get_high_descriptors_and_are_watched(tmp_path):
-    assert count_writes(tmp_path, PROGRAM) == {"a": 2, "b": 1}
+    assert count_calls(tmp_path, PROGRAM) == {"a": 2, "b": 1}
+
+
+def test_calls_on_a_reused_descriptor_are_counted_for_its_new_file(tmp_path):
+    program = """
+os.close(log)
+assert create("data/meta") == log == HIGH
+os.fsync(log), os.fsync(log)
+for directory in ("data", "."):
+    os.fsync(low := os.open(directory, os.O_RDONLY)), os.close(low)
+"""
+    counts = count_calls(tmp_path, AFTER_STARTUP + program, needed=frozenset({"sync trap"}))
+    assert counts == {"log": 150, "meta": 2, ".": 1}
+
+
+def test_calls_after_a_rename_are_counted_for_the_new_name(tmp_path):
+    program = "os.rename('data/log', 'data/old'), os.fsync(log), os.fsync(log)"
+    assert count_calls(tmp_path, AFTER_STARTUP + program) == {"log": 150, "old": 2}
+
+
+def test_a_fault_hits_the_exact_call_on_a_busy_descriptor(tmp_path):
+    async def arm(cluster):
+        while sum(one.later for one in await cluster.count_file_calls("n1")) < 149:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+        await cluster.arm_syscall_fault("n1", SyscallFault("sync", "log", 3, "EIO", 0.0))
+        await cluster.write("n1", "armed", b"")
+
+    program = """
+while not os.path.exists("armed"):
+    time.sleep(0.01)
+os.fsync(log), os.fsync(log)
+try:
+    raise SystemExit(os.fsync(log) or "the third call succeeded")
+except OSError as error:
+    assert error.errno == 5
+"""
+    assert count_calls(tmp_path, AFTER_STARTUP + program, meanwhile=arm) == {"log": 153}
 
 
 @pytest.mark.parametrize(
@@ -85,11 +131,11 @@ def test_only_writable_data_files_get_high_descriptors_and_are_watched(tmp_path)
 )
 def test_a_file_that_needs_a_low_descriptor_is_watched_from_the_next_start(obstacle, tmp_path):
     program = f"{obstacle}\nos.write(create('data/a', os.O_EXCL), b'x'), os.unlink('data/a')"
-    assert count_writes(tmp_path, program, starts=2) == {"a": 1}
+    assert count_calls(tmp_path, program, starts=2) == {"a": 1}
 
 
 def test_an_open_that_lacks_a_descriptor_neither_truncates_nor_creates(tmp_path):
-    assert count_writes(tmp_path, OUT_OF_DESCRIPTORS) == {"a": 1}
+    assert count_calls(tmp_path, OUT_OF_DESCRIPTORS) == {"a": 1}
 
 
 @pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
