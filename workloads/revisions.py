@@ -41,9 +41,12 @@ SHARES = {"write": 0.7, "clear": 0.04, "read": 0.12, "read past": 0.12, "compact
 DELETE_SHARES = (0.1, 0.35, 0.6)
 KEYS_PER_WRITE = {1: 0.7, 2: 0.2, 4: 0.05, 8: 0.05}
 LIMIT_SHARE = 0.25
-BURSTY_SHARE = 0.4
+BURSTY_SHARE = 0.5
 """The share of runs that write in bursts."""
 WRITES_PER_BURST = (1, 2, 2, 4, 4, 8, 30)
+FINAL_CLEAR_SHARE = 0.5
+"""The share of bursts that end by deleting a prefix. The compaction then leaves no key at the newest
+revision, which is an edge case for watches and for recovery."""
 SETTLE_SECONDS = 0.03
 """The time from a burst's last write to its compaction, in which the newest revision becomes known."""
 QUIET_SECONDS = (0.15, 0.7)
@@ -275,6 +278,8 @@ class RevisionGenerator(msgspec.Struct, frozen=True):
             return operation, burst
         if burst.writes_left > 1:
             return operation, replace(burst, writes_left=burst.writes_left - 1)
+        if "clear" in mix.shares and random.random() < FINAL_CLEAR_SHARE:
+            operation = self._draw_operation_of_kind(random, "clear", mix)
         compact_at = now + gen.nanoseconds(SETTLE_SECONDS) if "compact" in mix.shares else None
         quiet_until = now + gen.nanoseconds(random.uniform(*QUIET_SECONDS))
         return operation, WriteBurstState(random.choice(WRITES_PER_BURST), compact_at, quiet_until)
