@@ -36,6 +36,8 @@ _GAP_RANGE = 100
 """The longest gap between two faults, divided by the shortest. Recoveries take milliseconds or seconds."""
 _RELAPSE_SHARE = 0.25
 """The length of the second fault of a relapse, as a share of the first one's."""
+_BRIEF_OVERLAP_SHARE = 0.1
+"""The length of every second overlap of two leaders' pauses, as a share of a fault's length."""
 _STRAGGLER_INTERVALS = (2.0, 4.0)
 """The range of a straggler's absence, in intervals."""
 
@@ -115,13 +117,15 @@ class _FaultSequencePlanner:
     def draw_faults_on_successive_leaders(self) -> Iterator[_Step]:
         """Yield steps that start and stop a fault on each successive leader."""
         for number in count():
-            yield LEADER, self._draw_fault_seconds()
             if self._kind == "pause" and number % 2 == 0:
-                yield SUCCESSOR, self._random.choice([0.1, 1.0]) * self._draw_fault_seconds()
+                # A pause that ends before the failover has no successor, so these are never shortened.
+                yield LEADER, self._duration
+                yield SUCCESSOR, self._duration * (_BRIEF_OVERLAP_SHARE if number % 4 else 1)
                 yield None, 0.0  # a stop resumes every node
                 yield LATEST, self._draw_fault_seconds()
                 yield None, self._quiet
             else:
+                yield LEADER, self._draw_fault_seconds()
                 yield None, self._draw_gap_seconds()
 
     def draw_long_absences(self) -> Iterator[_Step]:

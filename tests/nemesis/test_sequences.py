@@ -61,6 +61,9 @@ def test_a_paused_leader_wakes_before_its_paused_successor(tmp_path):
     assert len(first) == len(second) == 1
     assert first != second
     assert both == first | second
+    alone, overlap, *_ = list_effective_faults(history)
+    assert overlap.begin_ns - alone.begin_ns > 5.5 * SECOND
+    assert overlap.end_ns - overlap.begin_ns > 4 * SECOND  # less the time to find the successor
 
 
 def test_a_straggler_stays_out_through_several_other_faults(tmp_path):
