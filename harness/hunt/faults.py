@@ -46,6 +46,7 @@ _KIND_COUNTS = (1, 2, 2, 2, 3, 3, 3, 4)
 _SYSCALL_PARTS = ((), ("hold-kill",), ("hold-kill", "write"), ("sync", "rename"))
 """The actions and calls to which a trial restricts `syscall`. Without "write", nodes run faster."""
 _HELD_PAUSES = 10
+_CRASH_LOOP_FAULTS = 30
 _LONG_PARTITIONS = 4
 _OPENING_TRIALS = 4
 """A hunt on a system with slow failovers may get only a dozen trials. It begins with this many long
@@ -78,6 +79,7 @@ def draw_faults(
         return replace(draw.draw_timing_for_faults(nemesis.split(",")), moment=moment or "")
     faults = draw.draw_independent_faults() if moment is not None else None
     needs_faults = any(get_option_value(given, name) for name in ("interval", "fault-duration", "upgrade-to"))
+    is_slow = space.fault_seconds >= LONG_FAULT_SECONDS
     styles: dict[Callable[[], TrialFaults | None], int] = {
         draw.draw_independent_faults: 7,
         draw.draw_back_to_back_faults: 7,
@@ -94,11 +96,14 @@ def draw_faults(
         draw.draw_message_holding_faults: 2,
         draw.draw_syscall_faults: 5 if has_peers else 12,
         draw.draw_syscall_fault_after_operator_action: 3,
+        # Slow failovers leave time for few crashes. They mostly come from leases, which pauses outlast.
+        draw.draw_crash_loop: 1 if is_slow else 7,
+        draw.draw_overlapping_leader_pauses: 7 if is_slow else 1,
         draw.draw_fault_after_log_event: 2,
         draw.draw_faults_at_election: 1,
         draw.draw_no_faults: 0 if needs_faults else 2,
     }
-    is_opening = experience.trial_count < _OPENING_TRIALS and space.fault_seconds >= LONG_FAULT_SECONDS
+    is_opening = experience.trial_count < _OPENING_TRIALS and is_slow
     if faults is None and style_quantile is not None and is_opening:
         faults = draw.draw_long_partitions()
     if faults is None and style_quantile is not None:
@@ -271,6 +276,28 @@ class _FaultSampler(FaultChooser):
         durations = (BRIEF[2], BRIEF[2], LONG[0]) if phase == RUNNING else LONG[:2]
         faults = self.draw_timing_for_faults(names, durations, QUIET[:2])
         return replace(faults, anomaly="lost write" if phase == RUNNING else None)
+
+    def draw_crash_loop(self) -> TrialFaults | None:
+        """Draw kills at a sync, as fast as nodes can restart, under load.
+
+        Each kill samples one state of a disk, and a race may spoil only one commit in a hundred.
+        """
+        if SYSCALL.name not in self._kinds:
+            return None
+        names = [f"{SYSCALL.name}:{part}" for part in ("one", RUNNING, "kill", "sync")]
+        quiet = SHORT_QUIET[1] if self._has_peers else QUIET[2]
+        return TrialFaults(
+            names, BRIEF[2], quiet, anomaly="lost write", turns=_CRASH_LOOP_FAULTS, needs_load=True
+        )
+
+    def draw_overlapping_leader_pauses(self) -> TrialFaults | None:
+        """Draw pauses of a leader and of its successor, each for longer than a failover.
+
+        The first leader wakes up when no other node leads, and must notice that it has been deposed.
+        """
+        if not self._has_leader or PAUSE.name not in self._kinds:
+            return None
+        return TrialFaults([f"{PAUSE.name}:{SUCCESSIVE}"], 1.0, QUIET[2], anomaly="lost write")
 
     def draw_syscall_fault_after_operator_action(self) -> TrialFaults | None:
         """Draw a fault that hits a node at a file system call, just after the node has begun maintenance."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from splitbrain import workloads
 from splitbrain.harness import assembly, registry
@@ -59,6 +59,8 @@ class TrialSpace:
     highest_speed: int = 1
     """The highest `--speed` that may be drawn."""
     allows_constant_skew: bool = True
+    crash_settings: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """The `Setting.crash_values` of those `settings` that have any."""
 
     @property
     def choices_by_category(self) -> dict[str, list[str]]:
@@ -140,6 +142,12 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         left_out={**test.nemesis.skipped, **left_out},
         highest_speed=highest_speed,
         allows_constant_skew=declared.constant_skew,
+        crash_settings={
+            name: [str(value) for value in setting.crash_values]
+            for setting in declared.settings
+            for name in (setting.name, *setting.aliases)
+            if setting.crash_values and name in settings
+        },
     )
 
 
@@ -181,6 +189,9 @@ def _find_search_space_error(system: System, declared: object) -> str | None:
             return f"`settings` must be a list of Setting, but has {setting!r}"
         if not isinstance(setting.values, list | tuple) or not setting.values:
             return f"{setting.name} needs a list of values, not {setting.values!r}"
+        preferred = setting.crash_values
+        if not isinstance(preferred, list | tuple) or any(one not in setting.values for one in preferred):
+            return f"the `crash_values` of {setting.name} must list some of its values, not {preferred!r}"
         if not setting.optional and (why := get_unknown_setting_error(system, setting.name)):
             return why
     if not declared.nodes or not all(type(count) is int and count > 0 for count in declared.nodes):

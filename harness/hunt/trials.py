@@ -60,6 +60,8 @@ _CLIENTS_PER_NODE = (1, 2, 4)
 _HIGH_CLIENTS_PER_NODE = (4, 8)
 _SETTING_CHANCES = (0.25, 0.5, 0.75, 1.0)
 """A trial draws one of them for all its settings, because some work needs several small thresholds."""
+_CRASH_SETTINGS_CHANCE = 3 / 4
+"""How often a trial that aims at lost writes has all `Setting.crash_values`, and few other settings."""
 _EXPERIENCE_TRIALS = 1000
 """How many of the latest trials influence a draw."""
 _ATTEMPTS = 50
@@ -271,7 +273,12 @@ def _draw_settings(
     random: Random,
 ) -> Iterator[str]:
     chance = {"none": 0.0, "all": 1.0, "some": random.choice(_SETTING_CHANCES)}[settings]
+    preferred = space.crash_settings if settings == "some" and faults.anomaly == "lost write" else {}
+    if preferred and random.random() < _CRASH_SETTINGS_CHANCE:
+        chance = min(_SETTING_CHANCES)
+    else:
+        preferred = {}
     for name, values in space.settings.items():
-        if random.random() < chance:
-            words = [f"--setting={name}={value}" for value in values]
+        if name in preferred or random.random() < chance:
+            words = [f"--setting={name}={value}" for value in preferred.get(name, values)]
             yield experience.draw_untried_setting(words, workload, faults.nemesis, random)

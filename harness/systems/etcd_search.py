@@ -9,21 +9,21 @@ from __future__ import annotations
 from splitbrain.harness.systems.search import SearchSpace, Setting
 
 
-def _build_experimental_setting(name: str, *values: str) -> Setting:
+def _build_experimental_setting(name: str, *values: str, crash_values: tuple[str, ...] = ()) -> Setting:
     """Return a `Setting` for an etcd flag that some versions call `experimental-<name>`.
 
     The setting is optional, because some versions lack the flag altogether.
     """
-    return Setting(name, values, optional=True, aliases=(f"experimental-{name}",))
+    return Setting(name, values, optional=True, aliases=(f"experimental-{name}",), crash_values=crash_values)
 
 
 SEARCH_SPACE = SearchSpace(
     settings=(
         Setting("snapshot-count", ("5", "50", "500")),
         _build_experimental_setting("snapshot-catchup-entries", "1", "10", "100"),
-        _build_experimental_setting("compaction-batch-limit", "1", "10"),
+        _build_experimental_setting("compaction-batch-limit", "1", "10", crash_values=("1",)),
         Setting("backend-batch-limit", ("1", "10")),
-        Setting("backend-batch-interval", ("1ms", "1s")),
+        Setting("backend-batch-interval", ("1ms", "1s"), crash_values=("1ms", "1s")),
         _build_experimental_setting("compaction-sleep-interval", "1ms", "50ms"),
         Setting("auto-compaction-retention", ("2s",)),
         _build_experimental_setting("backend-bbolt-freelist-type", "array", "map"),

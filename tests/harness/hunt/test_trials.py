@@ -289,9 +289,41 @@ def test_kills_replace_the_power_cuts_that_a_system_does_not_promise_to_survive(
     store = type("Store", (Proconsul,), {"promises": promises})
     monkeypatch.setattr(sys.modules["own_store"], "Store", store)
     space = build_trial_space([*SIMULATED, "--system=own_store:Store", "--nodes=3"])
-    outage = 0.6  # the position of the style that stops all nodes at once
+    outage = 0.545  # the position of the style that stops all nodes at once
     drawn = {draw_trial(space, seed, style_quantile=outage).nemesis for seed in range(20)}
     assert drawn == {"kill:all", "clock:constant,kill:all"}
+
+
+def test_trials_with_many_crashes_prefer_the_crash_values(declare, monkeypatch):
+    declare()
+    declared = SearchSpace([Setting("batch", ["1", "2", "3", "4"], crash_values=["1"])])
+    store = type("Store", (Proconsul,), {"search_space": declared, "settings": ("batch",)})
+    monkeypatch.setattr(sys.modules["own_store"], "Store", store)
+    fixed = [*SIMULATED, "--system=own_store:Store", "--workload=set"]
+    space = build_trial_space(fixed)
+
+    def count(style):
+        drawn = (draw_trial(space, seed, style_quantile=style) for seed in range(20))
+        return sum("--setting=batch=1" in trial.options for trial in drawn)
+
+    straggler, long_partitions = 0.3, 0.22
+    assert count(straggler) > 12 and count(long_partitions) < 7
+    assert not build_trial_space([*fixed, "--setting=batch=2"]).crash_settings
+
+
+def test_fast_systems_get_crash_loops_and_slow_ones_overlapping_pauses():
+    space = build_trial_space([*SIMULATED, "--workload=set"])
+    space = replace_field(space, kinds={3: ["pause", "syscall"]}, allows_constant_skew=False)
+
+    def count(fault_seconds):
+        timed, given = replace_field(space, fault_seconds=fault_seconds), parse_options([], "hunt")
+        drawn = [draw_faults(timed, given, 3, TrialStatistics(), Random(seed)) for seed in range(300)]
+        loops = sum("syscall:kill" in one.names and one.needs_load and one.turns >= 20 for one in drawn)
+        return loops, sum(one.nemesis == "pause:successive" and one.duration >= 1 for one in drawn)
+
+    (fast_loops, fast_pauses), (slow_loops, slow_pauses) = count(5.0), count(30.0)
+    assert fast_loops > 2 * slow_loops > 0
+    assert slow_pauses > 2 * fast_pauses > 0
 
 
 def test_settings_with_which_the_system_promises_nothing_are_seldom_drawn(declare):
@@ -417,6 +449,7 @@ def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):
     [
         (SearchSpace([Setting("falt", ["crash"])]), "memory has no setting 'falt'; there are fault"),
         (SearchSpace([Setting("fault", "crash")]), "fault needs a list of values"),
+        (SearchSpace([Setting("fault", ["crash"], crash_values=["x"])]), "must list some of its values"),
         (SearchSpace({"fault": ["crash"]}), "must be a list of Setting"),
         (SearchSpace(nodes=[0]), "whole numbers of at least 1"),
         (SearchSpace(moments={"vacuum": "x"}), "not among the adapter's `operations`"),
