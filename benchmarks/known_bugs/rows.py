@@ -71,8 +71,9 @@ _REMOVAL = "peer-removal|scaling|membership(?!:restart|:hand-over)"
 ROWS = (
     _row(1, "A single node loses an acknowledged write", f"{_ETCD}/issues/14370",
          "etcd 3.4.3 3.4.23", f"{_LOST}|revisions/shared-revision", "--nodes=1 "),
+    # 3.5.0 also has the bugs of rows 3 and 6, which need a defragmentation or a compaction at a delete.
     _row(2, "Members differ after a kill", f"{_ETCD}/issues/13766",
-         "etcd 3.5.0 3.5.5", _DIVERGED, "^(?!.*defragmentation)"),
+         "etcd 3.5.0 3.5.5", _DIVERGED, "^(?!.*(defragmentation|workload=revisions))"),
     _row(3, "Entries are applied twice after a defragmentation", f"{_ETCD}/pull/14685",
          "etcd 3.5.5 3.5.8", r"revisions/(repeated-write|revision-jump)|replicas/diverged: .*\(revision\)",
          "defragmentation"),
