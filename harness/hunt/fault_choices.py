@@ -20,7 +20,7 @@ from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.nemesis.schedule import CONSTANT
 
-Anomaly = Literal["lost write", "stale read"]
+Anomaly = Literal["lost write", "stale read", "early expiry"]
 
 # These times are in units of `System.get_fault_duration_seconds`, which is ample for one failover.
 BRIEF = (0.02, 0.05, 0.1)

@@ -55,7 +55,9 @@ _FAULTS_BESIDE_STRAGGLER = 10
 _COMPANION_CHANCE = 1 / 2
 """How often a sequence runs beside another kind of fault."""
 _AIMED_TRIALS_MIN = 3
-"""How many of the first trials with held pauses always have such a workload. A short hunt has no more."""
+"""How many of the first trials with held pauses always look for stale reads. A short hunt has no more."""
+_AIMED_STALLS = 2
+"""How many of the first trials with stalled disks look for leases that expire early."""
 
 
 def draw_faults(
@@ -230,7 +232,9 @@ class _FaultSampler(FaultChooser):
             return None
         names = [f"{DISK.name}:{STALLED}", *self._draw_maintenance_operations()]
         names += [] if self._has_leader else [f"{DISK.name}:one"]
-        return self.draw_timing_for_faults(names, LONG[2:], QUIET[2:])
+        faults = self.draw_timing_for_faults(names, LONG[2:], QUIET[2:])
+        is_aimed = self._experience.count_trials(names[0]) < _AIMED_STALLS
+        return replace(faults, anomaly="early expiry" if is_aimed else None)
 
     def draw_pauses_with_held_messages(self) -> TrialFaults | None:
         """Draw process pauses that last longer than a leader failover, with the node's messages held back.

@@ -73,6 +73,7 @@ _UNPROMISED_MAX = 3
 _DETECTORS: Mapping[Anomaly, frozenset[str]] = {
     "lost write": frozenset({"append", "ids", "kafka", "queue", "revisions", "set", "stream"}),
     "stale read": frozenset({"register"}),
+    "early expiry": frozenset({"leases"}),
 }
 """The workloads that show a single occurrence of an anomaly. For a lost write, they must keep a record of
 every acknowledged write. For a stale read, they must read often, also on a node where writes hang, and check

@@ -311,6 +311,16 @@ def test_trials_with_many_crashes_prefer_the_crash_values(declare, monkeypatch):
     assert not build_trial_space([*fixed, "--setting=batch=2"]).crash_settings
 
 
+def test_the_first_stalls_aim_at_leases_and_later_ones_do_not():
+    space = build_trial_space(["--world=netns", "--system=etcd", "--nodes=3"], is_local=False)
+    space, stall, entries = replace_field(space, can_stall_disks=True), 0.6, []
+    for seed in range(6):
+        entries.append(draw_trial(space, seed, "some", TrialStatistics(entries), stall))
+    assert all("disk:stalled" in entry.nemesis for entry in entries)
+    assert [entry.workload for entry in entries[:2]] == ["leases", "leases"]
+    assert len({entry.workload for entry in entries}) > 2
+
+
 def test_fast_systems_get_crash_loops_and_slow_ones_overlapping_pauses():
     space = build_trial_space([*SIMULATED, "--workload=set"])
     space = replace_field(space, kinds={3: ["pause", "syscall"]}, allows_constant_skew=False)
