@@ -33,6 +33,7 @@ ENVIRONMENT = {
             "-Xmx256m",
             "-Djavax.net.ssl.trustStore=NONE",  # parsing the public certificates takes a quarter of a start
             "-Dorg.slf4j.simpleLogger.showDateTime=true",
+            "-Dorg.slf4j.simpleLogger.dateTimeFormat='yyyy-MM-dd HH:mm:ss.SSSZ'",  # for the report's timeline
             "-Dorg.slf4j.simpleLogger.showShortLogName=true",
             "-Dzookeeper.jmx.log4j.disable=true",
         )

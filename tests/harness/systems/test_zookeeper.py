@@ -14,6 +14,7 @@ import pytest
 from splitbrain.harness import registry, store
 from splitbrain.harness.assembly import build_in_process_checkers
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.report.log_times import read_timestamp
 from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -199,6 +200,8 @@ def test_replaced_servers_end_with_the_same_tree(tmp_path: Path) -> None:
     run = (tmp_path / "store" / "latest").resolve()
     assert store.read_results(run).outcome == "valid", ran.stdout
     assert any("Incremental reconfig" in log.read_text() for log in run.glob("nodes/*/log"))
+    lines = [line for line in (run / "nodes/n1/log").read_text().splitlines() if "] INFO " in line]
+    assert lines and all(map(read_timestamp, lines))
 
 
 @pytest.mark.nightly
