@@ -18,7 +18,8 @@ from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 
 DIFFERENCES_MAX = 20
-"""The number of differing keys that are recorded. The rest are only counted."""
+"""The number of differing keys that are recorded. Those with the lowest versions come first, because they
+show when the replicas diverged. The rest are only counted."""
 
 _PAUSE = 0.2
 """The seconds between two comparisons."""
@@ -68,6 +69,7 @@ async def compare_replicas(
         # Do not wait for a node whose process has exited.
         awaited = differing or any(cluster.is_process_running(node) for node in silent)
         if not awaited or waited >= seconds:
+            oldest = sorted(differing, key=lambda key: _get_newest_version(differing[key]))[:DIFFERENCES_MAX]
             return {
                 "nodes": [node for node in nodes if node in copies],
                 "keys": sum(len(set[str]().union(*home.values())) for home in known),
@@ -75,9 +77,15 @@ async def compare_replicas(
                 **({"datacenters": len(homes)} if len(homes) > 1 else {}),
                 **({"silent": silent} if silent else {}),
                 **({"differing": len(differing)} if differing else {}),
-                "differences": dict(list(differing.items())[:DIFFERENCES_MAX]),
+                "differences": {key: differing[key] for key in oldest},
             }
         await asyncio.sleep(_PAUSE)
+
+
+def _get_newest_version(values_by_node: Mapping[str, VersionedValue]) -> int:
+    # Only equality is required of the values that a user's adapter returns.
+    versions = (getattr(one, "version", 0) for one in values_by_node.values())
+    return max((one for one in versions if isinstance(one, int)), default=0)
 
 
 def find_differences(copies: Mapping[str, Copy]) -> dict[str, dict[str, VersionedValue]]:
