@@ -95,7 +95,6 @@ def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any
         explanation,
         fault_spans,
         linearization,
-        log_events,
         logs,
         protocol,
         run_logs,
@@ -144,7 +143,7 @@ def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any
         *({"at": one.finding.at, "kind": "wrong", "text": one.sentences[0]} for one in shown["explanations"]),
     ]
     shown["logs"] = found
-    if steps := run.steps or log_events.extract_protocol_events(found, history):
+    if steps := explanation.list_protocol_events(run, found):
         data["protocol"] = protocol.build_protocol_diagram_data(
             steps, run.nodes, lasted, run.results, history
         )

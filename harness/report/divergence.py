@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 from typing import Any
 
 import msgspec
@@ -19,7 +20,7 @@ from splitbrain.harness.report.formatting import format_nodes, format_value
 from splitbrain.harness.store import Results
 from splitbrain.harness.verdict import Evidence, Verdict
 
-_UPDATES = ("write", "cas", "add")
+_UPDATES = ("write", "cas", "add", "txn")
 _STALE_READ, _DIVERGED_READ = "Stale read", "Read from a diverged replica"
 
 
@@ -33,7 +34,10 @@ class ReplicaDivergence:
     text: str
     """Which nodes have which value."""
     write: tuple[Op, Op | None] | None
-    """The invocation and completion of the write of the newest value among the copies, if it is known."""
+    """The invocation and completion of the write of the newest value among the copies, if it is known. If the
+    copies are lists, it is the write of `element`."""
+    element: int | None = None
+    """If the copies are lists, the first element at which they differ."""
 
 
 def parse_replica_differences(verdict: Verdict) -> Mapping[str, Mapping[str, Any]]:
@@ -55,7 +59,7 @@ def find_first_divergence(
     differs.
 
     `differences` is {key: {node: [value, version]}}. A key is dated by the latest write whose value one of
-    the replicas holds. Keys for which that write is unknown count as the last.
+    the replicas holds, and a list by the first element that differs. Keys without a date count as the last.
     """
     writes = _index_writes(history)
     found = [_build_divergence_for_key(key, copies, writes) for key, copies in differences.items()]
@@ -121,17 +125,38 @@ def _index_writes(history: History) -> _Writes:
     for begun, ended in history.pairs():
         if begun.f not in _UPDATES or (ended is not None and ended.type == "fail"):
             continue
-        value = begun.value
-        if begun.f == "add":  # an element is stored under a key of its own
-            items = {value if isinstance(value, int | str) else "": value}
-        elif begun.key is None and isinstance(value, dict):
-            items = value
-        else:
-            own_key = "" if begun.key is None else begun.key
-            items = {own_key: value[-1] if begun.f == "cas" and isinstance(value, list) else value}
-        for key, written in items.items():
+        for key, written in _list_written_values(begun):
             writes[_strip_key_prefix(key), str(written)].append((begun, ended))
     return writes
+
+
+def _list_written_values(invocation: Op) -> list[tuple[Any, Any]]:
+    """Return the (key, value or appended element) pairs of an update."""
+    value = invocation.value
+    if invocation.f == "add":  # an element is stored under a key of its own
+        return [(value if isinstance(value, int | str) else "", value)]
+    if invocation.f == "txn":
+        steps = value if isinstance(value, list | tuple) else ()
+        triples = [step for step in steps if isinstance(step, list | tuple) and len(step) == 3]
+        return [(key, written) for kind, key, written in triples if kind in ("w", "append")]
+    if invocation.key is None and isinstance(value, dict):
+        return list(value.items())
+    key = "" if invocation.key is None else invocation.key
+    return [(key, value[-1] if invocation.f == "cas" and isinstance(value, list) else value)]
+
+
+def _list_first_differing_elements(values: Sequence[Any]) -> list[int]:
+    """Return the elements at the first position where lists differ, or [] unless all `values` are lists.
+
+    A list may be JSON text, and a missing one counts as empty.
+    """
+    try:
+        parsed = [msgspec.json.decode(one) if isinstance(one, str) else one for one in values]
+        lists = msgspec.convert([[] if one is None else one for one in parsed], list[list[int]])
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return []
+    differing = next((column for column in zip_longest(*lists) if len(set(column)) > 1), ())
+    return [element for element in differing if element is not None]
 
 
 def _strip_key_prefix(key: object) -> str:
@@ -144,11 +169,18 @@ def _build_divergence_for_key(key: str, copies: Mapping[str, Any], writes: _Writ
         groups[repr((value, version))].append(node)
     largest, *others = sorted(groups.values(), key=len, reverse=True)
     has_largest = bool(others) and len(largest) > len(others[0])
-    candidates = [
-        found[0]
-        for value, _ in copies.values()
-        if value is not None and len(found := writes.get((_strip_key_prefix(key), str(value)), ())) == 1
-    ]
+    values = [value for value, _ in copies.values()]
+
+    def list_unique_writes(written: Sequence[Any]) -> list[tuple[tuple[Op, Op | None], Any]]:
+        found = ((writes.get((_strip_key_prefix(key), str(one)), ()), one) for one in written)
+        unique = [(pairs[0], one) for pairs, one in found if one is not None and len(pairs) == 1]
+        return sorted(unique, key=lambda item: item[0][0].index)
+
+    write = element = None
+    if appends := list_unique_writes(_list_first_differing_elements(values)):
+        write, element = appends[0]
+    elif overwrites := list_unique_writes(values):
+        write, _ = overwrites[-1]
     return ReplicaDivergence(
         key=key,
         odd_nodes=tuple(node for group in others for node in group) if has_largest else (),
@@ -156,7 +188,8 @@ def _build_divergence_for_key(key: str, copies: Mapping[str, Any], writes: _Writ
             f"{_format_replica_value(*copies[group[0]])} on {format_nodes(group)}"
             for group in (*others, largest)
         ),
-        write=max(candidates, key=lambda write: write[0].index, default=None),
+        write=write,
+        element=element,
     )
 
 

@@ -111,6 +111,13 @@ def _get_leadership(run: StoredRun) -> Leadership:
     return LEADERSHIP_BY_SYSTEM.get(run.test.system if run.test else "", Leadership())
 
 
+def list_protocol_events(run: StoredRun, logs: Sequence[Log]) -> Sequence[ProtocolEvent]:
+    """Return the elections and other protocol events of the system under test, from its trace or `logs`."""
+    if run.steps or _get_leadership(run).has_foreign_raft_logs:
+        return run.steps
+    return log_events.extract_protocol_events(logs, run.history)
+
+
 def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequence[Log]) -> list[Explanation]:
     """Return an explanation for each of the run's `findings`, the most serious first."""
     if run.history is None or not findings:
@@ -118,7 +125,7 @@ def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequen
     spans = list_fault_spans(run.history, run.nodes)
     # A log with a gap may lack a change of role.
     complete = [] if any(log.omitted for log in logs) else logs
-    steps = run.steps or log_events.extract_protocol_events(complete, run.history)
+    steps = list_protocol_events(run, complete)
     options = run.test.build_system_options(tuple(run.nodes)) if run.test is not None else None
     datacenters = (
         {node: options.get_datacenter_of(node) for node in options.nodes} if options is not None else {}
@@ -366,7 +373,7 @@ class _FindingExplainer:
             f"last: {one.text} until {format_seconds(one.end)}"
             for one in _select_most_recent_spans(faults, at)
         ]
-        later = [f"next: {one.text} at {format_seconds(one.begin)}" for one in faults if one.end >= at]
+        later = [f"next: {one.text}, from {format_seconds(one.begin)}" for one in faults if one.end >= at]
         return "; ".join([*last, *later[:1]]) or "none"
 
     def _describe_role_since_fault(self, node: str, at: float) -> str:

@@ -40,6 +40,9 @@ _CONFLICTS = (
     "divergent",
 )
 """The kinds of anomaly in which operations contradict each other, and any of them may be the wrong one."""
+_SIGNS_OF_DIVERGENCE = ("shared-revision", "inconsistent-revision", "divergent", "incompatible-order")
+"""The kinds of anomaly in which two nodes show different histories, which lag cannot explain."""
+_OLDEST_DIFFERENCE = "Oldest known difference"
 _CLIENT_ON_NODE = re.compile(r"(\bprocess \d+) on (?=(\w[\w.-]*\w|\w))")
 
 WRONG_EVENT, ANOMALY = "First wrong event", "First anomaly"
@@ -107,6 +110,7 @@ def locate_failures(
     if not found:
         return []
     worst = min((one for one in found if one.headline == found[0].headline), key=lambda one: one.at)
+    worst = _backdate_divergence(operations, worst, anomalies)
     first = min(found, key=lambda one: one.detected_at)
     is_lesser_first = first.headline != worst.headline and first.detected_at < worst.detected_at
     return [first, worst] if is_lesser_first else [worst]
@@ -289,17 +293,38 @@ def _build_divergence_finding(
     event = ended if ended is not None and ended.type == "ok" else begun
     verb = "sent" if event is begun else "acknowledged"
     where = operations.describe_node_and_time(event)
-    text += f" The newest of these values is from {operations.describe(begun)}, {verb} {where}."
+    subject = "The newest of these values"
+    if divergence.element is not None:
+        subject = f"The first element that differs, {divergence.element},"
+    text += f" {subject} is from {operations.describe(begun)}, {verb} {where}."
     if count > 1:
-        among = (
-            f"{count:,} differing keys"
-            if recorded == count
-            else f"{recorded} recorded of {count:,} differing keys"
-        )
-        text += f" Of the {among}, no other has an older known write."
-    return Finding(
-        headline, event.time / 1e9, odd, text, (event.time / 1e9, end), title="Oldest known difference"
-    )
+        among = f"the {recorded} that were recorded" if recorded < count else "them"
+        text += f" {count:,} keys differ, and this write is the oldest known among {among}."
+    return Finding(headline, event.time / 1e9, odd, text, (event.time / 1e9, end), title=_OLDEST_DIFFERENCE)
+
+
+def _backdate_divergence(
+    operations: _OperationIndex, finding: Finding, anomalies: Sequence[Finding]
+) -> Finding:
+    """Move a divergence to the first time that a diverged node's answer contradicted another node's.
+
+    Overwritten keys show only their last writes, which may be long after the divergence. Any other `finding`
+    is returned unchanged.
+    """
+    if finding.evidence is None or finding.evidence.kind != "diverged":
+        return finding
+    for one in sorted(anomalies, key=lambda one: one.at):
+        if one.at >= finding.at or one.evidence is None or one.evidence.kind not in _SIGNS_OF_DIVERGENCE:
+            continue
+        events = operations.list_events(one.evidence.operations)
+        nodes = {node for event in events for node in operations.get_answering_nodes(event)}
+        if (odd := nodes.intersection(finding.nodes)) and (others := nodes - odd):
+            text = (
+                f"{finding.text} Answers via {format_nodes(sorted(odd))} and {format_nodes(sorted(others))} "
+                f"already contradicted each other at {format_seconds(one.at)}."
+            )
+            return replace(finding, at=one.at, text=text, window=None, title=_OLDEST_DIFFERENCE)
+    return finding
 
 
 def _build_findings_from_problem(problem: ProblemRecord, end: float) -> Iterator[Finding]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,6 +18,8 @@ class Leadership:
     """Whether a client may send its requests to another node than its own."""
     group_by_workload: Mapping[str, str] = field(default_factory=dict)
     """The group of `announcement` that serves each workload. The other groups' leaders do not matter."""
+    has_foreign_raft_logs: bool = False
+    """Whether the nodes' logs include a coordinator's, such as etcd's, which has its own leader."""
 
 
 _POSTGRES = Leadership(
@@ -32,7 +34,7 @@ LEADERSHIP_BY_SYSTEM: Mapping[str, Leadership] = {
         re.compile(r"new stream leader for '\S+ > (\S+)'"),
         group_by_workload={"queue": "queues", "register": "KV_keys", "stream": "log"},
     ),
-    "patroni": _POSTGRES,
+    "patroni": replace(_POSTGRES, has_foreign_raft_logs=True),
     "postgres": _POSTGRES,
     "redis": _ROUTED,
     "redis-cluster": _ROUTED,

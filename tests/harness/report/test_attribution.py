@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -19,9 +20,11 @@ from splitbrain.harness.history import History
 from splitbrain.harness.report import run_files, series
 from splitbrain.harness.report.divergence import relabel_reads_of_diverged_replicas
 from splitbrain.harness.report.explanation import Explanation, build_explanations, list_findings
+from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import format_duration
 from splitbrain.harness.report.logs import Log
-from splitbrain.harness.verdict import Evidence
+from splitbrain.harness.report.roles import RoleTimeline
+from splitbrain.harness.verdict import Evidence, Verdict
 from tests.harness.report.stories import Story
 
 
@@ -238,3 +241,43 @@ def test_a_summary_about_a_later_read_does_not_explain_the_first(
     evidence = Evidence(summary="It is stale.", operations=cited, details={"affected": [5, 7]})
     run.results.verdicts[0].evidence[:] = [evidence]
     assert [one.reason for one in list_findings(run)] == [reason]
+
+
+def test_the_leader_of_patronis_etcd_is_not_its_primary(story: Story) -> None:
+    story.read_stale_value(5, "n2")
+    story.explain()
+    election = {1: "raft2026/01/01 INFO: 8e9e05c52164694d became leader at term 2"}
+    assert "at 5.000 s: n3" in explain_with_logs(story, "etcd", n3=election).sentences[1]
+    assert "n3" not in explain_with_logs(story, "patroni", n3=election).sentences[1]
+
+
+def test_a_leader_is_unknown_after_the_system_has_named_none() -> None:
+    reports = ((1.0, "n1"), (4.0, None), (6.0, "n2"))
+    pause = FaultSpan(1.0, 1.0, 9.0, frozenset({"n1"}), "n1", "pause of n1", False, True, reports)
+    roles = RoleTimeline([], [pause], {"n1": "dc1", "n2": "dc1"})
+    assert [roles.find_leader("n1", at) for at in (3, 5, 7)] == ["n1", None, "n2"]
+
+
+@pytest.mark.parametrize(("odd", "element"), [("[1]", 2), ("[1, 3]", 2), ([1, 2], 3), (None, 1)])
+def test_diverged_lists_are_dated_by_their_first_differing_element(story: Story, odd, element) -> None:
+    for number in (1, 2, 3):
+        story.call(number, "n1", "txn", [["append", "t4", number]])
+    story.compare(t4={"n1": ["[1, 2, 3]", 9], "n2": ["[1, 2, 3]", 9], "n3": [odd, 4]})
+    first = story.explain(Replicas())[0]
+    assert f"The first element that differs, {element}," in first
+    assert first.endswith(f"via n1 at {element}.000 s.")
+
+
+@pytest.mark.parametrize(("node", "fault"), [("n3", "kill"), ("n2", "pause")])
+def test_a_divergence_is_dated_by_an_earlier_contradiction_of_its_node(story: Story, node, fault) -> None:
+    story.inject("kill", 1, 2, nodes=["n3"])
+    story.call(3, "n1", "write", 1, key="r1")
+    story.call(4, node, "write", 2, key="r1")
+    story.inject("pause", 7, 8, nodes=["n3"])
+    story.call(9, "n1", "write", 3, key="r1")
+    story.compare(r1={"n1": [3, 9], "n2": [3, 9], "n3": [3, 8]})
+    shared = Evidence(kind="shared-revision", summary="Two writes share a revision.", operations=[5, 7])
+    verdict = Verdict(checker="revisions", valid="invalid", summary=shared.summary, evidence=[shared])
+    first, second, *_ = story.explain(Replicas(), SimpleNamespace(name="revisions", check=lambda _: verdict))
+    assert ("via n3 and n1 already contradicted each other at 4.000 s" in first) == (node == "n3")
+    assert second.startswith(f"The last fault before it on n3: {fault}")

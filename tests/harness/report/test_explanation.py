@@ -273,7 +273,7 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
         "Most serious (Replicas have diverged): n3 differs from the other replicas: "
         "at the end, key r2 is missing on n3, but "
         "5 (version 6) on n1 n2. The newest of these values is from “write 5” on key r2, acknowledged via n1 "
-        "at 8.000 s. Of the 2 differing keys, no other has an older known write.",
+        "at 8.000 s. 2 keys differ, and this write is the oldest known among them.",
         "Afterwards on n3: kill of n3, from 8.010 s to 8.500 s, which began 10.0 ms later.",
         "No fault had touched n3 by 8.000 s.",
     ]
