@@ -93,8 +93,8 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=5.0, help="for each filter in each round")
     parser.add_argument("--rounds", type=int, default=8)
     options = parser.parse_args()
-    if options.rounds < 2 or options.seconds <= 0:
-        parser.error("--rounds must be at least 2, and --seconds positive")
+    if options.rounds < 5 or options.seconds <= 0:
+        parser.error("--rounds must be at least 5, and --seconds positive")
     rounds = []
     for number in range(1, options.rounds + 1):
         rounds.append(asyncio.run(measure_round(options.system, options.seconds)))

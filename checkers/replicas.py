@@ -115,7 +115,7 @@ def _build_lag_excuse_details(history: History, comparison: Mapping[str, Any]) -
     - two nodes hold different values at the same version;
     - all nodes answered the comparison, and none was stuck after the last fault.
     """
-    if any(_has_version_with_two_values(copies) for copies in comparison["differences"].values()):
+    if any(has_version_with_two_values(copies) for copies in comparison["differences"].values()):
         return {}
     faults = [begun.index for begun, _ in history.nemesis if is_fault_operation(begun.f)]
     later = history.ops[max(faults, default=0) :]
@@ -125,7 +125,7 @@ def _build_lag_excuse_details(history: History, comparison: Mapping[str, Any]) -
     return {EXCUSED_BY: ["crash"]} if comparison.get("silent") else {}
 
 
-def _has_version_with_two_values(copies: Mapping[str, Any]) -> bool:
+def has_version_with_two_values(copies: Mapping[str, Any]) -> bool:
     """Return whether two nodes hold different values at the same version, which lag cannot explain."""
     return any(
         version and version == other_version and value != other_value

@@ -118,7 +118,7 @@ class _FaultSequencePlanner:
         """Yield steps that start and stop a fault on each successive leader."""
         for number in count():
             if self._kind == "pause" and number % 2 == 0:
-                # A pause that ends before the failover has no successor, so these are never shortened.
+                # These lengths are not drawn, because a shorter pause could end before the failover.
                 yield LEADER, self._duration
                 yield SUCCESSOR, self._duration * (_BRIEF_OVERLAP_SHARE if number % 4 else 1)
                 yield None, 0.0  # a stop resumes every node

@@ -98,7 +98,7 @@ def draw_faults(
         draw.draw_message_holding_faults: 2,
         draw.draw_syscall_faults: 5 if has_peers else 12,
         draw.draw_syscall_fault_after_operator_action: 3,
-        # Slow failovers leave time for few crashes. They mostly come from leases, which pauses outlast.
+        # A system with slow failovers has time for few crashes, and often relies on a leader's lease.
         draw.draw_crash_loop: 1 if is_slow else 7,
         draw.draw_overlapping_leader_pauses: 7 if is_slow else 1,
         draw.draw_fault_after_log_event: 2,

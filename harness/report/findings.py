@@ -313,18 +313,22 @@ def _backdate_divergence(
     """
     if finding.evidence is None or finding.evidence.kind != "diverged":
         return finding
-    for one in sorted(anomalies, key=lambda one: one.at):
-        if one.at >= finding.at or one.evidence is None or one.evidence.kind not in _SIGNS_OF_DIVERGENCE:
+    earliest = finding
+    for one in anomalies:
+        if one.evidence is None or one.evidence.kind not in _SIGNS_OF_DIVERGENCE:
             continue
-        events = operations.list_events(one.evidence.operations)
-        nodes = {node for event in events for node in operations.get_answering_nodes(event)}
-        if (odd := nodes.intersection(finding.nodes)) and (others := nodes - odd):
+        ends = (operations.find_operation(op)[1] for op in operations.list_events(one.evidence.operations))
+        answers = [end for end in ends if end is not None and end.type == "ok"]
+        nodes = {node for answer in answers for node in operations.get_answering_nodes(answer)}
+        odd, others = sorted(nodes.intersection(finding.nodes)), sorted(nodes.difference(finding.nodes))
+        if odd and others and (at := max(answer.time for answer in answers) / 1e9) < earliest.at:
             text = (
-                f"{finding.text} Answers via {format_nodes(sorted(odd))} and {format_nodes(sorted(others))} "
-                f"already contradicted each other at {format_seconds(one.at)}."
+                f"{finding.text} Answers via {format_nodes(odd)} and {format_nodes(others)} "
+                f"already contradicted each other at {format_seconds(at)}."
             )
-            return replace(finding, at=one.at, text=text, window=None, title=_OLDEST_DIFFERENCE)
-    return finding
+            # The damage was done by then, so no later fault is a suspect.
+            earliest = replace(finding, at=at, text=text, window=None, title=_OLDEST_DIFFERENCE)
+    return earliest
 
 
 def _build_findings_from_problem(problem: ProblemRecord, end: float) -> Iterator[Finding]:

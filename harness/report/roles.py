@@ -97,9 +97,10 @@ class RoleTimeline:
         active = [span for span in self._spans if span.is_active(at)]
         named = [(since, leader) for span in active for since, leader in span.leaders if since <= at]
         named += [(span.requested, span.victim) for span in active if span.was_aimed_at_leader]
-        leaders = [leader for _, leader in sorted(named, key=lambda one: one[0])]
-        if not leaders or leaders[-1] is None:  # an election may have ended since the system was last asked
+        reports = [leader for _, leader in sorted(named, key=lambda one: one[0])]
+        leaders = [leader for leader in reports if leader is not None]
+        if node in leaders and leaders[-1] != node:
+            return DEPOSED
+        if not reports or reports[-1] is None:  # an election may have ended since the system was last asked
             return ""
-        if leaders[-1] == node:
-            return LEADER
-        return DEPOSED if node in leaders else "not the leader"
+        return LEADER if reports[-1] == node else "not the leader"

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from splitbrain.checkers.replicas import has_version_with_two_values
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Options, Replicated
@@ -18,8 +19,7 @@ from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 
 DIFFERENCES_MAX = 20
-"""The number of differing keys that are recorded. Those with the lowest versions come first, because they
-show when the replicas diverged. The rest are only counted."""
+"""The number of differing keys that are recorded. The rest are only counted."""
 
 _PAUSE = 0.2
 """The seconds between two comparisons."""
@@ -69,7 +69,6 @@ async def compare_replicas(
         # Do not wait for a node whose process has exited.
         awaited = differing or any(cluster.is_process_running(node) for node in silent)
         if not awaited or waited >= seconds:
-            oldest = sorted(differing, key=lambda key: _get_newest_version(differing[key]))[:DIFFERENCES_MAX]
             return {
                 "nodes": [node for node in nodes if node in copies],
                 "keys": sum(len(set[str]().union(*home.values())) for home in known),
@@ -77,15 +76,27 @@ async def compare_replicas(
                 **({"datacenters": len(homes)} if len(homes) > 1 else {}),
                 **({"silent": silent} if silent else {}),
                 **({"differing": len(differing)} if differing else {}),
-                "differences": {key: differing[key] for key in oldest},
+                "differences": _select_differences(differing),
             }
         await asyncio.sleep(_PAUSE)
 
 
-def _get_newest_version(values_by_node: Mapping[str, VersionedValue]) -> int:
-    # Only equality is required of the values that a user's adapter returns.
-    versions = (getattr(one, "version", 0) for one in values_by_node.values())
-    return max((one for one in versions if isinstance(one, int)), default=0)
+def _select_differences(differing: Mapping[str, dict[str, VersionedValue]]) -> dict[str, Any]:
+    """Choose the differences to record.
+
+    Low versions come first: if a system numbers all its writes, they show when the replicas diverged. One key
+    with two values at the same version is always kept, because it rules out replication lag.
+    """
+
+    def get_newest_version(key: str) -> int:
+        return max((version for _, version in differing[key].values() if isinstance(version, int)), default=0)
+
+    keys = sorted(differing, key=get_newest_version)
+    chosen = keys[:DIFFERENCES_MAX]
+    conflict = next((key for key in keys if has_version_with_two_values(differing[key])), None)
+    if conflict is not None and conflict not in chosen:
+        chosen[-1] = conflict
+    return {key: differing[key] for key in chosen}
 
 
 def find_differences(copies: Mapping[str, Copy]) -> dict[str, dict[str, VersionedValue]]:

@@ -29,7 +29,7 @@ class Setting:
     aliases: Sequence[str] = ()
     """The names of an optional setting in other versions. The hunt uses the first name that is accepted."""
     crash_values: Sequence[str] = ()
-    """Those of `values` that most trials with many crashes should have: extremes that make the system commit
+    """Those of `values` that trials prefer if they aim at lost writes: extremes that make the system commit
     to disk in tiny steps, or very late."""
 
 

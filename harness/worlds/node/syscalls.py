@@ -88,7 +88,7 @@ _COUNTS_MAX = 300
 """The most pairs of call and file that are counted. Random names would otherwise overflow a response."""
 
 _CACHE_HITS_MAX = 100
-"""How often a lookup is reused. A file can get a new name without a watched call."""
+"""The most times that a lookup is reused. A file can get a new name without a watched call."""
 _CACHE_SIZE_MAX = 1000
 
 _classify_file = lru_cache(maxsize=1024)(classify_file)

@@ -252,10 +252,11 @@ def test_the_leader_of_patronis_etcd_is_not_its_primary(story: Story) -> None:
 
 
 def test_a_leader_is_unknown_after_the_system_has_named_none() -> None:
-    reports = ((1.0, "n1"), (4.0, None), (6.0, "n2"))
+    reports = ((1.0, "n1"), (4.0, None), (6.0, "n2"), (8.0, None))
     pause = FaultSpan(1.0, 1.0, 9.0, frozenset({"n1"}), "n1", "pause of n1", False, True, reports)
     roles = RoleTimeline([], [pause], {"n1": "dc1", "n2": "dc1"})
     assert [roles.find_leader("n1", at) for at in (3, 5, 7)] == ["n1", None, "n2"]
+    assert roles.find_role("n1", 8.5) == "the deposed leader"
 
 
 @pytest.mark.parametrize(("odd", "element"), [("[1]", 2), ("[1, 3]", 2), ([1, 2], 3), (None, 1)])
