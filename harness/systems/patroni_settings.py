@@ -77,6 +77,7 @@ SEARCH_SPACE = SearchSpace(
         "an old primary was rewound": "running pg_rewind",
         "a standby became synchronous": "Assigning synchronous standby status",
     },
+    faster_time=False,  # most faster trials miss a time bound, and have to be repeated
     constant_skew=False,  # Patroni schedules its main loop by the wall clock
 )
 
