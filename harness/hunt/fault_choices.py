@@ -69,6 +69,8 @@ class TrialFaults:
     """Whether two nodes are out at once, so that the trial should have the largest cluster."""
     needs_load: bool = False
     """Whether the faults aim at races with requests in flight, which a low rate would miss."""
+    needs_backlog: bool = False
+    """Whether the faults aim at nodes that are busy with a queue of writes, which takes the highest load."""
 
     @property
     def nemesis(self) -> str:

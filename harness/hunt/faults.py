@@ -99,8 +99,8 @@ def draw_faults(
         draw.draw_syscall_faults: 5 if has_peers else 12,
         draw.draw_syscall_fault_after_operator_action: 3,
         # A system with slow failovers has time for few crashes, and often relies on a leader's lease.
-        draw.draw_crash_loop: 1 if is_slow else 7,
-        draw.draw_overlapping_leader_pauses: 7 if is_slow else 1,
+        draw.draw_crash_loop: 0 if is_slow else 7,
+        draw.draw_overlapping_leader_pauses: 8 if is_slow else 1,
         draw.draw_fault_after_log_event: 2,
         draw.draw_faults_at_election: 1,
         draw.draw_no_faults: 0 if needs_faults else 2,
@@ -285,13 +285,17 @@ class _FaultSampler(FaultChooser):
         """Draw kills at a sync, as fast as nodes can restart, under load.
 
         Each kill samples one state of a disk, and a race may spoil only one commit in a hundred.
+        A single node would be down most of the time, so the loop needs peers that keep up the load.
         """
-        if SYSCALL.name not in self._kinds:
+        if SYSCALL.name not in self._kinds or not self._has_peers:
             return None
-        names = [f"{SYSCALL.name}:{part}" for part in ("one", RUNNING, "kill", "sync")]
-        quiet = SHORT_QUIET[1] if self._has_peers else QUIET[2]
         return TrialFaults(
-            names, BRIEF[2], quiet, anomaly="lost write", turns=_CRASH_LOOP_FAULTS, needs_load=True
+            [f"{SYSCALL.name}:{part}" for part in ("one", RUNNING, "kill", "sync")],
+            BRIEF[2],
+            SHORT_QUIET[1],
+            anomaly="lost write",
+            turns=_CRASH_LOOP_FAULTS,
+            needs_backlog=True,
         )
 
     def draw_overlapping_leader_pauses(self) -> TrialFaults | None:

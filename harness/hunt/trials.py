@@ -221,6 +221,8 @@ def _draw_load_options(
     rate = workload.rate * factor
     if faults.needs_load:
         clients, rate = max(clients, size * max(_CLIENTS_PER_NODE)), max(rate, workload.rate * max(_RATES))
+    if faults.needs_backlog:
+        clients, rate = size * max(_HIGH_CLIENTS_PER_NODE), workload.rate * max(_HIGH_RATES)
     if faults.anomaly == "stale read":  # every node needs a reader and a writer, with requests in flight
         clients, rate = max(clients, 2 * size), max(rate, workload.rate)
     yield f"--concurrency={max(2, clients)}"

@@ -328,11 +328,11 @@ def test_fast_systems_get_crash_loops_and_slow_ones_overlapping_pauses():
     def count(fault_seconds):
         timed, given = replace_field(space, fault_seconds=fault_seconds), parse_options([], "hunt")
         drawn = [draw_faults(timed, given, 3, TrialStatistics(), Random(seed)) for seed in range(300)]
-        loops = sum("syscall:kill" in one.names and one.needs_load and one.turns >= 20 for one in drawn)
+        loops = sum("syscall:kill" in one.names and one.needs_backlog and one.turns >= 20 for one in drawn)
         return loops, sum(one.nemesis == "pause:successive" and one.duration >= 1 for one in drawn)
 
     (fast_loops, fast_pauses), (slow_loops, slow_pauses) = count(5.0), count(30.0)
-    assert fast_loops > 2 * slow_loops > 0
+    assert fast_loops > 15 and slow_loops == 0
     assert slow_pauses > 2 * fast_pauses > 0
 
 
