@@ -47,6 +47,8 @@ _SYSCALL_PARTS = ((), ("hold-kill",), ("hold-kill", "write"), ("sync", "rename")
 """The actions and calls to which a trial restricts `syscall`. Without "write", nodes run faster."""
 _HELD_PAUSES = 10
 _CRASH_LOOP_FAULTS = 30
+_BACKLOG_CHANCE = 2 / 3
+"""How often a crash loop has the highest load. Other bugs need a crash just after the last write."""
 _LONG_PARTITIONS = 4
 _OPENING_TRIALS = 4
 """A hunt on a system with slow failovers may get only a dozen trials. It begins with this many long
@@ -295,7 +297,8 @@ class _FaultSampler(FaultChooser):
             SHORT_QUIET[1],
             anomaly="lost write",
             turns=_CRASH_LOOP_FAULTS,
-            needs_backlog=True,
+            needs_load=True,
+            needs_backlog=self._random.random() < _BACKLOG_CHANCE,
         )
 
     def draw_overlapping_leader_pauses(self) -> TrialFaults | None:

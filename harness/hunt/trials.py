@@ -78,6 +78,8 @@ _DETECTORS: Mapping[Anomaly, frozenset[str]] = {
 """The workloads that show a single occurrence of an anomaly. For a lost write, they must keep a record of
 every acknowledged write. For a stale read, they must read often, also on a node where writes hang, and check
 the reads in real-time order."""
+_LIGHT_WRITERS = frozenset({"revisions"})
+"""The detectors of lost writes that mostly watch or pause, and so build up no backlog at any rate."""
 _NEED_TRUE_CLOCKS = frozenset({"agent", "leases", "model", "tokens"})
 """The workloads that check expiry times, which they cannot do under a clock fault."""
 _PROMISES_TESTED = {"revisions": 3}
@@ -185,6 +187,8 @@ def _draw_workload(
     A workload with a long time limit is drawn less often, so that it gets only its share of the hunt's time.
     """
     suitable = [name for name in space.workloads if faults.anomaly and name in _DETECTORS[faults.anomaly]]
+    if faults.needs_backlog:
+        suitable = [name for name in suitable if name not in _LIGHT_WRITERS] or suitable
     weights = {
         name: space.shares[name]
         * _PROMISES_TESTED.get(name, 1)

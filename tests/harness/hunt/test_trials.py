@@ -321,6 +321,15 @@ def test_the_first_stalls_aim_at_leases_and_later_ones_do_not():
     assert len({entry.workload for entry in entries}) > 2
 
 
+def test_most_crash_loops_have_many_steady_writers():
+    space, loop = build_trial_space(["--world=netns", "--system=etcd", "--nodes=3"], is_local=False), 0.88
+    space = replace_field(space, kinds={None: ["syscall"]})
+    drawn = [draw_trial(space, seed, style_quantile=loop) for seed in range(15)]
+    assert all("syscall:kill" in trial.nemesis for trial in drawn)
+    heavy = [trial.workload for trial in drawn if "--concurrency=24" in trial.options]
+    assert 7 < len(heavy) < 15 and set(heavy) == {"append", "set"}
+
+
 def test_fast_systems_get_crash_loops_and_slow_ones_overlapping_pauses():
     space = build_trial_space([*SIMULATED, "--workload=set"])
     space = replace_field(space, kinds={3: ["pause", "syscall"]}, allows_constant_skew=False)
@@ -328,7 +337,7 @@ def test_fast_systems_get_crash_loops_and_slow_ones_overlapping_pauses():
     def count(fault_seconds):
         timed, given = replace_field(space, fault_seconds=fault_seconds), parse_options([], "hunt")
         drawn = [draw_faults(timed, given, 3, TrialStatistics(), Random(seed)) for seed in range(300)]
-        loops = sum("syscall:kill" in one.names and one.needs_backlog and one.turns >= 20 for one in drawn)
+        loops = sum("syscall:kill" in one.names and one.needs_load and one.turns >= 20 for one in drawn)
         return loops, sum(one.nemesis == "pause:successive" and one.duration >= 1 for one in drawn)
 
     (fast_loops, fast_pauses), (slow_loops, slow_pauses) = count(5.0), count(30.0)
