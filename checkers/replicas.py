@@ -21,12 +21,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from itertools import combinations
 from typing import Any
 
 from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM
 from splitbrain.harness.faults.timeline import is_fault_operation
 from splitbrain.harness.history import COMPARE, History
+from splitbrain.harness.history.op import has_version_with_two_values
 from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Verdict
 
 _EVIDENCE_MAX = 5
@@ -123,14 +123,6 @@ def _build_lag_excuse_details(history: History, comparison: Mapping[str, Any]) -
     if not stuck.isdisjoint(comparison["nodes"]):
         return {EXCUSED_BY: list(NEEDS_QUORUM)}
     return {EXCUSED_BY: ["crash"]} if comparison.get("silent") else {}
-
-
-def has_version_with_two_values(copies: Mapping[str, Any]) -> bool:
-    """Return whether two nodes hold different values at the same version, which lag cannot explain."""
-    return any(
-        version and version == other_version and value != other_value
-        for (value, version), (other_value, other_version) in combinations(copies.values(), 2)
-    )
 
 
 def _describe_difference(key: str, nodes: Sequence[str], copies: Mapping[str, Any]) -> str:

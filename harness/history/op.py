@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from itertools import combinations
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple
 
@@ -63,6 +65,14 @@ class VersionedValue(NamedTuple):
 
     value: Any
     version: int
+
+
+def has_version_with_two_values(copies: Mapping[str, Any]) -> bool:
+    """Return whether two nodes hold different values at the same version, which lag cannot explain."""
+    return any(
+        version and version == other_version and value != other_value
+        for (value, version), (other_value, other_version) in combinations(copies.values(), 2)
+    )
 
 
 INVOKE, OK, FAIL, INFO, OPEN = range(5)

@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from splitbrain.checkers.replicas import has_version_with_two_values
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.history import VersionedValue
+from splitbrain.harness.history.op import has_version_with_two_values
 from splitbrain.harness.systems import Options, Replicated
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.worlds import Cluster

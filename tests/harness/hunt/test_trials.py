@@ -25,6 +25,7 @@ from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.nemesis import list_unsurvivable_fault_factories
+from tests.support.privileges import require_fuse, require_syscall_faults
 
 SIMULATED = ["--world=sim"]
 OWN = ["--world=memory", "--system=own_store:Store"]
@@ -312,8 +313,9 @@ def test_trials_with_many_crashes_prefer_the_crash_values(declare, monkeypatch):
 
 
 def test_the_first_stalls_aim_at_leases_and_later_ones_do_not():
+    require_fuse()
     space = build_trial_space(["--world=netns", "--system=etcd", "--nodes=3"], is_local=False)
-    space, stall, entries = replace_field(space, can_stall_disks=True), 0.6, []
+    stall, entries = 0.6, []
     for seed in range(6):
         entries.append(draw_trial(space, seed, "some", TrialStatistics(entries), stall))
     assert all("disk:stalled" in entry.nemesis for entry in entries)
@@ -322,6 +324,7 @@ def test_the_first_stalls_aim_at_leases_and_later_ones_do_not():
 
 
 def test_most_crash_loops_have_many_steady_writers():
+    require_syscall_faults()
     space, loop = build_trial_space(["--world=netns", "--system=etcd", "--nodes=3"], is_local=False), 0.88
     space = replace_field(space, kinds={None: ["syscall"]})
     drawn = [draw_trial(space, seed, style_quantile=loop) for seed in range(15)]
