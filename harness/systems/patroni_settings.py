@@ -58,8 +58,10 @@ _OF_POSTGRESQL = (
 
 SEARCH_SPACE = SearchSpace(
     settings=(
-        Setting("synchronous_mode", ("true", "strict")),
-        Setting("etcd", ("dedicated",)),
+        # Strict mode takes no writes while the standbys are out, so it has none to lose.
+        Setting("synchronous_mode", ("true", "strict"), crash_values=("true",)),
+        # With a member on each node, etcd loses its quorum when two nodes fail, and no failover happens.
+        Setting("etcd", ("dedicated",), crash_values=("dedicated",)),
         Setting("ttl", ("5",), optional=True),
         Setting("failsafe_mode", ("true",)),
         Setting("check_timeline", ("true",)),

@@ -30,7 +30,7 @@ class Setting:
     """The names of an optional setting in other versions. The hunt uses the first name that is accepted."""
     crash_values: Sequence[str] = ()
     """Those of `values` that trials prefer if they aim at lost writes: extremes that make the system commit
-    to disk in tiny steps, or very late."""
+    to disk in tiny steps or very late, and values with which it keeps taking writes while nodes fail."""
 
 
 @dataclass(frozen=True, slots=True)
