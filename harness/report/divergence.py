@@ -21,6 +21,8 @@ from splitbrain.harness.store import Results
 from splitbrain.harness.verdict import Evidence, Verdict
 
 _UPDATES = ("write", "cas", "add", "txn")
+_ELEMENTS_SHOWN = 4
+_COMMON_CHARACTERS_SHOWN = 20
 _STALE_READ, _DIVERGED_READ = "Stale read", "Read from a diverged replica"
 
 
@@ -145,17 +147,18 @@ def _list_written_values(invocation: Op) -> list[tuple[Any, Any]]:
     return [(key, value[-1] if invocation.f == "cas" and isinstance(value, list) else value)]
 
 
-def _list_first_differing_elements(values: Sequence[Any]) -> list[int]:
-    """Return the elements at the first position where lists differ, or [] unless all `values` are lists.
-
-    A list may be JSON text, and a missing one counts as empty.
-    """
+def _parse_lists(values: Sequence[Any]) -> list[list[int]]:
+    """Return `values` as lists, or [] unless all are. A list may be JSON text, and a missing one is empty."""
     try:
         parsed = [msgspec.json.decode(one) if isinstance(one, str) else one for one in values]
-        lists = msgspec.convert([[] if one is None else one for one in parsed], list[list[int]])
+        return msgspec.convert([[] if one is None else one for one in parsed], list[list[int]])
     except (ValueError, RecursionError, msgspec.DecodeError):
         return []
-    differing = next((column for column in zip_longest(*lists) if len(set(column)) > 1), ())
+
+
+def _list_first_differing_elements(values: Sequence[Any]) -> list[int]:
+    """Return the elements at the first position where lists differ, or [] unless all `values` are lists."""
+    differing = next((column for column in zip_longest(*_parse_lists(values)) if len(set(column)) > 1), ())
     return [element for element in differing if element is not None]
 
 
@@ -185,7 +188,7 @@ def _build_divergence_for_key(key: str, copies: Mapping[str, Any], writes: _Writ
         key=key,
         odd_nodes=tuple(node for group in others for node in group) if has_largest else (),
         text=", but ".join(
-            f"{_format_replica_value(*copies[group[0]])} on {format_nodes(group)}"
+            f"{_format_replica_value(*copies[group[0]], among=values)} on {format_nodes(group)}"
             for group in (*others, largest)
         ),
         write=write,
@@ -193,5 +196,23 @@ def _build_divergence_for_key(key: str, copies: Mapping[str, Any], writes: _Writ
     )
 
 
-def _format_replica_value(value: Any, version: int) -> str:
-    return "missing" if value is None else format_value(value) + f" (version {version})" * bool(version)
+def _format_replica_value(value: Any, version: int, *, among: Sequence[Any]) -> str:
+    """Format one of the copies `among`. A long common start is left out, so that the difference shows."""
+    if value is None:
+        return "missing"
+    present = [one for one in among if one is not None]
+    text = format_value(value)
+    if lists := _parse_lists(present):
+        if (start := _count_common_items(lists) - 1) > 0:
+            rest = lists[present.index(value)][start:]
+            shown = ", ".join(map(str, rest[:_ELEMENTS_SHOWN])) + ", …" * (len(rest) > _ELEMENTS_SHOWN)
+            text = f"[…, {shown}]"
+    elif all(isinstance(one, str) for one in present):
+        start = _count_common_items(present) - _COMMON_CHARACTERS_SHOWN
+        text = format_value("…" + value[start:]) if start > 0 else text
+    return text + f" (version {version})" * bool(version)
+
+
+def _count_common_items(copies: Sequence[Sequence[Any]]) -> int:
+    """Return the length of the copies' common start, or 0 if they are all equal."""
+    return next((index for index, column in enumerate(zip_longest(*copies)) if len(set(column)) > 1), 0)

@@ -228,24 +228,28 @@ class _FindingExplainer:
 
     def _group_faults(self, finding: Finding, faults_on_nodes: Sequence[FaultSpan]) -> list[_FaultGroup]:
         """Return the faults on the finding's nodes, on the leader and elsewhere, the nearest first."""
-        at, where = finding.at, format_nodes(finding.nodes) or "any node"
+        at, where = finding.at, format_nodes(finding.nodes) or "the cluster"
         groups: list[_FaultGroup] = []
 
         def add_group(
-            spans: Sequence[FaultSpan], place: str, if_over: str = "The last fault before it"
+            spans: Sequence[FaultSpan], place: str, if_inactive: str = "The last fault before it"
         ) -> None:
             if spans:
-                title = f"{'In effect' if spans[0].is_active(at) else if_over} {place}"
+                state = "In effect" if any(one.begin <= at for one in spans) else "Starting"
+                title = f"{state if spans[0].is_active(at) else if_inactive} {place}"
                 groups.append(_FaultGroup(spans[0].compute_distance_seconds(at), title, spans))
 
-        # A fault that cuts off another node touches this one too, but is not a fault "on" it.
-        around = [one for one in faults_on_nodes if finding.nodes and one.hit_nodes.isdisjoint(finding.nodes)]
-        add_group([one for one in faults_on_nodes if one not in around], f"on {where}")
-        add_group(around, f"around {where}")
+        def is_around(span: FaultSpan) -> bool:
+            # A fault that cuts off another node touches this one too, but is not a fault "on" it.
+            return bool(finding.nodes) and span.hit_nodes.isdisjoint(finding.nodes)
+
+        add_group([one for one in faults_on_nodes if not is_around(one)], f"on {where}")
+        add_group([one for one in faults_on_nodes if is_around(one)], f"around {where}")
         if (later := self._select_faults_in_window(finding)) and finding.is_loss:
             groups.append(_FaultGroup(0.0, "Before it was found missing", later))  # the loss may be as late
-        elif later:
-            groups.append(_FaultGroup(later[0].compute_distance_seconds(at), f"Afterwards on {where}", later))
+        else:
+            direct = [one for one in later if not is_around(one)]
+            add_group(direct or later, f"{'on' if direct else 'around'} {where}", "Afterwards")
         may_forward = finding.client_node and self._roles.find_role(finding.client_node, at) != DEPOSED
         leader = self._roles.find_leader(finding.client_node, at) if may_forward else None
         on_leader = _select_most_recent_spans([one for one in self._faults if leader in one.hit_nodes], at)
@@ -336,14 +340,16 @@ class _FindingExplainer:
         return "; ".join(self._describe_span(one, at) for one in spans[:_FAULTS_MAX]) + more
 
     def _describe_span(self, span: FaultSpan, at: float) -> str:
+        event = f"the event at {format_seconds(at)}"
         if span.requested <= at < span.begin:
-            order = "was just being injected"
+            order = f"was requested {format_duration(at - span.requested)} before {event}, "
+            order += "and may already have taken effect"
         elif span.begin > at:
-            order = f"began {format_duration(span.begin - at)} later"
+            order = f"began {format_duration(span.begin - at)} after {event}"
         elif span.end < at:
-            order = f"ended {format_duration(at - span.end)} earlier"
+            order = f"ended {format_duration(at - span.end)} before {event}"
         else:
-            order = f"began {format_duration(at - span.begin)} earlier"
+            order = f"began {format_duration(at - span.begin)} before {event}"
         role = self._roles.find_victim_role(span)
         later_role = self._roles.find_role(span.victim or "", min(span.end, at)) if at >= span.begin else ""
         if role == LEADER and later_role not in ("", LEADER):

@@ -89,7 +89,7 @@ def test_the_node_of_a_routing_client_is_not_said_to_answer(story: Story) -> Non
     assert "the system answered “read 1” on key r1 for a client on n2" in event
     assert nodes.startswith("The client talked to: not known")
     assert "The last node to become the primary: n1 (before the workload began)." in nodes
-    assert fault.startswith("The last fault before it on any node: pause of n1")
+    assert fault.startswith("The last fault before it on the cluster: pause of n1")
 
 
 @pytest.mark.parametrize(("term", "is_reused"), [(1, True), (2, True), (3, False)])
@@ -267,6 +267,23 @@ def test_diverged_lists_are_dated_by_their_first_differing_element(story: Story,
     first = story.explain(Replicas())[0]
     assert f"The first element that differs, {element}," in first
     assert first.endswith(f"via n1 at {element}.000 s.")
+
+
+@pytest.mark.parametrize(
+    ("usual", "odd"),
+    [
+        ([*range(50), 777, *range(9)], [*range(50), 888]),
+        (str([*range(50), 777]), str([*range(50), 888])),
+        ("x" * 99 + "777", "x" * 99 + "888"),
+    ],
+    ids=["lists", "JSON", "text"],
+)
+def test_long_copies_are_shown_where_they_differ(story: Story, usual, odd) -> None:
+    story.call(1, "n1", "write", 1, key="t4")
+    story.compare(t4={"n1": [usual, 9], "n2": [usual, 9], "n3": [odd, 9]})
+    on_odd_node, _, on_others = story.explain(Replicas())[0].partition(" on n3, but ")
+    assert "888" in on_odd_node
+    assert "777" in on_others
 
 
 @pytest.mark.parametrize(("node", "fault"), [("n3", "kill"), ("n2", "pause")])

@@ -44,7 +44,8 @@ def test_lost_writes_are_grouped_by_node_role_and_time(story: Story) -> None:
         "It was found missing via n1 at 9.000 s.",
         "The client talked to: n2 (the deposed leader). Leader at 4.125 s: n1. Hit by the nearest fault: n2.",
         "In effect on n2: partition of n2 from n1 n3 (n2 was the leader, and was deposed meanwhile), "
-        "from 3.000 s to 6.000 s, which began 1.12 s earlier.",
+        "from 3.000 s to 6.000 s, which began 1.12 s "
+        "before the event at 4.125 s.",
         "All 32 lost writes were acknowledged via n2 (the deposed leader), between 4.125 s and 4.900 s. "
         "Each time, n1 was the leader.",
     ]
@@ -102,7 +103,8 @@ def test_a_loss_names_the_fault_between_the_last_sighting_and_the_first_miss(sto
     first, _, *context = story.explain(SetFull())
     assert first.endswith("It was still read via n2 at 4.000 s, and was found missing via n3 at 7.000 s.")
     assert context == [
-        "Before it was found missing: kill of n1 n2 n3, from 5.000 s to 6.000 s, which began 4.00 s later.",
+        "Before it was found missing: kill of n1 n2 n3, from 5.000 s to 6.000 s, which began 4.00 s "
+        "after the event at 1.000 s.",
         "No fault had touched n1 by 1.000 s.",
     ]
 
@@ -116,7 +118,8 @@ def test_a_fault_on_another_node_is_not_attributed_to_this_one(story: Story) -> 
         "(process 14, begun at 4.998 s).",
         "The client talked to: n2 (it may only have forwarded the request). Leader at 5.000 s: not known. "
         "Hit by the nearest fault: n3.",
-        "In effect elsewhere: pause of n3, from 3.000 s to 6.000 s, which began 2.00 s earlier.",
+        "In effect elsewhere: pause of n3, from 3.000 s to 6.000 s, which began 2.00 s "
+        "before the event at 5.000 s.",
         "No fault had touched n2 by 5.000 s.",
     ]
 
@@ -137,7 +140,10 @@ def test_the_first_of_many_violations_is_found_although_worse_ones_fill_the_evid
 def test_a_fault_that_was_being_injected_is_not_denied(story: Story) -> None:
     story.inject("pause", 5.0005, 6, nodes=["n2"])
     story.read_stale_value(5, "n2")
-    assert story.explain()[2].endswith("which was just being injected.")
+    assert story.explain()[2] == (
+        "Starting on n2: pause of n2, from 5.000 s to 6.000 s, which was requested 500 µs before the event "
+        "at 5.000 s, and may already have taken effect."
+    )
 
 
 def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(story: Story) -> None:
@@ -147,9 +153,11 @@ def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(
     story.read_stale_value(5, "n2")
     assert story.explain()[2:] == [
         "The last fault before it on n2: gremlin fault on n2, from 3.000 s to 4.000 s, "
-        "which ended 1.00 s earlier.",
+        "which ended 1.00 s "
+        "before the event at 5.000 s.",
         "Operator action at the same time: maintenance (defragmentation) on n2, from 2.000 s to 3.500 s, "
-        "which ended 1.50 s earlier.",
+        "which ended 1.50 s "
+        "before the event at 5.000 s.",
     ]
 
 
@@ -180,7 +188,8 @@ def test_a_fault_at_a_system_call_begins_when_it_fires(story: Story) -> None:
     story.read_stale_value(5, "n2")
     assert story.explain()[2] == (
         "In effect on n2: syscall fault (kill at write 2 of wal/#.log) on n2, fired at 4.500 s, "
-        "from 4.500 s to 6.000 s, which began 500 ms earlier."
+        "from 4.500 s to 6.000 s, which began 500 ms "
+        "before the event at 5.000 s."
     )
 
 
@@ -274,7 +283,8 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
         "at the end, key r2 is missing on n3, but "
         "5 (version 6) on n1 n2. The newest of these values is from “write 5” on key r2, acknowledged via n1 "
         "at 8.000 s. 2 keys differ, and this write is the oldest known among them.",
-        "Afterwards on n3: kill of n3, from 8.010 s to 8.500 s, which began 10.0 ms later.",
+        "Afterwards on n3: kill of n3, from 8.010 s to 8.500 s, which began 10.0 ms "
+        "after the event at 8.000 s.",
         "No fault had touched n3 by 8.000 s.",
     ]
     headline, _, why = formatting.build_headline(run_files.load(story.directory).results)
@@ -306,7 +316,8 @@ def test_a_crash_is_explained_and_a_valid_run_is_not(story: Story) -> None:
     assert story.explain(problems=[crash]) == [
         "First wrong event: At 3.250 s, n2 exited by itself.",
         "The last fault before it on n2: power cut of n2, from 2.000 s to 3.000 s, "
-        "which ended 250 ms earlier.",
+        "which ended 250 ms "
+        "before the event at 3.250 s.",
     ]
 
 
