@@ -18,19 +18,16 @@ the call fail with EINTR. After that, only SIGKILL ends the wait.
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
-import select
 import signal
 import socket
-import struct
 import threading
 import time
 import traceback
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds import seccomp
@@ -44,6 +41,7 @@ from splitbrain.harness.worlds.file_calls import (
     classify_file,
 )
 from splitbrain.harness.worlds.node import descriptors
+from splitbrain.harness.worlds.node.notifications import Allowance, Listener, Notification
 
 
 class _SyscallSignature(NamedTuple):
@@ -72,13 +70,6 @@ _SYSCALLS = {
 _SOCKET_WRITES = ("write", "writev")
 _OPENAT = 257
 
-_RECEIVE, _SEND, _IS_VALID, _SET_FLAGS = 0xC0502100, 0xC0182101, 0x40082102, 0x40082104
-_CONTINUE, _SYNC_WAKE_UP = 1, 1
-_NOTIFICATION, _RESPONSE = struct.Struct("QI4xi12x6Q"), struct.Struct("QqiI")
-_EMPTY_NOTIFICATION = bytes(_NOTIFICATION.size)
-_ID, _CALL_SITE = slice(0, 8), slice(8, 36)
-"""Parts of a notification. A call site has the thread, the call's number and address, and the descriptor."""
-_PROCEED_AFTER_ID = _RESPONSE.pack(0, 0, 0, _CONTINUE)[_ID.stop :]
 _AT_FDCWD = -100 & 0xFFFFFFFF
 _PATH_BYTES_MAX = 4096
 _STDERR = 2
@@ -130,27 +121,21 @@ def _assemble_filter(calls: Collection[str], *, has_high_descriptors: bool = Fal
 
 @dataclass(frozen=True, slots=True)
 class _BlockedSyscall:
-    listener: int
-    notification: int
+    listener: Listener
+    notification: Notification
     since: float
     fault: SyscallFault
-
-
-@dataclass(slots=True)
-class _CachedLookup:
-    counts: list[int]
-    hits_left: int = _CACHE_HITS_MAX
 
 
 class SyscallSupervisor:
     """Intercepts a node's system calls on files through seccomp, counts them, and injects a fault into one.
 
-    It runs its own thread, and has at most one armed fault. Only a node's init process may create it, because
+    It runs its own threads, and has at most one armed fault. Only a node's init may create it, because
     it kills the node by signalling every other process of the pid namespace.
     """
 
     def __init__(self, directory: str, calls: Collection[str]) -> None:
-        """Start the thread that handles the system calls `calls`, such as "sync", on files under `directory`.
+        """Start to handle the system calls `calls`, such as "sync", on files under `directory`.
 
         The path `directory` must not contain symlinks.
         """
@@ -172,10 +157,10 @@ class SyscallSupervisor:
         self._counts: dict[tuple[Call, str], list[int]] = {}
         """The number of calls during start-ups and outside them."""
         self._has_high_descriptors = False
-        self._lookups: dict[bytes, _CachedLookup] = {}
-        """The cache, by call site. The thread reads it and counts its hits without the lock."""
+        self._lookups: dict[bytes, Allowance] = {}
+        """The cache, by call site. The threads read it and count its hits without the lock."""
         os.register_at_fork(after_in_child=self._install_filter)
-        threading.Thread(target=self._serve, daemon=True).start()
+        self._start_thread(self._accept_listeners)
 
     # --- For the init's main thread
 
@@ -245,7 +230,7 @@ class SyscallSupervisor:
 
     @contextmanager
     def suspend_opens(self) -> Iterator[None]:
-        """Wait for any file that the thread is opening for the node, and open no other during the block."""
+        """Wait for any file that a thread is opening for the node, and open no other during the block."""
         with self._lock:
             yield
 
@@ -263,78 +248,56 @@ class SyscallSupervisor:
             with suppress(ProcessLookupError):
                 os.kill(-1, signal.SIGKILL)
 
-    # --- The thread
+    # --- The threads
 
-    def _serve(self) -> None:
-        try:
-            poll = select.poll()
-            poll.register(self._from_children, select.POLLIN)
-            while True:
-                self._handle_events(poll)
-        except BaseException:
-            # Without answers the node would hang, and the system under test would get the blame.
-            traceback.print_exc()
-            self.kill_processes_before_exit()
-            os._exit(1)
-
-    def _handle_events(self, poll: select.poll) -> None:
-        timeout_ms = None
-        if (held := self._held) is not None:
-            timeout_ms = (held.since + held.fault.hold - time.monotonic()) * 1000
-            if timeout_ms <= 0:
-                self.release_held_call_or_kill_node()
-                return
-        for fd, events in poll.poll(timeout_ms):
-            if fd == self._from_children.fileno():
-                poll.register(self._receive_seccomp_listener_fd(), select.POLLIN)
-            elif events & select.POLLIN:
-                self._handle_notifications(poll, fd)
-            elif events & select.POLLHUP:  # the last process with this filter is gone
-                with self._lock:
-                    if self._held is not None and self._held.listener == fd:
-                        self._release_held_call()
-                poll.unregister(fd)
-                os.close(fd)
-
-    def _receive_seccomp_listener_fd(self) -> int:
-        _, [(_, _, data)], _, _ = self._from_children.recvmsg(1, socket.CMSG_LEN(4), socket.MSG_CMSG_CLOEXEC)
-        listener: int = struct.unpack("i", data)[0]
-        with suppress(OSError):  # Linux 6.6 can switch between caller and listener on one core
-            fcntl.ioctl(listener, _SET_FLAGS, _SYNC_WAKE_UP)
-        return listener
-
-    def _handle_notifications(self, poll: select.poll, listener: int) -> None:
-        """Handle the pending notification, and further ones for as long as they hit the cache.
-
-        This loop runs for nearly every call, with cold processor caches, so it does as little as it can.
-        """
-        only_this_listener = [(listener, select.POLLIN)]
-        while True:
+    def _start_thread(self, serve: Callable[[], None]) -> None:
+        def run() -> None:
             try:
-                received = fcntl.ioctl(listener, _RECEIVE, _EMPTY_NOTIFICATION)
-            except (FileNotFoundError, InterruptedError):  # a signal interrupted the caller, or this thread
-                return
-            cached = self._lookups.get(received[_CALL_SITE])
-            if cached is None or not cached.hits_left:
-                self._handle_uncached_notification(listener, received)
-                return
-            cached.hits_left -= 1
-            cached.counts[1] += 1
-            _send_packed_response(listener, received[_ID] + _PROCEED_AFTER_ID)
-            if self._held is not None or poll.poll() != only_this_listener:
-                return
+                serve()
+            except BaseException:
+                # Without answers the node would hang, and the system under test would get the blame.
+                traceback.print_exc()
+                self.kill_processes_before_exit()
+                os._exit(1)
 
-    def _handle_uncached_notification(self, listener: int, received: bytes) -> None:
-        notification, thread, number, *arguments = _NOTIFICATION.unpack(received)
+        threading.Thread(target=run, daemon=True).start()
+
+    def _accept_listeners(self) -> None:
+        """Serve each start's filter in its own thread, which is cheaper than polling before every call."""
+        while True:
+            self._start_thread(partial(self._serve_listener, Listener.accept(self._from_children)))
+
+    def _serve_listener(self, listener: Listener) -> None:
+        with suppress(EOFError):
+            while True:
+                if notification := listener.receive(self._lookups, self._release_held_call_if_due()):
+                    self._handle_notification(listener, notification)
+        with self._lock:
+            if self._held is not None and self._held.listener is listener:
+                self._release_held_call()
+        listener.close()
+
+    def _release_held_call_if_due(self) -> float | None:
+        """Release a held call whose time is up. Return the seconds left if a call is still held."""
+        with self._lock:
+            if (held := self._held) is None:
+                return None
+            if (seconds := held.since + held.fault.hold - time.monotonic()) > 0:
+                return seconds
+            self._release_held_call()
+            return None
+
+    def _handle_notification(self, listener: Listener, notification: Notification) -> None:
+        _, thread, number, arguments, site = notification
         if number == _OPENAT:
             with self._lock:
                 self._lookups.clear()
-                self._handle_open(listener, notification, thread, arguments)
+                self._handle_open(listener, notification)
             return
         syscall = _SYSCALLS[number]
         path = self._resolve_syscall_path(thread, syscall, arguments)
         if path is None:
-            _send_seccomp_response(listener, notification)
+            listener.respond(notification)
             return
         with self._lock:
             file = _classify_file(path)
@@ -342,9 +305,9 @@ class SyscallSupervisor:
             if syscall.call == "rename":
                 self._lookups.clear()
             elif self._has_high_descriptors and arguments[0] >= descriptors.FIRST_HIGH:
-                self._cache_lookup(received[_CALL_SITE], syscall.call, file)
+                self._cache_lookup(site, syscall.call, file)
             if fault is None:
-                _send_seccomp_response(listener, notification)
+                listener.respond(notification)
                 return
             now = time.monotonic()
             self._outcome = {"syscall": syscall.name, "path": path, "after": round(now - self._armed_at, 6)}
@@ -353,7 +316,7 @@ class SyscallSupervisor:
             elif fault.action == "kill":
                 self._kill_node()
             else:
-                _send_seccomp_response(listener, notification, getattr(errno, fault.action))
+                listener.respond(notification, getattr(errno, fault.action))
 
     def _cache_lookup(self, site: bytes, call: Call, file: str) -> None:
         counts = self._counts.get((call, file))
@@ -361,10 +324,11 @@ class SyscallSupervisor:
         if counts is not None and has_started and (self._fault is None or self._fault.call != call):
             if len(self._lookups) >= _CACHE_SIZE_MAX:
                 self._lookups.clear()
-            self._lookups[site] = _CachedLookup(counts)
+            self._lookups[site] = Allowance(_CACHE_HITS_MAX, counts)
 
-    def _handle_open(self, listener: int, notification: int, thread: int, arguments: Sequence[int]) -> None:
+    def _handle_open(self, listener: Listener, notification: Notification) -> None:
         """Respond to an `openat`: with a high descriptor for a data file, or else by letting it proceed."""
+        thread, arguments = notification.thread, notification.arguments
         flags, mode = arguments[2] & 0x7FFFFFFF, arguments[3] & 0o7777
         own = number = None
         with suppress(OSError, OverflowError):
@@ -372,19 +336,19 @@ class SyscallSupervisor:
             is_data = not flags & os.O_PATH and os.path.realpath(path).startswith(self._prefix)
             if is_data and (os.path.isfile(path) or not os.path.exists(path)):  # opening a FIFO may block
                 number = descriptors.choose_high_descriptor(thread)
-                if _is_syscall_still_blocked(listener, notification):
+                if listener.is_waiting(notification):
                     self._has_missed_file |= number is None
                     own = None if number is None else os.open(path, flags, mode)
         if own is None or number is None:
-            _send_seccomp_response(listener, notification)
+            listener.respond(notification)
             return
         try:
-            result = descriptors.move_descriptor(listener, notification, own, number, flags)
+            result = descriptors.move_descriptor(listener.fd, notification.id, own, number, flags)
         except OSError as error:
-            _send_seccomp_response(listener, notification, error.errno or errno.EMFILE)
+            listener.respond(notification, error.errno or errno.EMFILE)
         else:
             self._has_missed_file |= result != number
-            _send_seccomp_response(listener, notification, result=result)
+            listener.respond(notification, result=result)
 
     def _resolve_syscall_path(
         self, thread: int, syscall: _SyscallSignature, arguments: Sequence[int]
@@ -432,8 +396,8 @@ class SyscallSupervisor:
         assert self._outcome is not None
         self._outcome["held"] = round(time.monotonic() - held.since, 6)
         if held.fault.action == "hold":
-            _send_seccomp_response(held.listener, held.notification)
-        elif _is_syscall_still_blocked(held.listener, held.notification):
+            held.listener.respond(held.notification)
+        elif held.listener.is_waiting(held.notification):
             self._kill_node()
 
     def _kill_node(self) -> None:
@@ -441,33 +405,6 @@ class SyscallSupervisor:
         self._has_killed = self._outcome["killed"] = True
         with suppress(ProcessLookupError):  # the processes have just exited
             os.kill(-1, signal.SIGKILL)
-
-
-def _send_seccomp_response(
-    listener: int, notification: int, error: int = 0, result: int | None = None
-) -> None:
-    """Make a waiting system call fail with the errno `error`, or return `result`, or else proceed."""
-    response = _RESPONSE.pack(notification, result or 0, -error, _CONTINUE * (not error and result is None))
-    _send_packed_response(listener, response)
-
-
-def _send_packed_response(listener: int, response: bytes) -> None:
-    while True:
-        try:
-            fcntl.ioctl(listener, _SEND, response)
-        except InterruptedError:
-            continue
-        except FileNotFoundError:  # the caller was killed
-            pass
-        return
-
-
-def _is_syscall_still_blocked(listener: int, notification: int) -> bool:
-    try:
-        fcntl.ioctl(listener, _IS_VALID, struct.pack("Q", notification))
-    except FileNotFoundError:
-        return False
-    return True
 
 
 def _get_proc_link(thread: int, descriptor: int) -> bytes:
