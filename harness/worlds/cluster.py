@@ -239,7 +239,7 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
     async def read_clock(self, node: str) -> float | None:
         """Return how many seconds the wall clock of the node's process is ahead of the harness's.
 
-        Returns None if the process is not running or is paused.
+        Returns None if the process is not running, is paused, or has a fault that holds a system call.
         """
         ...
 

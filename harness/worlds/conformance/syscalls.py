@@ -128,6 +128,18 @@ async def the_clock_of_a_node_with_a_syscall_fault_can_be_skewed(probes: ProbeCl
     assert skewed - right > 900
 
 
+@check("write trap", "clock reading")
+async def reading_the_clock_does_not_end_a_hold(probes: ProbeClient) -> None:
+    async with _start_blocked_append(
+        probes, SyscallFault("write", "kept", 1, "hold", _ENDLESS_SECONDS)
+    ) as response:
+        await probes.cluster.read_clock("n1")
+        done, _ = await asyncio.wait([response], timeout=suite.SILENCE_SECONDS)
+        assert not done, "the write must still be held"
+        await _get_cluster(probes).disarm_syscall_fault("n1")
+        assert await response is None
+
+
 def _get_cluster(probes: ProbeClient) -> SyscallFaultCluster:
     assert isinstance(probes.cluster, SyscallFaultCluster)
     return probes.cluster

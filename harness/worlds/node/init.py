@@ -204,7 +204,7 @@ class _InitProcess:
 
     def handle_request(self, request: dict[str, Any], fds: list[int]) -> object:
         """Execute a request, and return its result, if it has one."""
-        if self._syscalls is not None and request["op"] in ("pause", "clock", "time"):
+        if self._syscalls is not None and request["op"] in ("pause", "clock"):
             self._syscalls.release_held_call_or_kill_node()
         # Reap first, so that earlier exits are not attributed to this request.
         self.reap_children()
@@ -243,6 +243,8 @@ class _InitProcess:
                 self._set_clock_speed(ClusterTimeScale(**request["speed"]))
             case "host time":
                 return time.time_ns()
+            case "time" if self._syscalls is not None and self._syscalls.may_hold_call:
+                return None  # a held thread cannot be traced, and a reading must not end the hold
             case "time":
                 main = self._find_pid(request["id"])
                 return (

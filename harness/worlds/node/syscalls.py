@@ -69,6 +69,7 @@ _SYSCALLS = {
 """The calls that can be watched, by their number on x86-64."""
 _SOCKET_WRITES = ("write", "writev")
 _OPENAT = 257
+_HOLDS = ("hold", "hold-kill")
 
 _AT_FDCWD = -100 & 0xFFFFFFFF
 _PATH_BYTES_MAX = 4096
@@ -195,6 +196,12 @@ class SyscallSupervisor:
         with self._lock:
             return self._has_killed
 
+    @property
+    def may_hold_call(self) -> bool:
+        """Whether a call is held, or the armed fault will hold one."""
+        with self._lock:
+            return self._held is not None or (self._fault is not None and self._fault.action in _HOLDS)
+
     def reset_node_killed_flag(self) -> None:
         with self._lock:
             self._has_killed = False
@@ -311,7 +318,7 @@ class SyscallSupervisor:
                 return
             now = time.monotonic()
             self._outcome = {"syscall": syscall.name, "path": path, "after": round(now - self._armed_at, 6)}
-            if fault.action in ("hold", "hold-kill"):
+            if fault.action in _HOLDS:
                 self._held = _BlockedSyscall(listener, notification, now, fault)
             elif fault.action == "kill":
                 self._kill_node()
