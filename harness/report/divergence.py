@@ -203,16 +203,21 @@ def _format_replica_value(value: Any, version: int, *, among: Sequence[Any]) -> 
     present = [one for one in among if one is not None]
     text = format_value(value)
     if lists := _parse_lists(present):
-        if (start := _count_common_items(lists) - 1) > 0:
-            rest = lists[present.index(value)][start:]
+        own = lists[present.index(value)]
+        if (start := _count_common_items(own, lists) - 1) > 0:
+            rest = own[start:]
             shown = ", ".join(map(str, rest[:_ELEMENTS_SHOWN])) + ", …" * (len(rest) > _ELEMENTS_SHOWN)
             text = f"[…, {shown}]"
     elif all(isinstance(one, str) for one in present):
-        start = _count_common_items(present) - _COMMON_CHARACTERS_SHOWN
+        start = _count_common_items(value, present) - _COMMON_CHARACTERS_SHOWN
         text = format_value("…" + value[start:]) if start > 0 else text
     return text + f" (version {version})" * bool(version)
 
 
-def _count_common_items(copies: Sequence[Sequence[Any]]) -> int:
-    """Return the length of the copies' common start, or 0 if they are all equal."""
-    return next((index for index, column in enumerate(zip_longest(*copies)) if len(set(column)) > 1), 0)
+def _count_common_items(own: Sequence[Any], copies: Sequence[Sequence[Any]]) -> int:
+    """Return the length of the longest start that `own` shares with any unequal one of `copies`."""
+    lengths = (
+        next((index for index, (left, right) in enumerate(zip_longest(own, other)) if left != right), 0)
+        for other in copies
+    )
+    return max(lengths)

@@ -286,6 +286,13 @@ def test_long_copies_are_shown_where_they_differ(story: Story, usual, odd) -> No
     assert "777" in on_others
 
 
+def test_a_lagging_copy_does_not_hide_where_two_others_differ(story: Story) -> None:
+    story.call(1, "n1", "write", 1, key="t4")
+    story.compare(t4={"n1": [[*range(50), 777], 9], "n2": [[0, 1], 2], "n3": [[*range(50), 888], 9]})
+    first = story.explain(Replicas())[0]
+    assert "[…, 49, 777]" in first and "[…, 49, 888]" in first
+
+
 @pytest.mark.parametrize(("node", "fault"), [("n3", "kill"), ("n2", "pause")])
 def test_a_divergence_is_dated_by_an_earlier_contradiction_of_its_node(story: Story, node, fault) -> None:
     story.inject("kill", 1, 2, nodes=["n3"])
