@@ -159,7 +159,7 @@ def _load_script_with_variants(options: argparse.Namespace, path: Path) -> list[
         scenario.check_trust(script, path)
     recorded = candidates.get_script(script)
     _choose_symptom(options.symptom, [recorded.symptom], path)
-    script = msgspec.structs.replace(script, script=FaultScript(recorded.symptom, recorded.steps))
+    script = msgspec.structs.replace(script, script=msgspec.structs.replace(recorded, runs=0, failures=0))
     _require_dependencies(script)
     return [script, *chain.from_iterable(candidates.list_script_variants(script).values())]
 
@@ -198,7 +198,10 @@ def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path)
         raise BrokenScenario(
             f"{directory / 'history.jsonl'}: a fault has an unknown form ({error})"
         ) from error
-    whole = msgspec.structs.replace(base, script=FaultScript(symptom, [one.step for one in recorded]))
+    background, recorded = script_extraction.split_off_constant_faults(recorded, record.nemesis)
+    base = msgspec.structs.replace(base, script=FaultScript(symptom, background=background))
+    steps = [one.step for one in recorded]
+    whole = msgspec.structs.replace(base, script=FaultScript(symptom, steps, background=background))
     scenario.validate(whole, directory)
     if not options.trust:
         scenario.check_trust(whole, directory / "test.json")

@@ -24,7 +24,7 @@ from splitbrain.harness.simulation.fault_script import RecordedStep, ScriptStep,
 from splitbrain.harness.store import FAILED, Results
 from splitbrain.harness.store.signatures import CRASHED, list_failure_signatures, list_verdict_anomaly_names
 from splitbrain.nemesis.moments import ELECTION, LOG, parse_moment_option
-from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER
+from splitbrain.nemesis.schedule import CONSTANT, LEADER, NEXT_LEADER
 
 _RECORDED = OBSERVED | {
     *("target", "note", "moment", "waited", "missed", "deposed"),
@@ -87,7 +87,7 @@ def extract_fault_script_steps(history: History, moment: str = "") -> list[Recor
         if not fault.kind_definition.operator_action and not has_fault_taken_effect(fault.value)
     }
     recorded: list[RecordedStep] = []
-    active: set[str] = set()
+    active: dict[str, list[str]] = {}  # the victims of each kind of fault
     previous_ns = 0
     watch: tuple[int, str | None] | None = None  # when the wait for a line began, and who logged it
     for begun, completed in history.nemesis:
@@ -99,17 +99,39 @@ def extract_fault_script_steps(history: History, moment: str = "") -> list[Recor
             continue
         at_ns = get_effect_time_ns(begun, completed)
         if is_fault_start(begun.f) and at_ns not in unsprung and _has_fault_target(value):
-            active.add(kind)
             step = _build_fault_start_step(begun, completed, previous_ns, watch, jitter)
-            step = _copy_step_with_leader(step, value, _find_leader(leaders, completed.time / 1e9))
+            observed = _find_leader(leaders, completed.time / 1e9)
+            step = _copy_step_with_leader(step, value, observed, active.get(kind, ()))
+            active[kind] = step.victims
         elif is_fault_operation(begun.f) and not is_fault_start(begun.f) and kind in active:
-            active.remove(kind)
+            del active[kind]
             step = ScriptStep(round_seconds((begun.time - previous_ns) / 1e9), begun.f)
         else:
             continue
         recorded.append(RecordedStep(at_ns / 1e9, step))
         previous_ns, watch = completed.time, None
     return recorded
+
+
+def split_off_constant_faults(
+    recorded: Sequence[RecordedStep], nemesis: str
+) -> tuple[list[ScriptStep], list[RecordedStep]]:
+    """Return the starts of the faults that `nemesis` keeps up for a whole run, and the steps of the others.
+
+    Repeating a fault such as `clock:constant` would make the clocks jump, which they never did in the run.
+    """
+    background: list[ScriptStep] = []
+    others: list[RecordedStep] = []
+    skipped = 0.0
+    for one in recorded:
+        step = one.step
+        if f"{parse_fault_name(step.f)}:{CONSTANT}" in map(str.strip, nemesis.split(",")):
+            background += [ScriptStep(0.0, step.f, step.value)] * is_fault_start(step.f)
+            skipped += step.after
+        else:
+            others.append(RecordedStep(one.at, replace(step, after=round_seconds(step.after + skipped))))
+            skipped = 0.0
+    return background, others
 
 
 def _has_fault_target(value: Mapping[str, Any]) -> bool:
@@ -147,14 +169,13 @@ def _build_fault_start_step(
     return ScriptStep(round_seconds((due_ns - previous_ns) / 1e9), begun.f, order)
 
 
-def _copy_step_with_leader(step: ScriptStep, value: Mapping[str, Any], observed: str | None) -> ScriptStep:
+def _copy_step_with_leader(
+    step: ScriptStep, value: Mapping[str, Any], observed: str | None, already_hit: Sequence[str]
+) -> ScriptStep:
     target = str(value.get("target"))  # such as "leader", "held-leader" or "replace leader"
-    if (
-        (target in LEADER_TARGETS or target.endswith(LEADER))
-        and "note" not in value
-        and len(step.victims) == 1
-    ):
-        return replace(step, leader=step.victims[0])
+    added = step.list_added_victims(already_hit)
+    if (target in LEADER_TARGETS or target.endswith(LEADER)) and "note" not in value and len(added) == 1:
+        return replace(step, leader=added[0])
     is_timed = step.after < _HURRY_SECONDS or value.get("moment", ELECTION) != ELECTION
     return step if is_timed else replace(step, leader=observed)
 

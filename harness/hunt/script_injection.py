@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.assembly import build_test
-from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_fault_start
+from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_fault_start, parse_fault_name
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import fill_in_process_and_time
 from splitbrain.harness.history import NEMESIS, Op
@@ -23,6 +23,7 @@ from splitbrain.harness.test import Environment, Nemesis, Test
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.moments import ELECTION, LOG, EventTriggeredNemesis
 from splitbrain.nemesis.schedule import LEADER
+from splitbrain.nemesis.sequences import SUCCESSOR
 
 LINE_TIMEOUT_SECONDS = 10.0
 """How long a step waits for its line in the logs. Then it is done anyway, and the history records that."""
@@ -37,11 +38,14 @@ def build_script_test(scenario: Scenario) -> Test:
 
     Raises `registry.UnknownName`, or NemesisError if the world cannot inject one of the faults.
     """
-    test, steps = build_test(scenario.build_test_record(scenario.world)), get_script(scenario).steps
+    test, script = build_test(scenario.build_test_record(scenario.world)), get_script(scenario)
+    schedule = ScriptSchedule(
+        tuple(script.all_steps), nanoseconds(scenario.time_limit), len(script.background)
+    )
     package = replace(
         test.nemesis,
-        nemesis=ScriptedNemesis(test.nemesis.nemesis, steps),
-        generator=ScriptSchedule(tuple(steps), nanoseconds(scenario.time_limit)) if steps else None,
+        nemesis=ScriptedNemesis(test.nemesis.nemesis, script.all_steps),
+        generator=schedule if schedule.steps else None,
         safety_only=scenario.safety_only,
         core=None,
         asked=(),
@@ -60,6 +64,8 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
     steps: tuple[ScriptStep, ...]
     end_ns: int
     """No round begins after this time. The run itself is longer if faults have waited for elections."""
+    loop_start: int = 0
+    """The position at which a round begins. The steps before it run only once."""
     position: int = 0
     since_ns: int = 0
     """When the previous step ended."""
@@ -70,9 +76,11 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
     def op(self, context: Context) -> Step:
         if self.events_left:
             return PENDING
+        if self.position == len(self.steps):
+            return None
         step = self.steps[self.position]
         due = self.since_ns + nanoseconds(step.after)
-        if self.position == 0 and due >= self.end_ns:
+        if self.position == self.loop_start and due >= self.end_ns:
             return None
         is_waiting = (
             step.moment.startswith(LOG)
@@ -95,7 +103,8 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
         if event.f == AWAIT_MOMENT:
             has_come = isinstance(event.value, Mapping) and event.value["node"] is not None
             return msgspec.structs.replace(self, events_left=0, has_moment_come=has_come)
-        return ScriptSchedule(self.steps, self.end_ns, (self.position + 1) % len(self.steps), event.time)
+        position = self.position + 1 if self.position + 1 < len(self.steps) else self.loop_start
+        return ScriptSchedule(self.steps, self.end_ns, self.loop_start, position, event.time)
 
 
 def _format_step_label(position: int) -> str:
@@ -115,11 +124,14 @@ class ScriptedNemesis:
         self._steps = {_format_step_label(position): step for position, step in enumerate(steps)}
         self._nodes: dict[str, str] = {}
         """The node that each name stands for. It is always a permutation."""
+        self._victims: dict[str, list[str]] = {}
+        """The names that each active kind of fault has hit."""
         self._watcher: EventTriggeredNemesis | None = None
         self._logger: str | None = None
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.value is None:
+            self._victims.pop(parse_fault_name(operation.f), None)
             return await self._nemesis.invoke(environment, operation)
         self._nodes = self._nodes or {node: node for node in environment.cluster.nodes}
         step = self._steps[operation.value]
@@ -145,6 +157,7 @@ class ScriptedNemesis:
         if step.delay or step.jitter:
             await asyncio.sleep(step.delay + environment.random.uniform(0.0, step.jitter))
         note = await self._bind_placeholder_to_leader(environment, step) if step.leader else {}
+        self._victims[parse_fault_name(step.f)] = step.victims
         waited = loop.time() - began
         value = rename_nodes(step.value, self._nodes)
         completion = {**await self._nemesis.invoke(environment, Operation(step.f, value)), **note}
@@ -161,10 +174,10 @@ class ScriptedNemesis:
         """
         assert step.leader is not None
         home = environment.options.restrict_to_datacenter_of(step.leader)
-        if step.victims == [step.leader]:
+        if step.list_added_victims(self._victims.get(parse_fault_name(step.f), ())) == [step.leader]:
             node, note = await targets.choose_leader(replace(environment, where=home))
             self._bind_placeholder_to_node(step.leader, node)
-            return {"target": LEADER, **note}
+            return {"target": LEADER if len(step.victims) == 1 else SUCCESSOR, **note}
         with suppress(TimeoutError):
             async with asyncio.timeout(_LOOKUP_SECONDS):
                 leader = await try_fetch_leader(environment.system, environment.cluster, home)

@@ -55,7 +55,7 @@ def list_initial_candidate_scripts(
     """Return the fault scripts that the search tries first, each built from some of a failed run's faults.
 
     Scripts with the faults just before the run's first anomaly come first. `recorded` has the run's fault
-    steps, and `base` has its settings and an empty script. `anomaly` has the earliest and the latest time at
+    steps, and `base` has its settings and its background. `anomaly` has the earliest and the latest time at
     which the anomaly may have happened, if they are known.
     """
     steps = [one.step for one in recorded]
@@ -78,6 +78,9 @@ def list_initial_candidate_scripts(
         return _copy_with_steps(replace(base, time_limit=_choose_time_limit(window, base.speed)), window)
 
     windows = [build_scenario_with_faults(faults[-count:]) for count in _WINDOWS for faults in suspects]
+    episodes = [
+        build_scenario_with_faults(_extend_to_active_faults(steps, suspects[0][-count:])) for count in (1, 2)
+    ]
     kinds = {parse_fault_name(steps[position].f): position for position in suspects[0]}
     alone = [build_scenario_with_faults([position]) for position in sorted(kinds.values(), reverse=True)]
     everything = _copy_with_steps(base, select_fault_steps(steps, before))
@@ -94,7 +97,7 @@ def list_initial_candidate_scripts(
     harsher += [*_iter_variants_aimed_at_leader(windows[0]), *_iter_variants_with_shorter_waits(windows[2])]
     # A race needs no fault. Its trial is also the cheapest, because the cluster does not have to recover.
     nearest, others = (
-        [windows[0], _build_stress_test(build_scenario_with_faults([])), *windows[1:4]],
+        [windows[0], _build_stress_test(build_scenario_with_faults([])), *windows[1:4], *episodes],
         [build_scenario_with_faults([]), *windows[4:], *alone, *harsher, by_the_clock],
     )
     if not recorded:  # a race: a shorter trial under the same load would only fail less often
@@ -105,6 +108,22 @@ def list_initial_candidate_scripts(
     return _deduplicate([*nearest, everything, *others, *tiles[:_TILES_MAX]])
 
 
+def _extend_to_active_faults(steps: Sequence[ScriptStep], window: Sequence[int]) -> list[int]:
+    """Extend `window`, the positions of consecutive starts, back to the oldest fault that is still active.
+
+    A long partition may matter only together with the short faults that it spans.
+    """
+    if not window:
+        return []
+    active: dict[str, int] = {}
+    for position, step in enumerate(steps[: window[0] + 1]):
+        if is_fault_start(step.f):
+            active.setdefault(parse_fault_name(step.f), position)
+        else:
+            active.pop(parse_fault_name(step.f), None)
+    return [one for one in range(min(active.values()), window[-1] + 1) if is_fault_start(steps[one].f)]
+
+
 def list_script_variants(best: Scenario) -> dict[str, list[Scenario]]:
     """Return variants of the script `best`, each with one kind of change, such as fewer faults.
 
@@ -113,6 +132,7 @@ def list_script_variants(best: Scenario) -> dict[str, list[Scenario]]:
     ways = (
         *(
             _iter_variants_with_fewer_faults,
+            _iter_variants_with_less_background,
             _iter_variants_with_more_load,
             _iter_variants_aimed_at_leader,
             _iter_variants_with_shorter_waits,
@@ -173,9 +193,13 @@ def _copy_with_steps(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenari
 
     The time limit is raised if it is too short for one pass through them.
     """
-    script = FaultScript(get_script(scenario).symptom, list(steps))
+    script = replace(get_script(scenario), steps=list(steps), runs=0, failures=0)
     seconds = max(scenario.time_limit, math.ceil(sum_step_delay_seconds(steps) + 1))
     return replace(scenario, script=script, time_limit=float(seconds))
+
+
+def _copy_with_background(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenario:
+    return replace(scenario, script=replace(get_script(scenario), background=list(steps), runs=0, failures=0))
 
 
 def _copy_with_step_changed(scenario: Scenario, position: int, **fields: Any) -> Scenario:
@@ -228,12 +252,18 @@ def _iter_variants_with_fewer_faults(best: Scenario) -> Iterator[Scenario]:
     yield from of_full_length
 
 
+def _iter_variants_with_less_background(best: Scenario) -> Iterator[Scenario]:
+    background = get_script(best).background
+    for step in background:
+        yield _copy_with_background(best, [other for other in background if other is not step])
+
+
 def _iter_variants_with_fewer_nodes(best: Scenario) -> Iterator[Scenario]:
     """Yield variants of the script `best` for a smaller cluster: one with three nodes, and one with one node.
 
     The nodes that the faults hit least often are the ones removed.
     """
-    steps = get_script(best).steps
+    steps, loop_start = get_script(best).all_steps, len(get_script(best).background)
     names = generate_node_names(best.nodes)
     for count in (3, 1) if best.datacenters == 1 and not best.names else ():
         if count >= best.nodes:
@@ -250,7 +280,8 @@ def _iter_variants_with_fewer_nodes(best: Scenario) -> Iterator[Scenario]:
         smaller = [_restrict_step_to_kept_nodes(step, new, set(names) - set(kept)) for step in steps]
         if all(_has_target(step) for step in smaller if is_fault_start(step.f)):
             servers = max(1, sum(names.index(name) < best.servers for name in kept))
-            yield _copy_with_steps(replace(best, nodes=count, servers=servers), smaller)
+            variant = _copy_with_steps(replace(best, nodes=count, servers=servers), smaller[loop_start:])
+            yield _copy_with_background(variant, smaller[:loop_start])
 
 
 def _restrict_step_to_kept_nodes(step: ScriptStep, new: dict[str, str], gone: Collection[str]) -> ScriptStep:
@@ -322,10 +353,19 @@ def _iter_variants_with_longer_faults(best: Scenario) -> Iterator[Scenario]:
 
     In the failed run, the fault may have only just outlasted a timeout of the system.
     """
-    for position, step in enumerate(get_script(best).steps):
+    steps = get_script(best).steps
+    for position, step in enumerate(steps):
         if is_fault_start(step.f) and (hold := step.value.get("hold")):
             value = {**step.value, "hold": round_seconds(3 * hold)}
-            yield _copy_with_step_changed(best, position, value=value)
+            longer = _copy_with_step_changed(best, position, value=value)
+            stops = [
+                one for one in range(position, len(steps)) if steps[one].f == SYSCALL.stop_operation_name
+            ]
+            for stop in stops[:1]:  # the stop would end the hold
+                longer = _copy_with_step_changed(
+                    longer, stop, after=round_seconds(steps[stop].after + 2 * hold)
+                )
+            yield longer
         elif not is_fault_start(step.f) and _LONG_FAULT_SECONDS < step.after < TRIAL_SECONDS * best.speed:
             yield _copy_with_step_changed(best, position, after=round_seconds(1.5 * step.after))
 

@@ -64,6 +64,10 @@ class ScriptStep(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             return sorted(set.intersection(*map(set, links)))
         return list(self.value.get("nodes") or self.value.get("clocks") or ())
 
+    def list_added_victims(self, already_hit: Collection[str]) -> list[str]:
+        """Return the victims that the step adds to an active fault of its kind, or all if it adds none."""
+        return [name for name in self.victims if name not in already_hit] or self.victims
+
 
 class FaultScript(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A sequence of faults that repeats until the scenario's time limit.
@@ -78,11 +82,17 @@ class FaultScript(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How often the script was run while it was shrunk."""
     failures: Count = 0
     """How many of those runs had the symptom."""
+    background: list[ScriptStep] = []
+    """The steps that run once, before `steps`. They start faults that last for the whole run."""
+
+    @property
+    def all_steps(self) -> list[ScriptStep]:
+        return [*self.background, *self.steps]
 
     @property
     def faults(self) -> list[ScriptStep]:
         """The steps that start a fault."""
-        return [step for step in self.steps if is_fault_start(step.f)]
+        return [step for step in self.all_steps if is_fault_start(step.f)]
 
 
 @dataclass(frozen=True, slots=True)

@@ -60,10 +60,10 @@ from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.departures import IoFault, Kind
 from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
 
-VERSION = 5
+VERSION = 6
 """Version 2 added `healed`, `rejoined` and `lookups`, and version 3 `script`. Version 4 added `client`,
-`assertions`, `names` and `placement`, and version 5 `startup`. Their defaults give an older file its
-meaning."""
+`assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Their defaults
+give an older file its meaning."""
 
 MILLISECOND_NS = 1_000_000
 
@@ -157,7 +157,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def nemesis(self) -> str:
         """The kinds of fault in the scenario, as a value for `--nemesis`."""
         kinds = {fault.kind for fault in self.faults} | ({KILL.name} if self.left_out else set())
-        kinds |= {parse_fault_name(step.f) for step in self.script.steps} if self.script else set()
+        kinds |= {parse_fault_name(step.f) for step in self.script.all_steps} if self.script else set()
         return ",".join(sorted(kinds)) or "none"
 
     @property
@@ -316,7 +316,7 @@ def _check_limits(path: Path, scenario: Scenario) -> None:
     for name in ("startup", "operations", "faults", "lookups"):
         seconds[name] = max((one.at for one in getattr(scenario, name)), default=0)
     seconds["departures"] = max((one.delay_ms for one in scenario.departures), default=0) / 1000
-    steps = scenario.script.steps if scenario.script else ()
+    steps = scenario.script.all_steps if scenario.script else ()
     seconds["script"] = max((max(step.after, step.delay, step.jitter) for step in steps), default=0)
     seconds["wan_latency"] = abs(scenario.wan_latency) / 1000
     for name, time in seconds.items():
@@ -397,9 +397,10 @@ def _iter_script_errors(scenario: Scenario, script: FaultScript, nodes: Sequence
         yield "world: a script is for real processes, such as those of netns"
     if script.steps and not any(step.after for step in script.steps):
         yield "script: its steps repeat, so one of them must have an `after` of more than 0"
-    for number, step in enumerate(script.steps, 1):
-        yield from _iter_fault_errors(f"step {number}", step.f, step.value, nodes)
-        yield from (f"step {number}, {step.f}: {why}" for why in find_step_field_errors(step, nodes))
+    for label, steps in (("background step", script.background), ("step", script.steps)):
+        for number, step in enumerate(steps, 1):
+            yield from _iter_fault_errors(f"{label} {number}", step.f, step.value, nodes)
+            yield from (f"{label} {number}, {step.f}: {why}" for why in find_step_field_errors(step, nodes))
 
 
 def encode(scenario: Scenario) -> bytes:
@@ -418,11 +419,15 @@ def encode(scenario: Scenario) -> bytes:
 
 
 def _encode_script(script: FaultScript) -> str:
-    head = {name: value for name, value in msgspec.structs.asdict(script).items() if name != "steps"}
-    steps = ",".join(
-        f"\n    {msgspec.json.encode(step.get_non_default_fields()).decode()}" for step in script.steps
-    )
-    return f'{msgspec.json.encode(head).decode()[:-1]},"steps":[{steps}\n  ]}}'
+    head = msgspec.structs.asdict(script)
+    lists = ""
+    for name in ("background", "steps"):
+        lines = [
+            f"\n    {msgspec.json.encode(step.get_non_default_fields()).decode()}" for step in head.pop(name)
+        ]
+        if lines or name == "steps":
+            lists += f',"{name}":[{",".join(lines)}\n  ]'
+    return f"{msgspec.json.encode(head).decode()[:-1]}{lists}}}"
 
 
 def write(scenario: Scenario, path: Path) -> None:
@@ -440,7 +445,10 @@ def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> Non
     for name, value in scenario.placement.items():
         raise trust.TrustRequired(path, name, value, "chooses the nodes' software")
     operations = getattr(registry.create_system(scenario.system), "operations", ())
-    faults: list[Fault | ScriptStep] = [*scenario.faults, *(scenario.script.steps if scenario.script else ())]
+    faults: list[Fault | ScriptStep] = [
+        *scenario.faults,
+        *(scenario.script.all_steps if scenario.script else ()),
+    ]
     for fault in faults:
         if fault.f == MAINTENANCE.start_operation_name and operations:
             # The adapter gets this text, and may put it into a command.

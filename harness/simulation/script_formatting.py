@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import msgspec
 
@@ -32,7 +32,9 @@ def format_script(scenario: Scenario) -> str:
     if scenario.extra:
         settings = (f"--setting={name}={value}" for name, value in scenario.extra.items())
         lines.append(" ".join(map(redaction.redact_argument, settings)))
-    lines.append(f"{'repeat' if script.steps else 'run without faults'} for {scenario.time_limit:g} s:")
+    lines += [f"throughout: {_format_step(step)}" for step in script.background]
+    verb = "repeat" if script.steps else "run" if script.background else "run without faults"
+    lines.append(f"{verb} for {scenario.time_limit:g} s:")
     lines += [f"  after {step.after:>5g} s  {_format_step(step)}" for step in script.steps]
     lines.append(
         f"  -> {script.symptom}" + f", in {script.failures} of {script.runs} runs" * bool(script.runs)
@@ -87,10 +89,8 @@ def format_script_as_pytest_test(scenario: Scenario) -> str:
         for name, value in msgspec.structs.asdict(scenario).items()
         if name not in ("version", "failure", "script") and value != getattr(defaults, name)
     )
-    steps = "".join(
-        f"                ScriptStep({', '.join(f'{name}={item!r}' for name, item in step.items())}),\n"
-        for step in (one.get_non_default_fields() for one in script.steps)
-    )
+    background = _format_steps_argument("background", script.background) if script.background else ""
+    steps = _format_steps_argument("steps", script.steps)
     return (
         "from pathlib import Path\n\n"
         "from splitbrain.harness.hunt.script_runs import repeat_script\n"
@@ -99,7 +99,15 @@ def format_script_as_pytest_test(scenario: Scenario) -> str:
         f"def test_{to_python_identifier(f'{scenario.workload} {script.symptom}')}(tmp_path: Path) -> None:\n"
         f"    scenario = Scenario(\n{fields}"
         f"        script=FaultScript(\n            symptom={script.symptom!r},\n"
-        f"            steps=[\n{steps}            ],\n        ),\n    )\n"
+        f"{background}{steps}        ),\n    )\n"
         "    for run in repeat_script(scenario, tmp_path):\n"
         "        assert run.failure is None, run.directory\n"
     )
+
+
+def _format_steps_argument(keyword: str, steps: Sequence[ScriptStep]) -> str:
+    lines = "".join(
+        f"                ScriptStep({', '.join(f'{name}={item!r}' for name, item in step.items())}),\n"
+        for step in (one.get_non_default_fields() for one in steps)
+    )
+    return f"            {keyword}=[\n{lines}            ],\n"

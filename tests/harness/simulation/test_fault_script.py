@@ -15,11 +15,17 @@ from splitbrain.harness.hunt.script_extraction import (
     extract_fault_script_steps,
     find_first_anomaly_window,
     list_symptoms,
+    split_off_constant_faults,
 )
 from splitbrain.harness.hunt.script_injection import build_script_test
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.simulation.candidates import get_script, list_script_variants, select_fault_steps
+from splitbrain.harness.simulation.candidates import (
+    get_script,
+    list_initial_candidate_scripts,
+    list_script_variants,
+    select_fault_steps,
+)
 from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.simulation.scenario import (
     BrokenScenario,
@@ -29,7 +35,7 @@ from splitbrain.harness.simulation.scenario import (
     read,
     validate,
 )
-from splitbrain.harness.simulation.script_formatting import format_script
+from splitbrain.harness.simulation.script_formatting import format_script, format_script_as_pytest_test
 from splitbrain.harness.store import Results
 from splitbrain.harness.trust import TrustRequired
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -303,3 +309,82 @@ def test_the_sample_of_version_4_keeps_its_compose_project_and_needs_trust(tmp_p
     assert (record.client, record.assertions) == (["node", "client.js"], True)
     with pytest.raises(TrustRequired, match="chooses the nodes' software"):
         check_trust(msgspec.structs.replace(script, system="etcd", client=None), sample)
+
+
+# --- Long and overlapping faults
+
+SKEW = ScriptStep(0.0, "start-clock", {"clocks": {"n1": {"offset": 60.0}}})
+
+
+def extract_beside_kills(*operations):
+    kills = [(at, "start-kill", {"nodes": ["n1"]}) for at in range(2, 58, 3)]
+    stops = [(at + 1, "stop-kill", {}) for at, *_ in kills]
+    events = sorted([*kills, *stops, *operations])
+    return extract_fault_script_steps(record(*((at, at, f, value) for at, f, value in events)))
+
+
+def test_a_constant_fault_is_the_background_of_every_candidate_until_a_variant_drops_it():
+    recorded = extract_beside_kills((0, SKEW.f, SKEW.value), (60, "stop-clock", {}))
+    assert split_off_constant_faults(recorded, "clock,kill") == ([], recorded)
+    background, others = split_off_constant_faults(recorded, "clock:constant,kill")
+    assert (background, others) == ([SKEW], extract_beside_kills())
+    base = msgspec.structs.replace(build(), script=FaultScript("Stale reads", background=background))
+    candidates = list_initial_candidate_scripts(base, others, (30, 30))
+    assert all(one.script.background == [SKEW] for one in candidates)
+    variants = [one.script for some in list_script_variants(candidates[0]).values() for one in some]
+    assert [one.steps for one in variants if not one.background] == [candidates[0].script.steps]
+
+
+@pytest.mark.parametrize("steps", [[], [start("pause", "n2"), ScriptStep(0.1, "stop-pause")]])
+def test_the_background_starts_once_and_lasts(steps, tmp_path):
+    script = FaultScript("Stale reads", steps, background=[SKEW])
+    skew, *others = list_injected_faults(
+        inject(msgspec.structs.replace(build(time_limit=3.0), script=script), tmp_path)
+    )
+    assert skew.kind == "clock" and skew.end_ns >= 2.5e9
+    assert [one.kind for one in others] == (["pause", "pause"] if steps else [])
+
+
+def test_a_background_survives_in_a_file_and_in_a_generated_test(tmp_path):
+    scenario = read(SAMPLE.with_name("version-6.json"))
+    assert scenario.script.background == [SKEW]
+    assert "throughout: clock" in format_script(scenario)
+    (tmp_path / "copy.json").write_bytes(encode(scenario))
+    assert read(tmp_path / "copy.json") == scenario
+    module, replayed = {}, []
+    exec(format_script_as_pytest_test(scenario), module)
+    module["repeat_script"] = lambda one, _: replayed.append(one.script) or ()
+    module["test_register_stale_reads"](tmp_path)
+    assert replayed == [scenario.script]
+
+
+def test_an_early_candidate_has_a_long_fault_with_those_that_it_spans():
+    cut = {"cut": [["n3", "n1"], ["n1", "n3"]]}
+    recorded = extract_beside_kills((19, "start-partition", cut), (31, "stop-partition", {}))
+    candidates = list_initial_candidate_scripts(build(time_limit=60.0), recorded, (33, 33))
+    faults = [[step.f for step in one.script.faults] for one in candidates[:5]]
+    assert ["start-partition", *["start-kill"] * 5] in faults
+
+
+def test_a_second_pause_waits_for_the_successor(tmp_path):
+    scenario = build(
+        start("pause", "n2", leader="n2"),
+        start("pause", "n2", "n3", after=4.0, leader="n3"),
+        ScriptStep(1.0, "stop-pause"),
+        time_limit=30.0,
+    )
+    history = inject(scenario, tmp_path)
+    faults = list_injected_faults(history)
+    starts = [one.step for one in extract_fault_script_steps(history) if one.step.value]
+    assert len(faults) >= 6
+    for first, second, step in zip(faults[::2], faults[1::2], starts[1::2], strict=False):
+        successor = [node for _, node in first.leaders if node][-1]
+        assert second.nodes - first.nodes == {successor} == {step.leader}
+
+
+def test_a_longer_hold_delays_its_stop():
+    value = {"nodes": ["n1"], "call": "sync", "file": "*", "ordinal": 1, "action": "hold", "hold": 0.5}
+    scenario = build(ScriptStep(1.0, "start-syscall", value), ScriptStep(0.6, "stop-syscall"))
+    [longer] = list_script_variants(scenario)["_iter_variants_with_longer_faults"]
+    hold, stop = longer.script.steps
+    assert (hold.value["hold"], stop.after) == (1.5, 1.6)
