@@ -24,6 +24,7 @@ GROUPS = (
     "harness/report/test_browser.py",
     "harness/index/test_browser.py",
     "harness/simulation/test_sweep.py",
+    "test_layers.py",
 )
 """Folders and files whose tests share something that is dear to start, or to compile, and one with a test
 that takes long. They come first: the others fill the gaps."""
@@ -33,6 +34,10 @@ that takes long. They come first: the others fill the gaps."""
 # each of them compiles its sources again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
+
+# A worker holds all test modules and Numba's compiler, and each full collection has to scan them.
+gc.set_threshold(50_000)
+os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin in every process that loads NumPy
 
 # Otherwise the order of the tests would decide which ones use compiled code. Child processes do interpret.
 dispatch.disable_interpreter()
