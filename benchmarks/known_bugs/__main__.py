@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import shlex
 import shutil
+import signal
 import sys
 from collections import defaultdict
 from collections.abc import Sequence
@@ -147,6 +148,8 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    # A shell script's background job ignores SIGINT, and so would the hunts that this process must stop.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         sys.exit(main())
     except InstallError as error:
