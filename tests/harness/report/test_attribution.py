@@ -251,6 +251,14 @@ def test_the_leader_of_patronis_etcd_is_not_its_primary(story: Story) -> None:
     assert "n3" not in explain_with_logs(story, "patroni", n3=election).sentences[1]
 
 
+def test_a_logged_takeover_outranks_the_leader_that_the_system_named_last(story: Story) -> None:
+    story.inject("pause", 1, 9, nodes=["n2"], target="leader")
+    story.read_stale_value(5, "n2")
+    story.explain()
+    explained = explain_with_logs(story, "patroni", n1={4: "database system is ready to accept connections"})
+    assert "primary: n1 (at 4.000 s) (when last asked, the system named n2)" in explained.sentences[1]
+
+
 def test_a_leader_is_unknown_after_the_system_has_named_none() -> None:
     reports = ((1.0, "n1"), (4.0, None), (6.0, "n2"), (8.0, None))
     pause = FaultSpan(1.0, 1.0, 9.0, frozenset({"n1"}), "n1", "pause of n1", False, True, reports)
