@@ -71,11 +71,25 @@ def test_the_fixed_version_gets_five_times_the_runs_that_a_failure_needs(
     monkeypatch.setattr(
         confirmation,
         "run_trials",
-        lambda release, options, count, root: (one for one in runs[release][:count]),
+        lambda release, options, count, root: ((root, one) for one in runs[release][:count]),
     )
     failure = results.Failure(seconds=1, options=[], evidence="", run="")
     assert confirmation.confirm(ROW, failure, None) is is_confirmed
     assert (failure.affected.runs, failure.fixed.runs) == (len(affected), fixed_runs)
+
+
+@pytest.mark.parametrize(("line", "is_confirmed"), [("took the lock", False), ("kept the lock", True)])
+def test_a_log_line_tells_two_bugs_with_one_symptom_apart(line, is_confirmed, tmp_path, monkeypatch):
+    for release, text in ((ROW.affected, "took the lock"), (ROW.fixed, line)):
+        (node := tmp_path / release.name / "nodes" / "n1").mkdir(parents=True)
+        (node / "log").write_text(text)
+    monkeypatch.setattr(
+        confirmation,
+        "run_trials",
+        lambda release, _, count, root: ((root / release.name, LOST) for _ in range(count)),
+    )
+    failure = results.Failure(seconds=1, options=[], evidence="", run="")
+    assert confirmation.confirm(replace(ROW, logged="took"), failure, tmp_path) is is_confirmed
 
 
 def test_a_hunt_that_was_killed_does_not_pass(tmp_path, monkeypatch):

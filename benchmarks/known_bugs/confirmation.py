@@ -29,8 +29,8 @@ def confirm(row: Row, failure: Failure, root: Path) -> bool:
     def repeat(release: Release, count: int, is_enough: Callable[[Repeats], bool]) -> Repeats:
         repeats = Repeats()
         with closing(run_trials(release, failure.options, count, root)) as runs:
-            for results in runs:
-                _count_run(row, results, repeats)
+            for run, results in runs:
+                _count_run(row, run, results, repeats)
                 print(f"row {row.number} on {release}: the symptom in {repeats} runs", flush=True)
                 if is_enough(repeats):
                     break
@@ -49,18 +49,18 @@ def confirm(row: Row, failure: Failure, root: Path) -> bool:
 
 def run_trials(
     release: Release, options: Sequence[str], count: int, root: Path
-) -> Generator[store.Results, None, None]:
-    """Run one trial `count` times on `release`, and yield the results of each run."""
+) -> Generator[tuple[Path, store.Results], None, None]:
+    """Run one trial `count` times on `release`, and yield each run's directory and results."""
     return Hunt(release, root / "repeats" / release.name, "1h").repeat(options, count)
 
 
-def _count_run(row: Row, results: store.Results, repeats: Repeats) -> None:
+def _count_run(row: Row, run: Path, results: store.Results, repeats: Repeats) -> None:
     """Add a run to `repeats` if it came to a verdict."""
     summary = results.summary.partition("\n")[0]
     if results.outcome not in store.KEPT | store.FAILED:
         print(f"  no verdict: {summary}", flush=True)
         return
-    evidence = row.find_symptom(results)
+    evidence = row.find_symptom(results) if row.is_logged_in(run) else None
     repeats.runs += 1
     repeats.failures += evidence is not None
     if evidence is None and results.outcome in store.FAILED:

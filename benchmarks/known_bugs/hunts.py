@@ -72,8 +72,8 @@ class Hunt:
             raise HuntError(f"the hunt on {self._release} ended early, with exit code {process.returncode}")
         yield from self._take_failures(waiting)
 
-    def repeat(self, options: Sequence[str], count: int) -> Generator[store.Results, None, None]:
-        """Run the trial with these options `count` times, and yield the results of each run.
+    def repeat(self, options: Sequence[str], count: int) -> Generator[tuple[Path, store.Results], None, None]:
+        """Run the trial with these options `count` times, and yield each run's directory and results.
 
         The copies are planned as the trials of a new hunt, so they share the machine as the original did.
         Raises HuntError.
@@ -101,8 +101,9 @@ class Hunt:
                     for run in one.trial_runs:
                         if run.folder is not None and run.folder not in seen:
                             seen.add(run.folder)
-                            self._check_version(self._directory / run.folder)
-                            yield store.read_results(self._directory / run.folder)
+                            directory = self._directory / run.folder
+                            self._check_version(directory)
+                            yield directory, store.read_results(directory)
         if not self.is_finished:
             raise HuntError(
                 f"the repeats on {self._release} ended early, with exit code {process.returncode}"
@@ -147,7 +148,8 @@ class Hunt:
                 self._check_version(Path(directory))
                 self._results[directory] = store.read_results(Path(directory))
             for row, result in list(waiting.items()):
-                evidence = row.find_symptom(self._results[directory]) if row.has_trigger(options) else None
+                may_count = row.has_trigger(options) and row.is_logged_in(Path(directory))
+                evidence = row.find_symptom(self._results[directory]) if may_count else None
                 if evidence is not None and all(one.options != options for one in result.rejected):
                     del waiting[row]
                     yield row, Failure(seconds=seconds, options=options, evidence=evidence, run=directory)

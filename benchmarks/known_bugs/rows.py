@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from benchmarks.known_bugs.releases import Release
 from splitbrain.checkers._common.describe import slugify
@@ -27,6 +28,13 @@ class Row:
     have the same symptom. The hunt never sees it."""
     unless: str = ""
     """Like `symptom`, for a sign that another bug has caused the symptom."""
+    logged: str = ""
+    """A text that the bug's code path logs, if both releases have another bug with the same symptom."""
+
+    def is_logged_in(self, run: Path) -> bool:
+        return not self.logged or any(
+            self.logged.encode() in log.read_bytes() for log in run.glob("nodes/*/log")
+        )
 
     def has_trigger(self, options: Sequence[str]) -> bool:
         return re.search(self.trigger, " ".join(options)) is not None
@@ -51,11 +59,11 @@ def describe_failures(results: Results) -> Iterator[str]:
 
 
 def _row(
-    number: int, title: str, source: str, versions: str, symptom: str, trigger: str = "", *, unless: str = ""
+    number: int, title: str, source: str, versions: str, symptom: str, trigger: str = "", **signs: str
 ) -> Row:
     system, affected, fixed = versions.split()
     return Row(
-        number, title, source, Release(system, affected), Release(system, fixed), symptom, trigger, unless
+        number, title, source, Release(system, affected), Release(system, fixed), symptom, trigger, **signs
     )
 
 
@@ -108,8 +116,9 @@ ROWS = (
          "zookeeper 3.9.3 3.9.4", f"{_LOST}|{_DIVERGED}"),
     _row(18, "A slot's migration is reverted", "https://github.com/redis/redis/pull/12344",
          "redis-cluster 7.0.12 7.0.15", r"replicas/diverged: Key (slot \d+|undone migration|missing slots)"),
+    # Both releases also have the bug of docs/found/patroni-stale-leader.md, which bypasses the leader race.
     _row(19, "A stalled primary leads again", "https://github.com/patroni/patroni/pull/2787",
-         "patroni 3.0.4 3.1.0", _LOST, "pause"),
+         "patroni 3.0.4 3.1.0", _LOST, "pause", logged="acquired session lock as a leader"),
     _row(20, "Committed entries are overwritten after a restart", "https://github.com/bakwc/PySyncObj/issues/201",
          "pysyncobj 0.3.15 0.3.16", f"{_LOST}|{_DIVERGED}|linearizable/", "kill|power"),
     _row(21, "Serializable transactions show G2-item", "https://jepsen.io/analyses/postgresql-12.3",

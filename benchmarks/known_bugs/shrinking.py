@@ -59,7 +59,9 @@ def shrink_and_replay(
         shrunk.replay_seconds.append(round(time.monotonic() - began, 1))
         shrunk.replays.runs += 1
         shrunk.replays.failures += any(
-            row.find_symptom(store.read_results(one)) for one in store.list_runs(root)
+            row.find_symptom(store.read_results(one))
+            for one in store.list_runs(root)
+            if row.is_logged_in(one)
         )
         print(f"row {row.number}: the symptom in {shrunk.replays} replays", flush=True)
         save(shrunk)
