@@ -7,6 +7,7 @@ Rules
 3. An operation goes "via" the node of its client, which may only have forwarded it (`involved_nodes`).
 4. The failure in the headline comes first, even if a lesser one showed earlier.
 5. Only an event that is wrong in itself is called wrong. A write that is lost later is not.
+6. A long fault does not hide the short ones that it spans.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.history import Op
 from splitbrain.harness.report import involved_nodes, leaders, log_events, run_files, run_logs
-from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
+from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans, select_background
 from splitbrain.harness.report.findings import ANOMALY, WRONG_EVENT, Finding, locate_failures
 from splitbrain.harness.report.formatting import format_duration, format_nodes, format_seconds, format_value
 from splitbrain.harness.report.logs import Log
@@ -34,6 +35,8 @@ GROUPS_MAX = 12
 """The number of groups of affected operations that the report lists."""
 _FAULTS_MAX = 3
 """The number of faults that one sentence names."""
+_PROMPT_SECONDS = 0.05
+"""A leader that steps down this soon after its successor's election is not late."""
 _NO_FAULT = "No fault was injected in this run."
 _CLIENT_ACTIONS = ("compact",)
 """The operator actions that workloads run as client operations."""
@@ -163,7 +166,9 @@ class _FindingExplainer:
         self._history = run.history
         self._workload = run.test.workload if run.test is not None else ""
         self._has_peers = len(run.nodes) > 1
-        self._faults = [span for span in spans if not span.is_action]
+        faults = [span for span in spans if not span.is_action]
+        self._background = select_background(faults)
+        self._faults = [span for span in faults if span not in self._background]
         self._actions = [span for span in spans if span.is_action]
         self._roles = roles
         self._leadership = _get_leadership(run)
@@ -180,6 +185,7 @@ class _FindingExplainer:
             *(() if involved else self._describe_roles(finding, announced)),
             *leaders.describe_reused_term(self._steps, earlier, self._roles.datacenters, finding.at),
             *self._describe_faults(finding, nearby, is_touched=bool(faults)),
+            *self._describe_leader_at_loss(finding),
             *self._describe_operator_actions(finding, faults),
         ]
         groups = self._group_operations(finding.affected) if len(finding.affected) > 1 else []
@@ -245,6 +251,11 @@ class _FindingExplainer:
 
         add_group([one for one in faults_on_nodes if not is_around(one)], f"on {where}")
         add_group([one for one in faults_on_nodes if is_around(one)], f"around {where}")
+        # A fault that has just ended may matter more than an older one that still lasts.
+        ended = [one for one in self._faults if one.end < at and _is_fault_relevant_to_finding(one, finding)]
+        for last in _select_most_recent_spans([one for one in ended if not is_around(one)], at):
+            if all(one.is_active(at) and one.begin < last.end for one in faults_on_nodes):
+                add_group([last], f"on {where}", "The last fault that had ended")
         if (later := self._select_faults_in_window(finding)) and finding.is_loss:
             groups.append(_FaultGroup(0.0, "Before it was found missing", later))  # the loss may be as late
         else:
@@ -253,7 +264,8 @@ class _FindingExplainer:
         may_forward = finding.client_node and self._roles.find_role(finding.client_node, at) != DEPOSED
         leader = self._roles.find_leader(finding.client_node, at) if may_forward else None
         on_leader = _select_most_recent_spans([one for one in self._faults if leader in one.hit_nodes], at)
-        add_group([one for one in on_leader if one not in faults_on_nodes], f"on the leader, {leader}")
+        named = [span for group in groups for span in group.spans]
+        add_group([one for one in on_leader if one not in named], f"on the leader, {leader}")
         # Any other fault matters to the reader only if it is at least as recent.
         since = min(at, max((one.end for one in faults_on_nodes), default=0.0))
         others = _select_most_recent_spans(
@@ -271,10 +283,21 @@ class _FindingExplainer:
             yield f"{title}: {self._format_spans(spans, at)}."
             for span in spans[: 1 if place else _FAULTS_MAX]:
                 yield from filter(None, [span.mechanism, self._describe_succession(span, at)])
+        if self._background:
+            periods = (f"{one.text}, from {format_seconds(one.begin)}" for one in self._background)
+            yield f"In the background of all faults: {'; '.join(periods)}."
         if not self._faults:
             yield _NO_FAULT
         elif not is_touched:
-            yield f"No fault had touched {format_nodes(finding.nodes) or 'any node'} by {format_seconds(at)}."
+            subject = "No other fault" if self._background else "No fault"
+            where = format_nodes(finding.nodes) or "any node"
+            yield f"{subject} had touched {where} by {format_seconds(at)}."
+
+    def _describe_leader_at_loss(self, finding: Finding) -> Iterator[str]:
+        if finding.is_loss and self._has_peers:
+            at, title = finding.detected_at, self._leadership.title
+            if leader := self._roles.find_leader(finding.client_node, at):
+                yield f"When it was found missing, at {format_seconds(at)}, {leader} was the {title}."
 
     def _describe_succession(self, span: FaultSpan, at: float) -> str:
         """Say which node had replaced the fault's victim as the leader by the time `at`, or return ""."""
@@ -283,7 +306,7 @@ class _FindingExplainer:
             return ""
         election, until = found
         text = f"{election.node} replaced {span.victim} as the leader at {format_seconds(election.at)}."
-        if election.at < until < math.inf:
+        if election.at + _PROMPT_SECONDS < until < math.inf:
             text += f" {span.victim} stepped down only at {format_seconds(until)}."
         return text
 
@@ -318,7 +341,7 @@ class _FindingExplainer:
             if any(one.begin <= end and begin <= one.end for begin, end in periods)
         ]
         if overlapping:
-            yield f"Operator action at the same time: {self._format_spans(overlapping, at)}."
+            yield f"Operator action during the event or its faults: {self._format_spans(overlapping, at)}."
         elif earlier := _select_most_recent_spans(self._actions, at):
             yield f"The last operator action before it: {self._format_spans(earlier, at)}."
         requests = (
@@ -373,14 +396,14 @@ class _FindingExplainer:
 
     def _describe_faults_on_node(self, node: str, at: float) -> str:
         faults = [one for one in self._faults if node in one.nodes]
-        if active := [one for one in faults if one.is_active(at)]:
+        if active := [one for one in faults if one.begin <= at <= one.end]:
             return "; ".join(f"{one.text}, since {format_seconds(one.begin)}" for one in active)
         last = [
             f"last: {one.text} until {format_seconds(one.end)}"
-            for one in _select_most_recent_spans(faults, at)
+            for one in _select_most_recent_spans([one for one in faults if one.end < at], at)
         ]
         later = [f"next: {one.text}, from {format_seconds(one.begin)}" for one in faults if one.end >= at]
-        return "; ".join([*last, *later[:1]]) or "none"
+        return "; ".join([*last, *later[:1]]) or ("none but the background" if self._background else "none")
 
     def _describe_role_since_fault(self, node: str, at: float) -> str:
         """Return the node's role, and say so if it was the leader until its most recent fault."""
@@ -425,7 +448,9 @@ def _summarize_affected_operations(
     if len(by_node) == 1:
         roles = list(dict.fromkeys(one.role or "in an unknown role" for one in groups))
         role = f" ({', then '.join(roles)})" if any(one.role for one in groups) else ""
-        return f"All {total:,} {what} {by} {groups[0].node}{role}, {period}.{led}"
+        return (
+            f"{'Both' if total == 2 else f'All {total:,}'} {what} {by} {groups[0].node}{role}, {period}.{led}"
+        )
     counts = sorted(
         ((sum(one.count for one in some), node) for node, some in by_node.items()), key=lambda one: -one[0]
     )

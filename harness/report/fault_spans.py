@@ -51,6 +51,8 @@ class FaultSpan:
     """A sentence that says what the fault did, if its name does not."""
     is_confirmed: bool = True
     """False if its injection never completed. `nodes` then has every node that it may have touched."""
+    is_ambient: bool = False
+    """Whether it is skewed clocks or slow disks, under which the nodes keep working."""
 
     @property
     def hit_nodes(self) -> frozenset[str]:
@@ -101,6 +103,12 @@ def list_fault_spans(history: History, nodes: Sequence[str]) -> list[FaultSpan]:
     return sorted(spans, key=lambda span: span.begin)
 
 
+def select_background(faults: Sequence[FaultSpan]) -> list[FaultSpan]:
+    """Return the ambient faults that were in effect whenever another kind of fault began, if any did."""
+    starts = [one.requested for one in faults if not one.is_ambient]
+    return [one for one in faults if one.is_ambient and starts and all(map(one.is_active, starts))]
+
+
 def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequence[str]) -> FaultSpan:
     value: Mapping[str, Any] = fault.value if isinstance(fault.value, Mapping) else {}
     links = timeline.parse_links(value, "cut") or timeline.parse_links(value, "links") or frozenset()
@@ -130,6 +138,7 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
         was_aimed_at_leader=value.get("target") in _LEADER_TARGETS and "note" not in value,
         leaders=tuple((at / 1e9, node) for at, node in fault.leaders),
         mechanism=mechanism,
+        is_ambient=fault.kind == "clock" or (fault.kind, value.get("condition")) == ("disk", "slow"),
     )
 
 

@@ -299,7 +299,7 @@ def _build_divergence_finding(
     text += f" {subject} is from {operations.describe(begun)}, {verb} {where}."
     if count > 1:
         among = f"the {recorded} that were recorded" if recorded < count else "them"
-        text += f" {count:,} keys differ, and this write is the oldest known among {among}."
+        text += f" {count:,} keys differ, and this one has the oldest known difference among {among}."
     return Finding(headline, event.time / 1e9, odd, text, (event.time / 1e9, end), title=_OLDEST_DIFFERENCE)
 
 

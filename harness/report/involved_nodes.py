@@ -53,7 +53,9 @@ def describe_leader(
     # The system's answer lags behind a takeover. A node logs that at once, but not the end of its lead.
     if announced and leader not in announced.split():
         label = f"The last node to become the {leadership.title}"
-        return InvolvedNode(label, announced, f"when last asked, the system named {leader}" if leader else "")
+        return InvolvedNode(
+            label, announced, f"the system's latest answer was still {leader}" if leader else ""
+        )
     return InvolvedNode(label, leader or _UNKNOWN)
 
 

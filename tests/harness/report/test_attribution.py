@@ -256,7 +256,7 @@ def test_a_logged_takeover_outranks_the_leader_that_the_system_named_last(story:
     story.read_stale_value(5, "n2")
     story.explain()
     explained = explain_with_logs(story, "patroni", n1={4: "database system is ready to accept connections"})
-    assert "primary: n1 (at 4.000 s) (when last asked, the system named n2)" in explained.sentences[1]
+    assert "primary: n1 (at 4.000 s) (the system's latest answer was still n2)" in explained.sentences[1]
 
 
 def test_a_leader_is_unknown_after_the_system_has_named_none() -> None:
@@ -314,3 +314,36 @@ def test_a_divergence_is_dated_by_an_earlier_contradiction_of_its_node(story: St
     first, second, *_ = story.explain(Replicas(), SimpleNamespace(name="revisions", check=lambda _: verdict))
     assert ("via n3 and n1 already contradicted each other at 4.000 s" in first) == (node == "n3")
     assert second.startswith(f"The last fault before it on n3: {fault}")
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        ("clock", {"clocks": {"n1": {"offset": 60}, "n2": {"offset": 9}}}),
+        ("disk", {"nodes": ["n1", "n2"], "condition": "slow"}),
+    ],
+)
+def test_a_constant_fault_is_only_the_background_of_a_short_one(story: Story, kind, value) -> None:
+    story.inject(kind, 0.5, 20, **value)
+    story.inject("pause", 2, 4.9, nodes=["n2"])
+    story.read_stale_value(5, "n2")
+    _, nodes, nearest, background = story.explain()
+    assert nodes.endswith("Hit by the nearest fault: n2.")
+    assert nearest.startswith("The last fault before it on n2: pause of n2")
+    assert background.startswith(f"In the background of all faults: {kind} fault")
+
+
+def test_a_long_partition_does_not_hide_a_kill_that_has_just_ended(story: Story) -> None:
+    story.inject("partition", 1, 20, cut=[["n3", "n1"], ["n1", "n3"], ["n3", "n2"], ["n2", "n3"]])
+    story.inject("kill", 2, 4.9, nodes=["n2"])
+    story.read_stale_value(5, "n2")
+    assert story.explain()[3].startswith("The last fault that had ended on n2: kill of n2")
+
+
+def test_a_loss_names_the_leader_that_lacked_the_write(story: Story) -> None:
+    story.call(1, "n1", "add", 1)
+    story.call(9, "n3", "read", None, [])
+    story.explain(SetFull())
+    logs = {"n1": {0: "became leader at term 1"}, "n2": {3: "became leader at term 2"}}
+    sentences = explain_with_logs(story, "etcd", **logs).sentences
+    assert "When it was found missing, at 9.000 s, n2 was the leader." in sentences

@@ -155,7 +155,8 @@ def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(
         "The last fault before it on n2: gremlin fault on n2, from 3.000 s to 4.000 s, "
         "which ended 1.00 s "
         "before the event at 5.000 s.",
-        "Operator action at the same time: maintenance (defragmentation) on n2, from 2.000 s to 3.500 s, "
+        "Operator action during the event or its faults: "
+        "maintenance (defragmentation) on n2, from 2.000 s to 3.500 s, "
         "which ended 1.50 s "
         "before the event at 5.000 s.",
     ]
@@ -233,7 +234,7 @@ def test_the_evidence_of_a_loss_agrees_with_its_explanation(story: Story) -> Non
     first, *_, last = story.explain(SetFull())
     assert "“add 1”" in first
     assert first.endswith("was found missing via n2 at 3.000 s.")
-    assert last.startswith("All 2 lost writes")
+    assert last.startswith("Both lost writes")
     assert run_files.load(story.directory).results.verdicts[0].summary == (
         "Lost: 1 was acknowledged at 1.000 s (client at n1), and is missing from the read that began at "
         "8.998 s (client at n3) (2 more elements likewise). It has been missing since the read that ended at "
@@ -282,7 +283,7 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
         "Most serious (Replicas have diverged): n3 differs from the other replicas: "
         "at the end, key r2 is missing on n3, but "
         "5 (version 6) on n1 n2. The newest of these values is from “write 5” on key r2, acknowledged via n1 "
-        "at 8.000 s. 2 keys differ, and this write is the oldest known among them.",
+        "at 8.000 s. 2 keys differ, and this one has the oldest known difference among them.",
         "Afterwards on n3: kill of n3, from 8.010 s to 8.500 s, which began 10.0 ms "
         "after the event at 8.000 s.",
         "No fault had touched n3 by 8.000 s.",
