@@ -200,8 +200,7 @@ def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path)
         ) from error
     background, recorded = script_extraction.split_off_constant_faults(recorded, record.nemesis)
     base = msgspec.structs.replace(base, script=FaultScript(symptom, background=background))
-    steps = [one.step for one in recorded]
-    whole = msgspec.structs.replace(base, script=FaultScript(symptom, steps, background=background))
+    whole = candidates.copy_with_steps(base, [one.step for one in recorded])
     scenario.validate(whole, directory)
     if not options.trust:
         scenario.check_trust(whole, directory / "test.json")

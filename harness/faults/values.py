@@ -7,7 +7,8 @@ nothing, and still count as a fault.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+import dataclasses
+from collections.abc import Collection, Iterable, Mapping
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -117,6 +118,13 @@ _EXPLICIT_VALUES = {
 """The required fields of each start's explicit value. Others, such as `target` and `note`, are only
 recorded."""
 
+_EXAMPLE_TARGETS = {
+    "nodes": '["n1"]',
+    "cut": '[["n1", "n2"], ["n2", "n1"]]',
+    "links": '[["n1", "n2"]]',
+    "clocks": '{"n1": {"offset": 60}}',
+}
+
 OBSERVED = frozenset({"restarted", "lookups", "unverified"})
 """Fields that the run adds to the value of any fault. They are no part of an order."""
 _OF_MOMENT = frozenset({"moment", "waited", "missed", "deposed"})
@@ -152,9 +160,7 @@ def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | No
                 return str(error)
             return None
         case _ClockSkewValue():
-            return _describe_unknown_node(order.clocks, nodes) or _find_constructor_error(
-                Skew, order.clocks.values()
-            )
+            return _describe_unknown_node(order.clocks, nodes) or _find_skew_error(order.clocks.values())
         case _CrashPointValue() if order.leader is not None and order.absence is None:
             return "a leader that is killed needs its `absence`, in seconds"
         case _CrashPointValue() if order.leader is not None:
@@ -173,12 +179,21 @@ def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | No
     raise AssertionError(order)
 
 
-def _find_constructor_error(
-    constructor: Callable[..., object], values: Iterable[Mapping[str, Any]]
-) -> str | None:
+def describe_explicit_value(f: str) -> str:
+    """Say what the explicit value of the start `f` must contain."""
+    fields = msgspec.structs.fields(_EXPLICIT_VALUES.get(f, _NodeFaultValue))
+    target, *others = [field.name for field in fields if field.required]
+    rest = f", and have {', '.join(others)}" if others else ""
+    return f'its value must name nodes or links, as in {{"{target}": {_EXAMPLE_TARGETS[target]}}}{rest}'
+
+
+def _find_skew_error(values: Iterable[Mapping[str, Any]]) -> str | None:
+    known = [field.name for field in dataclasses.fields(Skew)]
     for fields in values:
+        if unknown := sorted(fields.keys() - known):
+            return f"a clock has no {unknown[0]!r}; there are {', '.join(known)}"
         try:
-            constructor(**fields)
+            Skew(**fields)
         except (TypeError, ValueError) as error:
             return str(error)
     return None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
@@ -40,11 +40,11 @@ def build_script_test(scenario: Scenario) -> Test:
     """
     test, script = build_test(scenario.build_test_record(scenario.world)), get_script(scenario)
     schedule = ScriptSchedule(
-        tuple(script.all_steps), nanoseconds(scenario.time_limit), len(script.background)
+        tuple(script.steps_by_label.items()), nanoseconds(scenario.time_limit), len(script.background)
     )
     package = replace(
         test.nemesis,
-        nemesis=ScriptedNemesis(test.nemesis.nemesis, script.all_steps),
+        nemesis=ScriptedNemesis(test.nemesis.nemesis, script.steps_by_label),
         generator=schedule if schedule.steps else None,
         safety_only=scenario.safety_only,
         core=None,
@@ -61,7 +61,7 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
     label to look up the step.
     """
 
-    steps: tuple[ScriptStep, ...]
+    steps: tuple[tuple[str, ScriptStep], ...]
     end_ns: int
     """No round begins after this time. The run itself is longer if faults have waited for elections."""
     loop_start: int = 0
@@ -78,7 +78,7 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
             return PENDING
         if self.position == len(self.steps):
             return None
-        step = self.steps[self.position]
+        label, step = self.steps[self.position]
         due = self.since_ns + nanoseconds(step.after)
         if self.position == self.loop_start and due >= self.end_ns:
             return None
@@ -87,9 +87,9 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
             and not self.has_moment_come
             and context.time < due + nanoseconds(LINE_TIMEOUT_SECONDS)
         )
-        label = _format_step_label(self.position) if is_fault_start(step.f) else None
+        value = label if is_fault_start(step.f) else None
         operation = fill_in_process_and_time(
-            Operation(AWAIT_MOMENT if is_waiting else step.f, label, time=due), context
+            Operation(AWAIT_MOMENT if is_waiting else step.f, value, time=due), context
         )
         if not isinstance(operation, Operation):
             return PENDING
@@ -107,10 +107,6 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
         return ScriptSchedule(self.steps, self.end_ns, self.loop_start, position, event.time)
 
 
-def _format_step_label(position: int) -> str:
-    return f"step {position + 1}"
-
-
 class ScriptedNemesis:
     """A nemesis that performs the steps of a fault script through another nemesis.
 
@@ -118,10 +114,10 @@ class ScriptedNemesis:
     script's node names, which are placeholders, by the nodes that they currently stand for.
     """
 
-    def __init__(self, nemesis: Nemesis, steps: Sequence[ScriptStep]) -> None:
+    def __init__(self, nemesis: Nemesis, steps: Mapping[str, ScriptStep]) -> None:
         self.fs = nemesis.fs
         self._nemesis = nemesis
-        self._steps = {_format_step_label(position): step for position, step in enumerate(steps)}
+        self._steps = steps
         self._nodes: dict[str, str] = {}
         """The node that each name stands for. It is always a permutation."""
         self._victims: dict[str, list[str]] = {}

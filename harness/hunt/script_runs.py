@@ -105,7 +105,7 @@ def repeat_script(
     the runs. `root` and `command` are as in `run_script`.
     """
     deadline = time.monotonic() + _ELAPSED_FACTOR_MAX * seconds
-    one_round = sum_step_delay_seconds(get_script(scenario).steps)
+    one_round = sum_step_delay_seconds(get_script(scenario).all_steps)
     shortest = min(scenario.time_limit, max(scenario.time_limit / 2, one_round))
     while True:
         yield (run := run_script(scenario, root, command))

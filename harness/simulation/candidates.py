@@ -75,7 +75,7 @@ def list_initial_candidate_scripts(
             lag = seen - ended if kept[-1] == before[-1] and not is_seen_late else 0.0
             rest = min(max(steps[kept[0]].after, lag, _REST_SECONDS_MIN), _REST_SECONDS_MAX)
             window[0] = replace(window[0], after=round_seconds(rest))
-        return _copy_with_steps(replace(base, time_limit=_choose_time_limit(window, base.speed)), window)
+        return copy_with_steps(replace(base, time_limit=_choose_time_limit(window, base.speed)), window)
 
     windows = [build_scenario_with_faults(faults[-count:]) for count in _WINDOWS for faults in suspects]
     episodes = [
@@ -83,8 +83,8 @@ def list_initial_candidate_scripts(
     ]
     kinds = {parse_fault_name(steps[position].f): position for position in suspects[0]}
     alone = [build_scenario_with_faults([position]) for position in sorted(kinds.values(), reverse=True)]
-    everything = _copy_with_steps(base, select_fault_steps(steps, before))
-    by_the_clock = _copy_with_steps(base, [replace(step, leader=None) for step in steps])
+    everything = copy_with_steps(base, select_fault_steps(steps, before))
+    by_the_clock = copy_with_steps(base, [replace(step, leader=None) for step in steps])
     tiles = [
         build_scenario_with_faults(before[max(0, end - 3) : end]) for end in range(len(before) - 2, 0, -2)
     ]
@@ -188,13 +188,13 @@ def _choose_time_limit(steps: Sequence[ScriptStep], speed: int) -> float:
     )
 
 
-def _copy_with_steps(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenario:
+def copy_with_steps(scenario: Scenario, steps: Sequence[ScriptStep]) -> Scenario:
     """Return a copy of the scenario whose script has these steps.
 
     The time limit is raised if it is too short for one pass through them.
     """
     script = replace(get_script(scenario), steps=list(steps), runs=0, failures=0)
-    seconds = max(scenario.time_limit, math.ceil(sum_step_delay_seconds(steps) + 1))
+    seconds = max(scenario.time_limit, math.ceil(sum_step_delay_seconds(script.all_steps) + 1))
     return replace(scenario, script=script, time_limit=float(seconds))
 
 
@@ -205,7 +205,7 @@ def _copy_with_background(scenario: Scenario, steps: Sequence[ScriptStep]) -> Sc
 def _copy_with_step_changed(scenario: Scenario, position: int, **fields: Any) -> Scenario:
     steps = list(get_script(scenario).steps)
     steps[position] = replace(steps[position], **fields)
-    return _copy_with_steps(scenario, steps)
+    return copy_with_steps(scenario, steps)
 
 
 def _deduplicate(scenarios: Sequence[Scenario]) -> list[Scenario]:
@@ -240,15 +240,15 @@ def _iter_variants_with_fewer_faults(best: Scenario) -> Iterator[Scenario]:
         choices += [starts[:first] + starts[first + size :] for first in range(0, len(starts), size)]
     of_full_length = []
     if starts:
-        yield _build_stress_test(_copy_with_steps(replace(best, time_limit=TRIAL_SECONDS), []))
+        yield _build_stress_test(copy_with_steps(replace(best, time_limit=TRIAL_SECONDS), []))
     for kept in sorted([[], *choices] if starts else [], key=len):
         fewer = select_fault_steps(steps, kept)
         if fewer:  # the cluster still needs its rest between two rounds
             fewer[0] = replace(fewer[0], after=max(steps[0].after, fewer[0].after))
-        yield _copy_with_steps(
+        yield copy_with_steps(
             replace(best, time_limit=min(best.time_limit, _choose_time_limit(fewer, best.speed))), fewer
         )
-        of_full_length.append(_copy_with_steps(best, fewer))
+        of_full_length.append(copy_with_steps(best, fewer))
     yield from of_full_length
 
 
@@ -280,7 +280,7 @@ def _iter_variants_with_fewer_nodes(best: Scenario) -> Iterator[Scenario]:
         smaller = [_restrict_step_to_kept_nodes(step, new, set(names) - set(kept)) for step in steps]
         if all(_has_target(step) for step in smaller if is_fault_start(step.f)):
             servers = max(1, sum(names.index(name) < best.servers for name in kept))
-            variant = _copy_with_steps(replace(best, nodes=count, servers=servers), smaller[loop_start:])
+            variant = copy_with_steps(replace(best, nodes=count, servers=servers), smaller[loop_start:])
             yield _copy_with_background(variant, smaller[:loop_start])
 
 
@@ -319,7 +319,7 @@ def _has_target(step: ScriptStep) -> bool:
 
 def _iter_variants_with_shorter_trial(best: Scenario) -> Iterator[Scenario]:
     seconds = max(_TRIAL_SECONDS_MIN, float(math.ceil(best.time_limit / 2)))
-    yield _copy_with_steps(replace(best, time_limit=min(seconds, best.time_limit)), get_script(best).steps)
+    yield copy_with_steps(replace(best, time_limit=min(seconds, best.time_limit)), get_script(best).steps)
 
 
 def _iter_variants_with_one_target_node(best: Scenario) -> Iterator[Scenario]:
@@ -378,7 +378,7 @@ def _iter_variants_with_shorter_waits(best: Scenario) -> Iterator[Scenario]:
     steps = get_script(best).steps
     long = [position for position, step in enumerate(steps) if step.after > _REST_SECONDS_MIN]
     for shortened in (long, *([one] for one in sorted(long, key=lambda one: -steps[one].after)[:2])):
-        yield _copy_with_steps(
+        yield copy_with_steps(
             best,
             [
                 replace(step, after=round_seconds(step.after / 3)) if position in shortened else step
@@ -444,7 +444,7 @@ def _iter_variants_with_kill_at_syscall(best: Scenario) -> Iterator[Scenario]:
             precise[stop] = ScriptStep(
                 max(steps[stop].after, _ARMED_SECONDS_MIN), SYSCALL.stop_operation_name
             )
-            yield _copy_with_steps(best, precise)
+            yield copy_with_steps(best, precise)
 
 
 def _iter_variants_with_more_time(best: Scenario) -> Iterator[Scenario]:

@@ -14,7 +14,8 @@ from typing import Annotated, Any
 
 import msgspec
 
-from splitbrain.harness.faults.timeline import is_fault_start, parse_links
+from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name, parse_links
+from splitbrain.harness.faults.values import describe_explicit_value
 
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
 Count = Annotated[int, msgspec.Meta(ge=0)]
@@ -90,6 +91,12 @@ class FaultScript(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return [*self.background, *self.steps]
 
     @property
+    def steps_by_label(self) -> dict[str, ScriptStep]:
+        """All steps in their order, by the names that histories and error messages give them."""
+        lists = (("background step", self.background), ("step", self.steps))
+        return {f"{name} {number}": step for name, steps in lists for number, step in enumerate(steps, 1)}
+
+    @property
     def faults(self) -> list[ScriptStep]:
         """The steps that start a fault."""
         return [step for step in self.all_steps if is_fault_start(step.f)]
@@ -145,4 +152,17 @@ def find_step_field_errors(step: ScriptStep, nodes: Collection[str]) -> Iterator
     if not is_fault_start(step.f) and (step.moment or step.leader or step.value is not None):
         yield "a stop has no value, leader or moment"
     if is_fault_start(step.f) and not isinstance(step.value, Mapping):
-        yield 'its value must name nodes or links, as in {"nodes": ["n1"]}'
+        yield describe_explicit_value(step.f)
+
+
+def find_schedule_errors(script: FaultScript, time_limit: float) -> Iterator[str]:
+    """Yield an error message for each fault that would never start, or that would end the background."""
+    at, lasting = 0.0, set[str]()
+    for position, (label, step) in enumerate(script.steps_by_label.items()):
+        at, kind = at + step.after + step.delay, parse_fault_name(step.f)
+        if is_fault_start(step.f) and at >= time_limit:
+            yield f"{label}, {step.f}: it is due at {at:g} s; raise `time_limit`, or shorten the waits"
+        if kind in lasting:
+            yield f"{label}, {step.f}: it would end the background's {kind} fault; move that into `steps`"
+        if position < len(script.background):
+            lasting.add(kind)

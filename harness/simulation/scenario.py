@@ -43,7 +43,12 @@ from splitbrain.harness.run.checking import (
 )
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep, find_step_field_errors
+from splitbrain.harness.simulation.fault_script import (
+    FaultScript,
+    ScriptStep,
+    find_schedule_errors,
+    find_step_field_errors,
+)
 from splitbrain.harness.simulation.functions import list_functions
 from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.recording import PhaseTimes, extract_faults, extract_leader_lookups
@@ -386,7 +391,7 @@ def _iter_startup_errors(faults: Sequence[Fault], nodes: Sequence[str]) -> Itera
         if fault.kind not in kinds:
             yield f"{place}: {fault.f} needs a working cluster; use {', '.join(kinds)}"
         elif is_fault_start(fault.f) and not isinstance(fault.value, dict):
-            yield f'{place}: its value must name nodes or links, as in {{"nodes": ["n1"]}}'
+            yield f"{place}: {fault_values.describe_explicit_value(fault.f)}"
 
 
 def _iter_script_errors(scenario: Scenario, script: FaultScript, nodes: Sequence[str]) -> Iterator[str]:
@@ -397,10 +402,10 @@ def _iter_script_errors(scenario: Scenario, script: FaultScript, nodes: Sequence
         yield "world: a script is for real processes, such as those of netns"
     if script.steps and not any(step.after for step in script.steps):
         yield "script: its steps repeat, so one of them must have an `after` of more than 0"
-    for label, steps in (("background step", script.background), ("step", script.steps)):
-        for number, step in enumerate(steps, 1):
-            yield from _iter_fault_errors(f"{label} {number}", step.f, step.value, nodes)
-            yield from (f"{label} {number}, {step.f}: {why}" for why in find_step_field_errors(step, nodes))
+    for label, step in script.steps_by_label.items():
+        yield from _iter_fault_errors(label, step.f, step.value, nodes)
+        yield from (f"{label}, {step.f}: {why}" for why in find_step_field_errors(step, nodes))
+    yield from find_schedule_errors(script, scenario.time_limit)
 
 
 def encode(scenario: Scenario) -> bytes:

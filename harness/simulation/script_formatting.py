@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 
 import msgspec
 
@@ -15,6 +16,7 @@ from splitbrain.harness.simulation.formatting import format_fault_value, to_pyth
 from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.store import redaction
 from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.worlds import Skew
 from splitbrain.harness.worlds.file_calls import ANY_FILE
 
 
@@ -76,6 +78,10 @@ def _format_target(step: ScriptStep) -> str:
     if sides := list_partition_sides(parse_links(step.value, "cut") or ()):
         return " from ".join(", ".join(side) for side in sorted(sides, key=len))
     assert isinstance(step.value, Mapping)
+    if clocks := step.value.get("clocks"):
+        neutral = asdict(Skew())
+        changed = ((node, *field) for node, skew in clocks.items() for field in skew.items())
+        return ", ".join(f"{node} {name} {item:g}" for node, name, item in changed if item != neutral[name])
     flags = [name for name, item in step.value.items() if item is True and name != "background"]
     others = {name: item for name, item in step.value.items() if not isinstance(item, bool)}
     return "; ".join([format_fault_value(others), *flags])

@@ -284,6 +284,11 @@ def test_the_sample_of_version_3_is_read_written_and_printed(tmp_path: Path) -> 
         (start("kill", "n1", after=0.0), "more than 0"),
         (start("kill", "n1", after=1e30), "script"),
         (ScriptStep(1.0, "start-kill", "leader"), "must name nodes"),
+        (ScriptStep(1.0, "start-clock", "constant"), 'as in {"clocks"'),
+        (ScriptStep(1.0, "start-network", "slow"), 'as in {"links"'),
+        (ScriptStep(1.0, "start-disk", "constant"), "and have condition"),
+        (ScriptStep(1.0, "start-clock", {"clocks": {"n1": {"ofset": 1}}}), "no 'ofset'; there are offset"),
+        (start("kill", "n1", after=30.0), "due at 30 s; raise `time_limit`"),
         (ScriptStep(1.0, "stop-kill", leader="n1"), "a stop has no"),
     ],
 )
@@ -345,10 +350,16 @@ def test_the_background_starts_once_and_lasts(steps, tmp_path):
     assert [one.kind for one in others] == (["pause", "pause"] if steps else [])
 
 
+def test_a_step_that_would_end_the_background_is_refused():
+    script = FaultScript("Stale reads", [ScriptStep(1.0, "stop-clock")], background=[SKEW])
+    with pytest.raises(BrokenScenario, match="step 1, stop-clock: it would end the background's clock fault"):
+        validate(msgspec.structs.replace(build(world="netns"), script=script), Path("script.json"))
+
+
 def test_a_background_survives_in_a_file_and_in_a_generated_test(tmp_path):
     scenario = read(SAMPLE.with_name("version-6.json"))
     assert scenario.script.background == [SKEW]
-    assert "throughout: clock" in format_script(scenario)
+    assert "throughout: clock n1 offset 60\n" in format_script(scenario)
     (tmp_path / "copy.json").write_bytes(encode(scenario))
     assert read(tmp_path / "copy.json") == scenario
     module, replayed = {}, []
