@@ -133,7 +133,7 @@ def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequen
     datacenters = (
         {node: options.get_datacenter_of(node) for node in options.nodes} if options is not None else {}
     )
-    roles = RoleTimeline(steps, spans, datacenters)
+    roles = RoleTimeline(steps, spans, datacenters, leaders.list_takeovers(_get_leadership(run), complete))
     narrator = _FindingExplainer(run, spans, roles, complete, steps)
     is_allowed = run.results is not None and run.results.outcome == "allowed"
     titles = [ANOMALY if is_allowed and findings[0].title == WRONG_EVENT else findings[0].title]

@@ -49,14 +49,11 @@ def describe_leader(
 ) -> InvolvedNode:
     """Name the leader at the finding's time. `announced` is from `leaders.format_announced_leaders`."""
     label = f"{leadership.title.capitalize()} at {format_seconds(finding.at)}"
-    leader = roles.find_leader(finding.client_node, finding.at)
-    # The system's answer lags behind a takeover. A node logs that at once, but not the end of its lead.
-    if announced and leader not in announced.split():
-        label = f"The last node to become the {leadership.title}"
-        return InvolvedNode(
-            label, announced, f"the system's latest answer was still {leader}" if leader else ""
-        )
-    return InvolvedNode(label, leader or _UNKNOWN)
+    if leader := roles.find_leader(finding.client_node, finding.at):
+        return InvolvedNode(label, leader)
+    if announced:  # a node logs its takeover, but not the loss of its leadership
+        return InvolvedNode(f"The last node to become the {leadership.title}", announced)
+    return InvolvedNode(label, _UNKNOWN)
 
 
 def describe_victims(faults: Sequence[FaultSpan]) -> InvolvedNode:

@@ -13,22 +13,31 @@ from splitbrain.harness.systems.leadership import Leadership
 _GROUPS_MAX = 5
 
 
+def list_takeovers(leadership: Leadership, logs: Sequence[Log]) -> list[tuple[float, str]]:
+    """Return when which node announced that it leads the whole cluster, and not only one group."""
+    return [(since, node) for since, node, group in _list_announcements(leadership, logs) if not group]
+
+
+def _list_announcements(leadership: Leadership, logs: Sequence[Log]) -> list[tuple[float, str, str]]:
+    if leadership.announcement is None:
+        return []
+    return sorted(
+        (since, log.node, "".join(found.groups()))
+        for log in logs
+        for since, line in zip(log.times, log.lines, strict=True)
+        if since is not None and (found := leadership.announcement.search(line))
+    )
+
+
 def format_announced_leaders(leadership: Leadership, workload: str, logs: Sequence[Log], at: float) -> str:
     """List the last node that announced its takeover by the time `at`, for each group, or return "".
 
     If the group that serves `workload` is among them, the others are left out.
     """
-    if leadership.announcement is None:
-        return ""
-    announcements = sorted(
-        (since, log.node, "".join(found.groups()))
-        for log in logs
-        for since, line in zip(log.times, log.lines, strict=True)
-        if since is not None and since <= at and (found := leadership.announcement.search(line))
-    )
     latest = {
         group: f"{node}{f' for {group}' if group else ''} ({_format_time(since)})"
-        for since, node, group in announcements
+        for since, node, group in _list_announcements(leadership, logs)
+        if since <= at
     }
     if (used := leadership.group_by_workload.get(workload)) in latest:
         return latest[used]

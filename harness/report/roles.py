@@ -27,7 +27,10 @@ class RoleTimeline:
         steps: Iterable[ProtocolEvent],
         spans: Sequence[FaultSpan],
         datacenters: Mapping[str, str],
+        takeovers: Sequence[tuple[float, str]] = (),
     ) -> None:
+        self._takeovers = takeovers
+        """The logged promotions. The system may still name the old leader for seconds after one."""
         self.datacenters = datacenters
         self._spans = spans
         self._changes: defaultdict[str, list[ProtocolEvent]] = defaultdict(list)
@@ -97,6 +100,8 @@ class RoleTimeline:
         active = [span for span in self._spans if span.is_active(at)]
         named = [(since, leader) for span in active for since, leader in span.leaders if since <= at]
         named += [(span.requested, span.victim) for span in active if span.was_aimed_at_leader]
+        first = min((since for since, _ in named), default=math.inf)
+        named += [(since, leader) for since, leader in self._takeovers if first <= since <= at]
         reports = [leader for _, leader in sorted(named, key=lambda one: one[0])]
         leaders = [leader for leader in reports if leader is not None]
         if node in leaders and leaders[-1] != node:

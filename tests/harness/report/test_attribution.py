@@ -256,7 +256,7 @@ def test_a_logged_takeover_outranks_the_leader_that_the_system_named_last(story:
     story.read_stale_value(5, "n2")
     story.explain()
     explained = explain_with_logs(story, "patroni", n1={4: "database system is ready to accept connections"})
-    assert "primary: n1 (at 4.000 s) (the system's latest answer was still n2)" in explained.sentences[1]
+    assert "Primary at 5.000 s: n1." in explained.sentences[1]
 
 
 def test_a_leader_is_unknown_after_the_system_has_named_none() -> None:
