@@ -198,8 +198,8 @@ def _check_deletion_of_leased_keys(lease: _Lease, reads: Sequence[_ReadOfLeasedK
     last = _find_last_timely_renewal(lease)
     if gone.last_time < last.begun.time + lease.ttl_ns // 2:
         text = (
-            f"{gone} found the keys of {lease} deleted, although the lease was kept alive without a lapse "
-            f"until {last}, with a TTL of {lease.ttl_ns / 1e9:g} s"
+            f"{gone} found the keys of {lease} deleted by {gone.last_time / 1e9:.3f} s, although the lease "
+            f"was kept alive without a lapse until {last}, with a TTL of {lease.ttl_ns / 1e9:g} s"
         )
         yield Anomaly(_EARLY, text, (lease.grant, last, gone))
 

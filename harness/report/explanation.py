@@ -289,7 +289,7 @@ class _FindingExplainer:
         if not self._faults:
             yield _NO_FAULT
         elif not is_touched:
-            subject = "No other fault" if self._background else "No fault"
+            subject = "Apart from the background, no fault" if self._background else "No fault"
             where = format_nodes(finding.nodes) or "any node"
             yield f"{subject} had touched {where} by {format_seconds(at)}."
 
