@@ -86,7 +86,7 @@ def test_ten_thousand_transactions_take_no_second(workload: Workload) -> None:
             index = len(ops)
             ops.append(Op(index=index, time=index, type=type_, process=0, f="txn", value=[micro]))
     transactions = from_history(History(ops))
-    analyse(transactions.select(np.arange(len(transactions)) < 10), workload)
+    analyse(transactions, workload)  # compiles the kernels, some of which only a large history needs
     began = time.process_time()
     analysis = analyse(transactions, workload)
     assert analysis.valid == "valid"
@@ -158,6 +158,7 @@ def test_a_search_that_is_cut_short_says_that_there_is_a_cycle_and_shows_none() 
 
 def test_a_huge_component_is_searched_in_bounded_time() -> None:
     graph = random_graph(60_000, 240_000, 1)
+    cycles.find_cycles(graph, 0, 100, 1, {})  # compiles the kernels
     began = time.process_time()
     found = cycles.find_cycles(graph, 0, 100, 1, {})
     assert {cycle.type for cycle in found.cycles} >= {"G0", "G-single-item"}
