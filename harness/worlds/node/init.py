@@ -205,7 +205,11 @@ class _InitProcess:
     def handle_request(self, request: dict[str, Any], fds: list[int]) -> object:
         """Execute a request, and return its result, if it has one."""
         if self._syscalls is not None and request["op"] in ("pause", "clock"):
-            self._syscalls.release_held_call_or_kill_node()
+            with self._syscalls.suspend_holds():
+                return self._execute_request(request, fds)
+        return self._execute_request(request, fds)
+
+    def _execute_request(self, request: dict[str, Any], fds: list[int]) -> object:
         # Reap first, so that earlier exits are not attributed to this request.
         self.reap_children()
         match request["op"]:

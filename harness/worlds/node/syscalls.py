@@ -150,6 +150,7 @@ class SyscallSupervisor:
         self._calls_left = 0
         self._armed_at = 0.0
         self._held: _BlockedSyscall | None = None
+        self._are_holds_suspended = False
         self._outcome: dict[str, Any] | None = None
         self._has_killed = False
         self._has_missed_file = False
@@ -225,15 +226,21 @@ class SyscallSupervisor:
             self._fault = None
             return self._outcome
 
-    def release_held_call_or_kill_node(self) -> None:
-        """End the delay of the system call that a fault is blocking, if there is one.
+    @contextmanager
+    def suspend_holds(self) -> Iterator[None]:
+        """End any hold, and begin none during the block. A held thread can be neither stopped nor traced.
 
-        The call then proceeds. If the fault's action is `hold-kill`, the node is killed instead. Call this
-        method before stopping or tracing the node's threads, because a blocked thread can be neither stopped
-        nor traced.
+        A held call proceeds, or under `hold-kill` the node is killed. A hold that becomes due during the
+        block hits the first matching call after it.
         """
         with self._lock:
             self._release_held_call()
+            self._are_holds_suspended = True
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._are_holds_suspended = False
 
     @contextmanager
     def suspend_opens(self) -> Iterator[None]:
@@ -391,7 +398,7 @@ class SyscallSupervisor:
         if fault is None or fault.call != call or _classify_file(fault.file) not in (file, ANY_FILE):
             return None
         self._calls_left -= 1
-        if self._calls_left > 0:
+        if self._calls_left > 0 or (self._are_holds_suspended and fault.action in _HOLDS):
             return None
         self._fault = None
         return fault

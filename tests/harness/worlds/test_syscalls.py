@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -185,3 +187,30 @@ def is_in_write(thread: Path) -> bool:
 )
 def test_files_that_differ_only_in_numbers_are_one_class(path: str, expected: str) -> None:
     assert classify_file(path) == expected
+
+
+SUSPENDING_SUPERVISOR = """
+import os
+from splitbrain.harness.worlds.file_calls import SyscallFault
+from splitbrain.harness.worlds.node.syscalls import SyscallSupervisor
+
+def write_in_child(name):
+    with supervisor.install_filter_in_children():
+        if not os.fork():
+            os.write(os.open(name, os.O_WRONLY | os.O_CREAT), b"x")
+            os._exit(0)
+    os.wait()
+
+supervisor = SyscallSupervisor(os.getcwd(), ["write"])
+supervisor.arm(SyscallFault("write", "#.log", 1, "hold", 0.01))
+with supervisor.suspend_holds():
+    write_in_child("1.log")
+write_in_child("2.log")
+print(supervisor.disarm()["path"])
+"""
+
+
+def test_a_hold_that_is_due_during_a_clock_change_hits_the_next_call(tmp_path: Path) -> None:
+    require_syscall_faults()
+    command = [sys.executable, "-c", SUSPENDING_SUPERVISOR]
+    assert subprocess.check_output(command, cwd=tmp_path, text=True, timeout=60) == "2.log\n"
