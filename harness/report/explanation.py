@@ -8,6 +8,7 @@ Rules
 4. The failure in the headline comes first, even if a lesser one showed earlier.
 5. Only an event that is wrong in itself is called wrong. A write that is lost later is not.
 6. A long fault does not hide the short ones that it spans.
+7. A recent fault does not hide earlier ones that may have changed the node's disk.
 """
 
 from __future__ import annotations
@@ -283,6 +284,7 @@ class _FindingExplainer:
             yield f"{title}: {self._format_spans(spans, at)}."
             for span in spans[: 1 if place else _FAULTS_MAX]:
                 yield from filter(None, [span.mechanism, self._describe_succession(span, at)])
+        yield from self._describe_earlier_disk_faults(finding, groups)
         if self._background:
             periods = (f"{one.text}, from {format_seconds(one.begin)}" for one in self._background)
             yield f"In the background of all faults: {'; '.join(periods)}."
@@ -292,6 +294,20 @@ class _FindingExplainer:
             subject = "Apart from the background, no fault" if self._background else "No fault"
             where = format_nodes(finding.nodes) or "any node"
             yield f"{subject} had touched {where} by {format_seconds(at)}."
+
+    def _describe_earlier_disk_faults(self, finding: Finding, groups: Sequence[_FaultGroup]) -> Iterator[str]:
+        named = [span for group in groups for span in group.spans]
+        earlier = [
+            one
+            for one in reversed(self._faults)
+            if one.may_lose_data
+            and one.end < finding.at
+            and one not in named
+            and not one.hit_nodes.isdisjoint(finding.nodes)
+        ]
+        if earlier:
+            where, faults = format_nodes(finding.nodes), self._format_spans(earlier, finding.at)
+            yield f"Earlier faults that can lose data on {where}: {faults}."
 
     def _describe_leader_at_loss(self, finding: Finding) -> Iterator[str]:
         if finding.is_loss and self._has_peers:

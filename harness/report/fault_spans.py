@@ -53,6 +53,10 @@ class FaultSpan:
     """False if its injection never completed. `nodes` then has every node that it may have touched."""
     is_ambient: bool = False
     """Whether it is skewed clocks or slow disks, under which the nodes keep working."""
+    may_lose_data: bool = False
+    """Whether it can lose or damage data on disk, which may show long after its end."""
+    leaders_until: float = 0.0
+    """Until when `leaders` was recorded. A fault at a system call may end long before that."""
 
     @property
     def hit_nodes(self) -> frozenset[str]:
@@ -130,7 +134,8 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
     return FaultSpan(
         requested=(fault.begin_ns if "waited" in value else invoked_ns) / 1e9 + delay,
         begin=fault.begin_ns / 1e9 + delay,
-        end=end_ns / 1e9,
+        end=min(end_ns / 1e9, fault.begin_ns / 1e9 + _compute_effect_seconds(value)),
+        leaders_until=end_ns / 1e9,
         nodes=frozenset({*hit, *ends, *deposed}),
         victim=victims[0] if len(victims) == 1 else None,
         text=text,
@@ -139,7 +144,21 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
         leaders=tuple((at / 1e9, node) for at, node in fault.leaders),
         mechanism=mechanism,
         is_ambient=fault.kind == "clock" or (fault.kind, value.get("condition")) == ("disk", "slow"),
+        may_lose_data=fault.kind_definition.loses_unsynced or fault.kind_definition.damages_disk,
     )
+
+
+def _compute_effect_seconds(value: Mapping[str, Any]) -> float:
+    """Return the time from a system call fault's start until its last hold ended or its last node restarted.
+
+    Return infinity for other faults, and if the history does not tell.
+    """
+    ends = []
+    for after, node in _list_syscall_fault_hits(value):
+        call = value["fired"][node]
+        parts = [call.get("held", 0.0), value.get("boot")] if call.get("killed") else [call.get("held")]
+        ends.append(after + sum(one if isinstance(one, int | float) else math.inf for one in parts))
+    return max(ends, default=math.inf)
 
 
 def _list_named_nodes(value: Any, *fields: str) -> list[str]:

@@ -214,6 +214,31 @@ def test_what_happened_to_a_system_call_is_said_in_plain_words(
     assert story.explain()[3] == f"At 4.500 s, n2 called write on wal/0.log. {effect}"
 
 
+@pytest.mark.parametrize(
+    ("outcome", "end"),
+    [({"held": 0.02, "killed": True}, "4.620"), ({"killed": True}, "4.600"), ({"held": 0.02}, "4.520")],
+)
+def test_a_fault_at_a_system_call_ends_with_its_hold_or_the_restart(story: Story, outcome, end) -> None:
+    stop = {"fired": {"n2": {"after": 1.5, **outcome}}, "leaders": [[4.8, "n1"]]}
+    story.inject("syscall", 3, 6, stop, nodes=["n2"], action="hold-kill", boot=0.1)
+    story.read_stale_value(5, "n2")
+    _, nodes, fault, *_ = story.explain()
+    assert fault.startswith("The last fault before it on n2") and f"from 4.500 s to {end} s" in fault
+    assert "Leader at 5.000 s: n1." in nodes
+
+
+def test_earlier_power_cuts_of_the_node_are_named_too(story: Story) -> None:
+    for at, (kind, node) in enumerate(
+        [("power", "n2"), ("power", "n3"), ("pause", "n2"), ("power", "n2")], 1
+    ):
+        story.inject(kind, at, at + 0.5, nodes=[node])
+    story.read_stale_value(5, "n2")
+    assert story.explain()[-1] == (
+        "Earlier faults that can lose data on n2: power cut of n2, from 1.000 s to 1.500 s, "
+        "which ended 3.50 s before the event at 5.000 s."
+    )
+
+
 @pytest.mark.parametrize(("written", "nearest"), [(4.1, "The last fault before it"), (7.9, "Afterwards")])
 def test_the_nearest_fault_comes_first(story: Story, written: float, nearest: str) -> None:
     story.inject("kill", 3, 4, nodes=["n3"])
