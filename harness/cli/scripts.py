@@ -13,6 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from functools import partial
 from itertools import chain
 from pathlib import Path
 
@@ -96,9 +97,9 @@ def _print_lines(text: str) -> None:
     sys.stdout.flush()
 
 
-def _build_follow_up_command(name: str, options: argparse.Namespace, file: Path, *flags: str) -> list[str]:
+def _build_follow_up_command(name: str, options: argparse.Namespace, file: Path) -> list[str]:
     trusted = ["--trust"] if options.trust else []
-    return [*search_path.build_pythonpath_prefix(file), "splitbrain", name, *trusted, *flags, str(file)]
+    return [*search_path.build_pythonpath_prefix(file), "splitbrain", name, *trusted, str(file)]
 
 
 # --- splitbrain shrink --------------------------------------------------------------------------------------
@@ -273,7 +274,7 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
         raise WrongOption(f"--world={world}: the script's nodes are containers of the {script.world} world")
     script, budget = msgspec.structs.replace(script, world=world), _parse_budget(options, REPLAY_SECONDS)
     _require_dependencies(script)
-    command = _build_follow_up_command("replay", options, options.scenario.resolve(), f"--world={world}")
+    command = partial(_build_follow_up_command, "replay", options)
     _print_lines(format_script(script))
     runs: list[ScriptRun] = []
     began = time.monotonic()

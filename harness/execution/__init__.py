@@ -83,6 +83,7 @@ def execute_run(
     began: Callable[[Path], None] = lambda directory: None,
     is_trial: bool = False,
     crowding: CpuLoadMonitor | None = None,
+    build_command: Callable[[Path], list[str]] | None = None,
 ) -> tuple[Path, Results]:
     """Run the test with a progress display, check its history, and return the run's directory and results.
 
@@ -90,6 +91,7 @@ def execute_run(
     `began` is called with the run's directory before the first operation.
     `is_trial` marks a hunt's run: if it passes, it gets no report or scenario. The caller updates the index.
     `crowding` measures the CPU load, so that a timeout on an overloaded machine is not blamed on the system.
+    `build_command` is called with the run's directory, and its result replaces the record's command.
 
     If a run at a higher speed misses a time bound, it is repeated at normal speed. `began` is then called
     again, and the second run is returned.
@@ -106,6 +108,8 @@ def execute_run(
     directory = store.create_run_directory(root, record.name).resolve()
     with store.hold_run_lock(directory):
         began(directory)
+        if build_command is not None:
+            record = msgspec.structs.replace(record, command=build_command(directory))
         record = add_metadata_to_record(record, test, world)
         store.write_test_record(directory, record)
         copy_adapter_and_workload_sources(directory, test)

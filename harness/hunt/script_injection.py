@@ -11,8 +11,8 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.assembly import build_test
-from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_fault_start, parse_fault_name
-from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
+from splitbrain.harness.faults.timeline import AWAIT_MOMENT, CHECK_OFFSETS, is_fault_start, parse_fault_name
+from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, any_of, nanoseconds
 from splitbrain.harness.generator.core import fill_in_process_and_time
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.simulation.candidates import get_script
@@ -21,6 +21,7 @@ from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.systems import try_fetch_leader
 from splitbrain.harness.test import Environment, Nemesis, Test
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.clock import schedule_clock_readings
 from splitbrain.nemesis.moments import ELECTION, LOG, EventTriggeredNemesis
 from splitbrain.nemesis.schedule import LEADER
 from splitbrain.nemesis.sequences import SUCCESSOR
@@ -42,10 +43,14 @@ def build_script_test(scenario: Scenario) -> Test:
     schedule = ScriptSchedule(
         tuple(script.steps_by_label.items()), nanoseconds(scenario.time_limit), len(script.background)
     )
+    reads_clocks = CHECK_OFFSETS in test.nemesis.nemesis.fs and (
+        "clock reading" in scenario.create_world(scenario.world).capabilities
+    )
+    readings = schedule_clock_readings(scenario.time_limit) if reads_clocks else None
     package = replace(
         test.nemesis,
         nemesis=ScriptedNemesis(test.nemesis.nemesis, script.steps_by_label),
-        generator=schedule if schedule.steps else None,
+        generator=any_of(schedule, readings) if schedule.steps else None,
         safety_only=scenario.safety_only,
         core=None,
         asked=(),

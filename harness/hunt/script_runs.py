@@ -8,7 +8,7 @@ import shutil
 import signal
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass
@@ -24,7 +24,7 @@ from splitbrain.harness.hunt.script_injection import build_script_test
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.simulation import pool
 from splitbrain.harness.simulation.candidates import get_script, sum_step_delay_seconds
-from splitbrain.harness.simulation.scenario import Scenario
+from splitbrain.harness.simulation.scenario import Scenario, encode
 from splitbrain.harness.simulation.search import REPLAY_SECONDS, TrialResult
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.signatures import list_failure_signatures
@@ -35,6 +35,10 @@ _TRIALS_PER_CORE = 2
 """A trial mostly waits. Many more would saturate the machine, and change how often a script fails."""
 _TRIAL_MEMORY_BYTES = 1 << 30
 _ELAPSED_FACTOR_MAX = 3
+_SCRIPT_FILE = "script.json"
+
+CommandBuilder = Callable[[Path], list[str]]
+"""A function that returns the command that replays a script's file."""
 
 
 class _NeedsNormalSpeed(Exception):
@@ -58,14 +62,16 @@ class ScriptRun:
         return self.results.summary if self.has_symptom or self.results.outcome not in store.KEPT else None
 
 
-def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> ScriptRun:
+def run_script(scenario: Scenario, root: Path, command: CommandBuilder | None = None) -> ScriptRun:
     """Run the scenario's fault script once on a new cluster, and save the run in the store at `root`.
 
-    As with a hunt's trial, a passing run gets no report. `command` is recorded as the command that repeats
-    the run. Raises the exceptions of `execute_run`, and KeyboardInterrupt after Ctrl-C.
+    As with a hunt's trial, a passing run gets no report. The run keeps a copy of the scenario, because the
+    user may edit the original, and records the `command` for that copy.
+
+    Raises the exceptions of `execute_run`, and KeyboardInterrupt after Ctrl-C.
     """
     record = msgspec.structs.replace(
-        scenario.build_test_record(scenario.world), started=store.format_current_time(), command=list(command)
+        scenario.build_test_record(scenario.world), started=store.format_current_time(), command=[]
     )
     test, world = build_script_test(scenario), scenario.create_world(scenario.world)
     directories: list[Path] = []
@@ -74,6 +80,13 @@ def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> S
         directories.append(directory)
         if len(directories) > 1:
             raise _NeedsNormalSpeed
+
+    def save_script(directory: Path) -> list[str]:
+        try:
+            (directory / _SCRIPT_FILE).write_bytes(encode(scenario))
+        except OSError as error:
+            raise store.StoreError(f"cannot write {directory / _SCRIPT_FILE}: {error.strerror}") from error
+        return command(directory / _SCRIPT_FILE) if command else []
 
     try:
         directory, results = execute_run(
@@ -85,6 +98,7 @@ def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> S
             began=abort_on_normal_speed_rerun,
             is_trial=True,
             crowding=CpuLoadMonitor(),
+            build_command=save_script,
         )
     except _NeedsNormalSpeed:
         shutil.rmtree(directories[-1], ignore_errors=True)
@@ -95,7 +109,7 @@ def run_script(scenario: Scenario, root: Path, command: Sequence[str] = ()) -> S
 
 
 def repeat_script(
-    scenario: Scenario, root: Path, seconds: float = REPLAY_SECONDS, command: Sequence[str] = ()
+    scenario: Scenario, root: Path, seconds: float = REPLAY_SECONDS, command: CommandBuilder | None = None
 ) -> Iterator[ScriptRun]:
     """Yield runs of the scenario's script, each on a new cluster, until one has the script's symptom.
 

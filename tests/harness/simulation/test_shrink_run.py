@@ -85,7 +85,9 @@ def test_a_replay_is_brief_and_says_whether_the_failure_returned(
     assert main(words) == code
     lines = capsys.readouterr().out.splitlines()
     assert len(lines) < 12 and lines[-2].startswith(verdict)
-    assert Path(lines[-1].removeprefix("report: ")).exists()
+    assert (page := Path(lines[-1].removeprefix("report: "))).exists()
+    (tmp_path / "script.json").unlink()
+    assert read(Path(store.read_test_record(page.parent).command[-1])) == scenario
 
 
 def test_a_run_that_is_repeated_at_normal_speed_keeps_its_script(
@@ -96,6 +98,17 @@ def test_a_run_that_is_repeated_at_normal_speed_keeps_its_script(
     run = run_script(LOSING, tmp_path)
     assert not is_late and len(store.list_runs(tmp_path)) == 2
     assert History.read(run.directory / "history.jsonl").nemesis[0][0].value == "step 1"
+
+
+def test_a_replay_measures_skewed_clocks(tmp_path: Path) -> None:
+    if "clock reading" not in Netns().capabilities:
+        pytest.skip("this machine cannot skew clocks")
+    skew = ScriptStep(0.0, "start-clock", {"clocks": {"n1": {"offset": 60}}})
+    script = FaultScript(LOST, background=[skew])
+    scenario = Scenario(world="netns", workload="set", nodes=1, servers=1, time_limit=3.0, script=script)
+    history = History.read(run_script(scenario, tmp_path).directory / "history.jsonl")
+    readings = [done.value["offsets"] for begun, done in history.nemesis if begun.f == "check-offsets"]
+    assert readings[0] == {"n1": pytest.approx(60, abs=1)}
 
 
 def test_the_generated_test_fails_with_the_bug(tmp_path: Path) -> None:
