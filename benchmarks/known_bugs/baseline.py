@@ -28,9 +28,10 @@ def measure(splitbrain: Sequence[str], rows: Sequence[Row], seconds: float) -> N
     def work() -> None:
         while names and time.monotonic() - started < seconds:
             name = names.popleft()
-            results = _run_test(
-                [*splitbrain, "test", *release.options, "--nemesis=all", f"--workload={name}"]
-            )
+            with TemporaryDirectory(prefix="known-bugs-") as root:
+                command = [*splitbrain, "test", *release.options, "--nemesis=all", f"--workload={name}"]
+                results = _run_test(command, Path(root))
+                eligible = [row for row in rows if row.is_logged_in(Path(root, "latest"))]
             if results is None:  # the workload is unknown, or the system does not promise it
                 continue
             names.append(name)
@@ -40,7 +41,7 @@ def measure(splitbrain: Sequence[str], rows: Sequence[Row], seconds: float) -> N
                 f"[{format_duration(elapsed)}] {name}: {results.outcome}: {results.summary.splitlines()[0]}",
                 flush=True,
             )
-            for row in rows:
+            for row in eligible:
                 if results.outcome in store.FAILED and row.find_symptom(results) is not None:
                     found.setdefault(row.number, elapsed)
 
@@ -55,12 +56,11 @@ def measure(splitbrain: Sequence[str], rows: Sequence[Row], seconds: float) -> N
         )
 
 
-def _run_test(command: Sequence[str]) -> store.Results | None:
-    """Run `splitbrain test` in a temporary store. Print its error and return None if it leaves no results."""
-    with TemporaryDirectory(prefix="known-bugs-") as root:
-        ended = subprocess.run([*command, f"--store={root}"], capture_output=True, text=True, check=False)
-        latest = Path(root, "latest").resolve()
-        if (latest / "verdicts.json").exists():
-            return store.read_results(latest)
+def _run_test(command: Sequence[str], root: Path) -> store.Results | None:
+    """Run `splitbrain test` in the store `root`. Print its error and return None if it leaves no results."""
+    ended = subprocess.run([*command, f"--store={root}"], capture_output=True, text=True, check=False)
+    latest = (root / "latest").resolve()
+    if (latest / "verdicts.json").exists():
+        return store.read_results(latest)
     print(f"  no run: {(ended.stderr or ended.stdout).strip()[-300:]}", flush=True)
     return None
