@@ -39,12 +39,13 @@ def build_script_test(scenario: Scenario) -> Test:
 
     Raises `registry.UnknownName`, or NemesisError if the world cannot inject one of the faults.
     """
-    test, script = build_test(scenario.build_test_record(scenario.world)), get_script(scenario)
+    record = scenario.build_test_record(scenario.world)
+    test, script = build_test(record), get_script(scenario)
     schedule = ScriptSchedule(
         tuple(script.steps_by_label.items()), nanoseconds(scenario.time_limit), len(script.background)
     )
     reads_clocks = CHECK_OFFSETS in test.nemesis.nemesis.fs and (
-        "clock reading" in scenario.create_world(scenario.world).capabilities
+        "clock reading" in scenario.create_world(scenario.world).capabilities.union(record.besides)
     )
     readings = schedule_clock_readings(scenario.time_limit) if reads_clocks else None
     package = replace(

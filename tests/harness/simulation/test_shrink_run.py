@@ -101,8 +101,8 @@ def test_a_run_that_is_repeated_at_normal_speed_keeps_its_script(
 
 
 def test_a_replay_measures_skewed_clocks(tmp_path: Path) -> None:
-    if "clock reading" not in Netns().capabilities:
-        pytest.skip("this machine cannot skew clocks")
+    if why := Netns().explain_missing_capabilities().get("clock reading"):
+        pytest.skip(why)
     skew = ScriptStep(0.0, "start-clock", {"clocks": {"n1": {"offset": 60}}})
     script = FaultScript(LOST, background=[skew])
     scenario = Scenario(world="netns", workload="set", nodes=1, servers=1, time_limit=3.0, script=script)
