@@ -17,7 +17,8 @@ Rules
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -288,6 +289,7 @@ def list_injected_faults(history: History) -> list[Fault]:
             )
         else:
             leaders += _read_leader_changes(completed.value)
+    leaders.sort(key=lambda one: one[0])
     return [replace(one, leaders=_list_leader_changes_during_fault(leaders, one)) for one in found]
 
 
@@ -362,13 +364,16 @@ def list_effective_faults(history: History) -> list[Fault]:
     ]
 
 
-def _is_fault_long_enough(fault: Fault, conditions: Iterable[ClusterFaultState]) -> bool:
+def _is_fault_long_enough(fault: Fault, conditions: Sequence[ClusterFaultState]) -> bool:
     effects, length = fault.kind_definition, fault.end_ns - fault.begin_ns
     if effects.kills or effects.restarts != "never" or effects.operator_action:
         return True
+    # This runs between the heal and the recovery, so it must stay fast with thousands of faults.
+    first = bisect_right(conditions, fault.begin_ns, key=lambda one: one.end_ns)
+    last = bisect_left(conditions, fault.end_ns, key=lambda one: one.begin_ns)
     down = sum(
         max(0, min(one.end_ns, fault.end_ns) - max(one.begin_ns, fault.begin_ns))
-        for one in conditions
+        for one in conditions[first:last]
         if effects.spares_majority and fault.nodes and fault.nodes <= one.dead | one.paused
     )
     return length - down >= max(INSTANT_NS, min(WORKING_NS, length // 2))
@@ -415,15 +420,16 @@ def _is_fault_still_active(fault: Fault, condition: ClusterFaultState) -> bool:
 
 
 def _list_leader_changes_during_fault(
-    leaders: Iterable[tuple[int, str | None]], fault: Fault
+    leaders: Sequence[tuple[int, str | None]], fault: Fault
 ) -> tuple[tuple[int, str | None], ...]:
-    """Return the (time, leader) pairs in `leaders` whose time lies between the fault's start and its end.
+    """Return the (time, leader) pairs of the sorted `leaders` from the fault's start to its end.
 
     Of consecutive pairs with the same leader, only the first is returned.
     """
     declared: list[tuple[int, str | None]] = []
-    for at, node in leaders:
-        if fault.begin_ns <= at <= fault.end_ns and (not declared or declared[-1][1] != node):
+    first = bisect_left(leaders, fault.begin_ns, key=lambda one: one[0])
+    for at, node in leaders[first : bisect_right(leaders, fault.end_ns, key=lambda one: one[0])]:
+        if not declared or declared[-1][1] != node:
             declared.append((at, node))
     return tuple(declared)
 

@@ -122,7 +122,9 @@ class PhaseRunner:
         if not test.has_load:
             clients = None
         for attempt in range(REDRAWS):
-            for kind in self.injector.list_ineffective_fault_kinds():
+            if not (kinds := self.injector.list_ineffective_fault_kinds()):
+                break
+            for kind in kinds:
                 if clients is not None and not (problems.has_kind("interrupted") or problems.is_fatal()):
                     clients = await self._inject_fallback_faults(clients, kind, attempt)
         # Fewer than three servers have no minority to leave out.
