@@ -31,7 +31,6 @@ from splitbrain.harness.worlds import (
     FaultVerifyingCluster,
     InjectionError,
     Link,
-    SyscallFaultCluster,
 )
 
 LINKS_MAX = 210
@@ -62,6 +61,8 @@ class FaultVerifier:
         self._cut: frozenset[Link] = frozenset()
         self._degrading: set[str] = set()
         """The lasting kinds of fault under which any link may lose a probe."""
+        self._crashing: set[str] = set()
+        """The lasting kinds of fault that may end any process, even one that has just started."""
         self._checks = 0
 
     async def record_working_links(self) -> None:
@@ -91,10 +92,13 @@ class FaultVerifier:
         """
         starts = is_fault_start(f)
         kind = get_fault_kind(parse_fault_name(f), value if starts else None)
+        if starts and kind.restarts == "while it lasts":
+            self._crashing.add(kind.name)
         if starts and kind.degrades_links:
             self._degrading.add(kind.name)
         elif not starts:
             self._degrading.discard(kind.name)
+            self._crashing.discard(kind.name)
         if kind.name not in KINDS:
             return ""
         await self._verify_process_states(kind, starts, value.get("nodes", ()))
@@ -119,9 +123,7 @@ class FaultVerifier:
             has_run = cluster.is_process_running(node) or any(
                 one.node == node and not one.expected for one in cluster.exits
             )
-            # A fault at a system call may kill a process as soon as it has started.
-            has_run |= isinstance(cluster, SyscallFaultCluster) and cluster.has_syscall_fault(node)
-            if kind.stop_starts == "all" and not starts and not has_run:
+            if kind.stop_starts == "all" and not (starts or has_run or self._crashing):
                 raise InjectionError(f"{node} is recorded as started, but it does not run")
             if kind.pauses and self._probed is not None:
                 paused = await self._probed.is_paused(node)

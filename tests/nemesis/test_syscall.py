@@ -14,6 +14,7 @@ from splitbrain.harness.run.audit import FaultVerifier
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment
+from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS
 from splitbrain.harness.worlds.file_calls import STARTUP_SECONDS, SYSCALL_CAPABILITIES, FileCallCount
@@ -226,3 +227,17 @@ def test_a_wrong_script_is_refused(change, message):
 )
 def test_a_mere_hold_excuses_no_restart(value, restarts):
     assert (get_fault_kind("syscall", value).restarts != "never") == restarts
+
+
+@pytest.mark.parametrize("kind", ["syscall", "crash-point"])
+def test_a_restarted_node_may_be_down_again_only_while_another_fault_kills(kind, tmp_path):
+    async def scenario(probes, inject):
+        verifier = FaultVerifier(probes.cluster)
+        await verifier.verify_fault(f"start-{kind}", {"nodes": ["n1"]})
+        await probes.cluster.kill("n1")
+        await verifier.verify_fault("stop-kill", {"nodes": ["n1"]})
+        await verifier.verify_fault(f"stop-{kind}", {"nodes": []})
+        with pytest.raises(InjectionError, match="n1 is recorded as started"):
+            await verifier.verify_fault("stop-kill", {"nodes": ["n1"]})
+
+    run_on_probe(tmp_path, "syscall", scenario)
