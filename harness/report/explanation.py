@@ -283,6 +283,8 @@ class _FindingExplainer:
         for place, (_, title, spans) in enumerate(groups):
             yield f"{title}: {self._format_spans(spans, at)}."
             for span in spans[: 1 if place else _FAULTS_MAX]:
+                if finding.began is not None and finding.began < span.begin and span.end < at:
+                    yield f"The operation spanned the fault that began at {format_seconds(span.begin)}."
                 yield from filter(None, [span.mechanism, self._describe_succession(span, at)])
         yield from self._describe_earlier_disk_faults(finding, groups)
         if self._background:

@@ -93,7 +93,7 @@ def list_fault_spans(history: History, nodes: Sequence[str]) -> list[FaultSpan]:
             continue
         span = _build_span(fault, *starts.get(fault.begin_ns, (fault.begin_ns, fault.end_ns)), nodes)
         if effects.restarts == "while it lasts":  # it may have ended other nodes than its targets
-            span = replace(span, nodes=span.nodes.union(_list_named_nodes(stops.get(fault.end_ns), "nodes")))
+            span = replace(span, nodes=span.nodes.union(list_named_nodes(stops.get(fault.end_ns), "nodes")))
         spans.append(replace(span, end=math.inf) if span.end == history.ops[-1].time / 1e9 else span)
     for begun, completed in history.nemesis:
         if timeline.is_fault_start(begun.f) and (completed is None or completed.error is not None):
@@ -118,7 +118,7 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
     links = timeline.parse_links(value, "cut") or timeline.parse_links(value, "links") or frozenset()
     ends = {node for link in links for node in link}
     fired = ["fired"] if value.get("absence") is None else []  # otherwise all its nodes were killed first
-    hit = _list_named_nodes(value, *fired, "fell", "lacked", "nodes", "clocks")
+    hit = list_named_nodes(value, *fired, "fell", "lacked", "nodes", "clocks")
     victims = hit or [node for node in ends if all(node in link for link in links)]
     deposed = [value["leader"]] if isinstance(value.get("leader"), str) else []
     is_action = fault.kind_definition.operator_action
@@ -161,7 +161,7 @@ def _compute_effect_seconds(value: Mapping[str, Any]) -> float:
     return max(ends, default=math.inf)
 
 
-def _list_named_nodes(value: Any, *fields: str) -> list[str]:
+def list_named_nodes(value: Any, *fields: str) -> list[str]:
     """Return the node names in `value[field]`, for the first of `fields` that is present and not empty."""
     named = [value.get(field) for field in fields] if isinstance(value, Mapping) else []
     return [*map(str, next((one for one in named if one and isinstance(one, list | dict)), ()))]
@@ -178,6 +178,16 @@ def _list_syscall_fault_hits(value: Mapping[str, Any]) -> list[tuple[float, str]
         for node, call in (fired.items() if isinstance(fired, Mapping) else ())
         if isinstance(call, Mapping) and isinstance(call.get("after"), int | float)
     )
+
+
+def list_kills_at_calls(fault: Fault) -> list[tuple[float, str]]:
+    """Return (seconds since the run began, node) for each node that `fault` killed at a system call."""
+    kills = []
+    for after, node in _list_syscall_fault_hits(fault.value) if isinstance(fault.value, Mapping) else ():
+        call = fault.value["fired"][node]
+        if call.get("killed") and isinstance(held := call.get("held", 0.0), int | float):
+            kills.append((fault.begin_ns / 1e9 + after + held, node))
+    return kills
 
 
 def _describe_syscall_fault_hit(value: Mapping[str, Any], node: str, at: float) -> str:

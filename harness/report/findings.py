@@ -205,10 +205,11 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
     begun, ended = operations.find_operation((blamed or events[-1:])[0])
     event = ended or begun
     process = f"(process {event.process}, begun at {format_seconds(begun.time / 1e9)})"
+    failed = "was reported as failed" if event.type == "fail" else "had no known result"
     did = (
         operations.describe_response(event, "answered")
         if event.type == "ok"
-        else f"{operations.describe(event)} had not succeeded{operations.describe_route(event)}"
+        else f"{operations.describe(event)} {failed}{operations.describe_route(event)}"
     )
     text = f"At {format_seconds(event.time / 1e9)}, {did} {process}."
     has_others = any(one.index not in (begun.index, event.index) for one in events)

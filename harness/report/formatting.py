@@ -62,7 +62,8 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
         why = why.removeprefix(f"{verdict.checker}: ")
         if why == f"{verdict.checker}.":  # the summary consisted only of the evidence
             why = ""
-    return words, tone, why[:1].upper() + why[1:]
+    starts_with_node = any(map(str.isdigit, why.partition(" ")[0]))
+    return words, tone, why if starts_with_node else why[:1].upper() + why[1:]
 
 
 def _choose_summary_for_headline(results: Results) -> str:

@@ -9,8 +9,16 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from splitbrain.harness.faults.timeline import list_cluster_fault_states
+from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.timeline import (
+    is_fault_operation,
+    is_fault_start,
+    list_cluster_fault_states,
+    list_injected_faults,
+    parse_fault_name,
+)
 from splitbrain.harness.history import History
+from splitbrain.harness.report.fault_spans import list_kills_at_calls, list_named_nodes
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.systems import etcd, proconsul
@@ -53,6 +61,15 @@ def _extract_node_kill_events(history: History) -> Iterator[ProtocolEvent]:
             for node in sorted(condition.dead - dead)
         )
         dead = condition.dead
+    for fault in list_injected_faults(history):
+        yield from (ProtocolEvent(at, node, ended=True) for at, node in list_kills_at_calls(fault))
+    # Other crashes have no recorded time, but a node that a stop restarts was down by then.
+    for begun, completed in history.nemesis:
+        is_stop = is_fault_operation(begun.f) and not is_fault_start(begun.f)
+        kind = get_fault_kind(parse_fault_name(begun.f))
+        if is_stop and completed is not None and kind.stop_starts != "none" and not kind.kills:
+            for node in list_named_nodes(completed.value, "nodes"):
+                yield ProtocolEvent(begun.time / 1e9, node, ended=True)
 
 
 def _match_log_line(event: str, line: str) -> re.Match[str] | None:

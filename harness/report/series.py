@@ -12,7 +12,12 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults.timeline import CHECK_OFFSETS, get_effect_time_ns
+from splitbrain.harness.faults.timeline import (
+    CHECK_OFFSETS,
+    get_effect_time_ns,
+    has_fault_taken_effect,
+    list_injected_faults,
+)
 from splitbrain.harness.history import FAIL, INFO, OK, History
 from splitbrain.harness.report.formatting import (
     describe_fault_effect,
@@ -180,6 +185,12 @@ def extract_fault_intervals(
     run ends.
     """
     found: list[FaultInterval] = []
+    missed = {
+        (f"start-{one.kind}", one.begin_ns)
+        for one in list_injected_faults(history)
+        # An operator action that no node completed may still have been partly done.
+        if not (one.kind_definition.operator_action or has_fault_taken_effect(one.value))
+    }
     for number, mark in enumerate(marks):
         since: tuple[float, str] | None = None
         for order, completion in history.nemesis:
@@ -189,8 +200,10 @@ def extract_fault_intervals(
                 continue
             if since is not None:
                 found.append(FaultInterval(number, since[0], at, since[1]))
-            began = get_effect_time_ns(order, done) / 1e9
-            since = (began, describe_fault_effect(nodes, done.value)) if order.f in mark.start else None
+            began_ns, text = get_effect_time_ns(order, done), describe_fault_effect(nodes, done.value)
+            if (order.f, began_ns) in missed:
+                text = f"no effect ({text})" if text else "no effect"
+            since = (began_ns / 1e9, text) if order.f in mark.start else None
         if since is not None:
             found.append(FaultInterval(number, since[0], get_duration_seconds(history), since[1]))
     return sorted(found, key=lambda fault: fault.start)

@@ -392,3 +392,12 @@ def test_a_read_of_a_value_that_a_compare_and_set_replaced_stays_a_stale_read() 
     assert relabel_stale_compare_and_set("Stale read on key r1: process 6 on n1 replaced 2 by 6").startswith(
         "Stale compare"
     )
+
+
+def test_a_fault_within_a_long_operation_is_pointed_out(story: Story) -> None:
+    story.call(0.1, "n1", "write", 1, key="r1")
+    story.call(0.2, "n1", "write", 2, key="r1")
+    story.run.add(2, "invoke", 99, "read", node="n2", key="r1")
+    story.inject("kill", 3, 4, nodes=["n3"])
+    story.run.add(5, "ok", 99, "read", node="n2", key="r1", value=1)
+    assert "The operation spanned the fault that began at 3.000 s." in story.explain()

@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from pathlib import Path
 
+import pytest
+
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report import log_events, logs
 
@@ -82,3 +84,21 @@ def test_a_vote_is_of_its_term_alone(tmp_path: Path) -> None:
     lines = ("01 agent.raft: entering candidate state: term 2", "02 agent.raft: leader is bbbb: term 3")
     found = log_events.extract_protocol_events([log(tmp_path, "n1", *lines)], None)
     assert [(step.term, step.vote, step.leader) for step in found] == [(2, "n1", ""), (3, "", "bbbb")]
+
+
+@pytest.mark.parametrize(
+    ("kind", "stop", "ends"),
+    [
+        ("syscall", {"nodes": [], "fired": {"n1": {"after": 0.5, "held": 0.25, "killed": True}}}, [4.75]),
+        ("syscall", {"nodes": [], "fired": {"n1": {"after": 0.5, "held": 0.25}}}, []),
+        ("crash-point", {"nodes": ["n1"], "fell": ["n1"]}, [6.0]),
+    ],
+)
+def test_a_role_ends_with_a_crash_inside_a_fault(kind, stop, ends, tmp_path: Path) -> None:
+    events = [(4, f"start-{kind}", {"nodes": ["n1"]})] * 2 + [(6, f"stop-{kind}", stop)] * 2
+    history = History(
+        Op(index, at * 10**9, "info", "nemesis", f, None, value)
+        for index, (at, f, value) in enumerate(events)
+    )
+    logs = [log(tmp_path, "n1", "03 agent.raft: entering leader state: term 2")]
+    assert [step.at for step in log_events.extract_protocol_events(logs, history) if step.ended] == ends

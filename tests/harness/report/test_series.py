@@ -159,3 +159,17 @@ def test_rows_of_one_node_stand_together() -> None:
     assert drawn.rows == ["n1", "n1", "n2", "n2", "n3", "n3"]
     assert drawn.row.tolist() == [0, 2, 4, 1, 3, 5]
     assert drawn.hints[0] == "no completion was recorded"
+
+
+def test_a_fault_that_never_fired_is_labelled_so() -> None:
+    recorded = nemesis(
+        (1.0, "start-syscall", None), (1.0, "start-syscall", {"nodes": ["n1"]}),
+        (2.0, "stop-syscall", None), (2.0, "stop-syscall", {"fired": {}, "missed": ["n1"]}),
+        (3.0, "start-syscall", None), (3.0, "start-syscall", {"nodes": ["n2"]}),
+        (4.0, "stop-syscall", None), (4.0, "stop-syscall", {"fired": {"n2": {"after": 0.5}}}),
+    )  # fmt: skip
+    marks = [
+        FaultChartStyleRecord(name="syscall", start=["start-syscall"], stop=["stop-syscall"], colour="#000")
+    ]
+    intervals = series.extract_fault_intervals(recorded, marks, NODES)
+    assert [one.text for one in intervals] == ["no effect (n1)", "n2"]
