@@ -77,7 +77,7 @@ class Availability:
         heal = find_last_heal_time_ns(history)
         if heal is None:
             return self._build_unknown_verdict(
-                "The cluster was not whole at the end: recovery cannot be judged.", details
+                "Recovery cannot be judged: a fault was not healed, or may have left lasting damage.", details
             )
         bound = heal + int(self.recovery * 1e9)
         nodes = self.nodes or _find_nodes_with_checkable_recovery(pairs, heal, bound)

@@ -97,13 +97,13 @@ class AgentRunner:
             raise FatalError(BROKEN_INPUT, str(error)) from error
         except UnknownVersion as error:
             text = (
-                f"{self.config.data_dir}: {error}\nKeep the data directory as it is. "
+                f"{self.config.data_dir}: {error}. Keep the data directory as it is. "
                 "If no newer version has run here, the file's header is damaged."
             )
             raise FatalError(BROKEN_INPUT, text) from error
         except CorruptData as error:
             text = (
-                f"{self.config.data_dir}: {error}\nDo not repair it by hand: remove this server from the "
+                f"{self.config.data_dir}: {error}. Do not repair it by hand: remove this server from the "
                 "cluster, empty its data directory, and start it again as a new one."
             )
             raise FatalError(BROKEN_INPUT, text) from error

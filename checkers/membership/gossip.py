@@ -356,7 +356,7 @@ def _measure_convergence_seconds(
     []) if that time can be determined, and otherwise (None, the reasons why not).
     """
     if heal is None:
-        return None, ["Convergence cannot be judged: the cluster was not whole at the end of the history"]
+        return None, ["Convergence cannot be judged: a fault was not healed, or may have left lasting damage"]
     away = [one for one in membership.departures if one.there_ns > membership.end_ns]
     heal = max([heal, *(one.there_ns for one in membership.departures if one not in away)])
     gone = {one.node for one in away if one.left_ns is not None}
