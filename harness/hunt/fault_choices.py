@@ -18,6 +18,7 @@ from splitbrain.harness.faults.kinds import (
 from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.store.night import EntryRecord
+from splitbrain.nemesis.maintenance import OPERATION, SHRINKING
 from splitbrain.nemesis.schedule import CONSTANT
 
 Anomaly = Literal["lost write", "stale read", "early expiry"]
@@ -96,7 +97,10 @@ class FaultChooser:
         self._kinds = [kind for kind in space.kinds[nodes] if kind not in (MAINTENANCE.name, UPGRADE.name)]
         self._isolating = [kind for kind in self._kinds if get_fault_kind(kind).isolates_nodes]
         operations = space.operations if MAINTENANCE.name in space.kinds[nodes] else ()
-        self._maintenance = [f"{MAINTENANCE.name}:{operation}" for operation in operations]
+        is_removal = {f"{MAINTENANCE.name}:{one}": OPERATION + one in SHRINKING for one in operations}
+        self._maintenance = [name for name in is_removal if not is_removal[name]]
+        self._removals = [name for name in is_removal if is_removal[name] and has_peers]
+        """The operations that remove a failed server. They have no effect in most trials."""
 
     def maybe_add_clock_skew(self, faults: TrialFaults) -> TrialFaults:
         """Return `faults`, by chance with clocks that are apart for the whole trial."""
@@ -145,10 +149,14 @@ class FaultChooser:
         return drawn
 
     def _draw_maintenance_operations(self) -> list[str]:
-        if not self._maintenance or self._random.random() >= _MAINTENANCE_CHANCE:
+        possible = self._maintenance + self._removals
+        if not possible or self._random.random() >= _MAINTENANCE_CHANCE:
             return []
-        count = self._random.randint(1, min(len(self._maintenance), _OPERATIONS_MAX))
-        return self._random.sample(self._maintenance, count)
+        names = self._random.sample(possible, self._random.randint(1, min(len(possible), _OPERATIONS_MAX)))
+        if self._maintenance and set(names) <= set(self._removals):
+            # A trial in which no maintenance takes effect has no verdict.
+            names.append(self._random.choice(self._maintenance))
+        return names
 
     def _draw_action_to_interrupt(self, actions: Sequence[str]) -> str:
         weights = dict.fromkeys(actions, 1.0)

@@ -29,7 +29,9 @@ from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.systems import Operated, System, get_unknown_setting_error
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.test import Test
-from splitbrain.nemesis import NemesisError
+from splitbrain.nemesis import NemesisError, list_unsurvivable_fault_factories
+
+_READ_MODES = ("default", "stale")
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +63,8 @@ class TrialSpace:
     allows_constant_skew: bool = True
     crash_settings: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """The `Setting.crash_values` of those `settings` that have any."""
+    read_modes: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """For each workload, the other values of `--reads` that may be drawn."""
 
     @property
     def choices_by_category(self) -> dict[str, list[str]]:
@@ -113,6 +117,8 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     settings, left_out = _select_settings_to_vary(
         test, declared, can_ask=is_local and not world.foreign, is_set_up=is_set_up
     )
+    if get_option_value(given, "nemesis") is None:
+        left_out |= dict.fromkeys(list_unsurvivable_fault_factories(), "only --nemesis selects these")
     highest_speed = 1
     # Only in `netns` is this machine known to be the one that has to afford the speed.
     if (
@@ -148,6 +154,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
             for name in (setting.name, *setting.aliases)
             if setting.crash_values and name in settings
         },
+        read_modes=_find_read_modes(fixed, declared.reads, promises),
     )
 
 
@@ -196,6 +203,8 @@ def _find_search_space_error(system: System, declared: object) -> str | None:
             return why
     if not declared.nodes or not all(type(count) is int and count > 0 for count in declared.nodes):
         return f"`nodes` must list whole numbers of at least 1, not {declared.nodes!r}"
+    if not isinstance(declared.reads, list | tuple) or any(one not in _READ_MODES for one in declared.reads):
+        return f"`reads` must list some of {', '.join(_READ_MODES)}, not {declared.reads!r}"
     operations = system.operations if isinstance(system, Operated) else ()
     for operation in declared.moments:
         if operation not in operations:
@@ -241,6 +250,20 @@ def _find_promises_by_workload(options: Options, names: Sequence[str], *, is_nam
     # A workload whose violations are all `allowed` can find no bug.
     useful = [name for name, promise in promises.items() if promise.given or is_named] or [*promises]
     return {name: promises[name].sentence for name in useful}
+
+
+def _find_read_modes(
+    fixed: Sequence[str], modes: Sequence[str], promises: Mapping[str, str]
+) -> dict[str, list[str]]:
+    """Return for each workload the `modes` under which the system promises something else than `promises`."""
+    found: dict[str, list[str]] = {}
+    for mode in modes:
+        options = parse_options([f"--reads={mode}", *fixed])  # the user's `--reads` overrides the mode
+        for name, usual in promises.items():
+            promise = assembly.build_test(resolve.build_test_record(options, name, "none")).promise
+            if promise is not None and promise.given and promise.sentence != usual:
+                found.setdefault(name, []).append(mode)
+    return found
 
 
 def _select_settings_to_vary(

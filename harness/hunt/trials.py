@@ -62,6 +62,7 @@ _SETTING_CHANCES = (0.25, 0.5, 0.75, 1.0)
 """A trial draws one of them for all its settings, because some work needs several small thresholds."""
 _CRASH_SETTINGS_CHANCE = 3 / 4
 """How often a trial that aims at lost writes has all `Setting.crash_values`, and few other settings."""
+_READ_MODE_CHANCE = 1 / 2
 _EXPERIENCE_TRIALS = 1000
 """How many of the latest trials influence a draw."""
 _ATTEMPTS = 50
@@ -145,6 +146,7 @@ def draw_trial(
             ]
         words += [f"--nodes={nodes}"] if nodes else []
         words += _draw_speed_option(space, words, settings, experience, seed)
+        words += _draw_read_option(space, name, faults, seed) if settings == "some" else []
         # The user's options come last, so they override the drawn ones.
         options = parse_options([*words, *space.fixed])
         entry = plan.build_entry(options, name, seed)
@@ -269,6 +271,14 @@ def _draw_speed_option(
     rate = get_option_value(parse_options([*words, *space.fixed]), "rate") or Workload.rate
     factor = speed.draw_speed(space.highest_speed, experience.slowdowns, rate, Random(f"{seed}/speed"))
     return [f"--speed={factor}"] if factor > 1 else []
+
+
+def _draw_read_option(space: TrialSpace, workload: str, faults: TrialFaults, seed: int) -> list[str]:
+    """Return `["--reads=MODE"]`, or `[]` for consistent reads."""
+    modes, random = space.read_modes.get(workload, ()), Random(f"{seed}/reads")
+    if faults.anomaly is not None:  # the anomaly could pass for an allowed stale read
+        modes = [mode for mode in modes if mode != "stale"]
+    return [f"--reads={random.choice(modes)}"] if modes and random.random() < _READ_MODE_CHANCE else []
 
 
 def _draw_settings(

@@ -223,12 +223,13 @@ def format_duration(seconds: float) -> str:
     return f"{minutes // 60}:{minutes % 60:02}:{rest:02}" if minutes >= 60 else f"{minutes}:{rest:02}"
 
 
-_GROUPS = ("workload", "node count", "fault", "target", "moment", "setting")
+_GROUPS = ("workload", "node count", "read mode", "fault", "target", "moment", "setting")
 
 
 def _list_drawn_parameters(entry: EntryRecord) -> Iterator[tuple[str, str]]:
     yield "workload", entry.workload
     yield from (("node count", count) for count in _list_option_values(entry, "nodes"))
+    yield "read mode", next(iter(_list_option_values(entry, "reads")), "consistent")
     for name in entry.nemesis.split(","):
         kind, _, target = name.partition(":")
         is_work = kind == MAINTENANCE.name and target not in ("", "leader", "one", "all")

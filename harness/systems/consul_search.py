@@ -10,8 +10,8 @@ from splitbrain.harness.systems.search import SearchSpace, Setting
 
 SEARCH_SPACE = SearchSpace(
     settings=(
-        Setting("raft_snapshot_threshold", ("4", "20", "200")),
-        Setting("raft_snapshot_interval", ("100ms", "1s")),
+        Setting("raft_snapshot_threshold", ("4", "20", "200"), crash_values=("4", "20")),
+        Setting("raft_snapshot_interval", ("100ms", "1s"), crash_values=("100ms", "1s")),
         Setting("raft_trailing_logs", ("1", "3", "50")),
         Setting(
             "raft_logstore",

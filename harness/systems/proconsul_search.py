@@ -16,8 +16,8 @@ _LIMITS = (
 
 SEARCH_SPACE = SearchSpace(
     settings=(
-        Setting("raft_snapshot_threshold", ("4", "20", "200")),
-        Setting("raft_snapshot_interval", ("1s",)),
+        Setting("raft_snapshot_threshold", ("4", "20", "200"), crash_values=("4", "20")),
+        Setting("raft_snapshot_interval", ("1s",), crash_values=("1s",)),
         Setting("raft_trailing_logs", ("0", "3", "50")),
         Setting("raft_append_entries_max", ("1", "4")),
         Setting("raft_append_in_flight_max", ("1",)),
@@ -27,6 +27,7 @@ SEARCH_SPACE = SearchSpace(
         Setting("config_style", ("1", "2", "3")),
         Setting("limits", _LIMITS),
     ),
+    reads=("default", "stale"),
     events={
         "a server saved a snapshot": "raft: snapshot at index",
         "a server installed the leader's snapshot": "restoring a snapshot at index",

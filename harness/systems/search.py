@@ -56,3 +56,5 @@ class SearchSpace:
     """Whether trials may draw `--speed`. Turn it off for a runtime that tracing slows down too much."""
     constant_skew: bool = True
     """Whether trials may add `clock:constant`. Turn it off if timers stall when the clock is set back."""
+    reads: Sequence[str] = ()
+    """The values of `--reads` that some trials use in place of "consistent", if that changes the promise."""

@@ -560,3 +560,35 @@ def test_a_trial_with_held_pauses_has_time_for_many_of_them():
         for one in held
     ]
     assert all(has_readers_everywhere)
+
+
+@pytest.mark.parametrize(
+    ("words", "modes"),
+    [
+        (["--workload=watch"], {"consistent", "default", "stale"}),
+        (["--workload=watch", "--reads=consistent"], {"consistent"}),
+        (["--workload=leases,gossip"], {"consistent"}),
+    ],
+)
+def test_read_modes_are_drawn_where_they_change_the_promise(words, modes):
+    space = build_trial_space([*SIMULATED, *words])
+    drawn = (parse_options(draw_trial(space, seed).options) for seed in range(30))
+    assert {get_option_value(options, "reads") for options in drawn} == modes
+
+
+def test_an_unknown_read_mode_in_a_search_space_is_refused(declare):
+    declare(search_space=SearchSpace(reads="stale"))
+    with pytest.raises(PlanError, match="`reads` must list some of default, stale, not 'stale'"):
+        build_trial_space(OWN)
+
+
+def test_faults_that_hunts_do_not_draw_are_reported():
+    assert "syscall-error" in build_trial_space(SIMULATED).left_out
+
+
+def test_the_removal_of_a_failed_server_is_never_the_only_maintenance():
+    space, given = build_trial_space(["--world=netns"]), parse_options([])
+    removals = {"maintenance:remove-peer", "maintenance:force-leave"}
+    drawn = (draw_faults(space, given, 3, TrialStatistics(), Random(seed)).names for seed in range(300))
+    others = [set(names) - removals for names in drawn if removals & set(names)]
+    assert others and all(any(name.startswith("maintenance:") for name in names) for names in others)
