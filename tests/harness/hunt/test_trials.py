@@ -587,7 +587,7 @@ def test_faults_that_hunts_do_not_draw_are_reported():
 
 
 def test_the_removal_of_a_failed_server_is_never_the_only_maintenance():
-    space, given = build_trial_space(["--world=netns"]), parse_options([])
+    space, given = build_trial_space(SIMULATED), parse_options(SIMULATED, "hunt")
     removals = {"maintenance:remove-peer", "maintenance:force-leave"}
     drawn = (draw_faults(space, given, 3, TrialStatistics(), Random(seed)).names for seed in range(300))
     others = [set(names) - removals for names in drawn if removals & set(names)]
