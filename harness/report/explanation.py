@@ -320,7 +320,7 @@ class _FindingExplainer:
     def _describe_succession(self, span: FaultSpan, at: float) -> str:
         """Say which node had replaced the fault's victim as the leader by the time `at`, or return ""."""
         found = self._roles.find_succession(span.victim or "", span.requested)
-        if found is None or found[0].at > min(at, span.end):
+        if found is None or found[0].at > min(at, span.observed_until):
             return ""
         election, until = found
         text = f"{election.node} replaced {span.victim} as the leader at {format_seconds(election.at)}."

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from splitbrain.harness.faults import timeline
-from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
 from splitbrain.harness.report.formatting import (
@@ -55,8 +55,13 @@ class FaultSpan:
     """Whether it is skewed clocks or slow disks, under which the nodes keep working."""
     may_lose_data: bool = False
     """Whether it can lose or damage data on disk, which may show long after its end."""
-    leaders_until: float = 0.0
-    """Until when `leaders` was recorded. A fault at a system call may end long before that."""
+    stopped: float = 0.0
+    """When the nemesis stopped it. A fault at a system call may end long before that."""
+
+    @property
+    def observed_until(self) -> float:
+        """The time until which changes of the leader are recorded for it, and described with it."""
+        return max(self.end, self.stopped)
 
     @property
     def hit_nodes(self) -> frozenset[str]:
@@ -92,8 +97,12 @@ def list_fault_spans(history: History, nodes: Sequence[str]) -> list[FaultSpan]:
         if not (timeline.has_fault_taken_effect(fault.value) or (effects.operator_action and fault.nodes)):
             continue
         span = _build_span(fault, *starts.get(fault.begin_ns, (fault.begin_ns, fault.end_ns)), nodes)
+        restarted = list_named_nodes(stops.get(fault.end_ns), "nodes")
         if effects.restarts == "while it lasts":  # it may have ended other nodes than its targets
-            span = replace(span, nodes=span.nodes.union(list_named_nodes(stops.get(fault.end_ns), "nodes")))
+            span = replace(span, nodes=span.nodes.union(restarted))
+        if not restarted and isinstance(fault.value, Mapping):
+            effect_end = fault.begin_ns / 1e9 + _compute_effect_seconds(fault.value)
+            span = replace(span, end=min(span.end, effect_end))
         spans.append(replace(span, end=math.inf) if span.end == history.ops[-1].time / 1e9 else span)
     for begun, completed in history.nemesis:
         if timeline.is_fault_start(begun.f) and (completed is None or completed.error is not None):
@@ -134,8 +143,8 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
     return FaultSpan(
         requested=(fault.begin_ns if "waited" in value else invoked_ns) / 1e9 + delay,
         begin=fault.begin_ns / 1e9 + delay,
-        end=min(end_ns / 1e9, fault.begin_ns / 1e9 + _compute_effect_seconds(value)),
-        leaders_until=end_ns / 1e9,
+        end=end_ns / 1e9,
+        stopped=end_ns / 1e9,
         nodes=frozenset({*hit, *ends, *deposed}),
         victim=victims[0] if len(victims) == 1 else None,
         text=text,
@@ -144,7 +153,8 @@ def _build_span(fault: Fault, invoked_ns: int, completed_ns: int, nodes: Sequenc
         leaders=tuple((at / 1e9, node) for at, node in fault.leaders),
         mechanism=mechanism,
         is_ambient=fault.kind == "clock" or (fault.kind, value.get("condition")) == ("disk", "slow"),
-        may_lose_data=fault.kind_definition.loses_unsynced or fault.kind_definition.damages_disk,
+        may_lose_data=fault.kind in KINDS
+        and (fault.kind_definition.loses_unsynced or fault.kind_definition.damages_disk),
     )
 
 

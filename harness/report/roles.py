@@ -97,7 +97,7 @@ class RoleTimeline:
         return LEADER if span.was_aimed_at_leader else self.find_role(span.victim, span.requested)
 
     def _infer_role_from_reported_leaders(self, node: str, at: float) -> str:
-        active = [span for span in self._spans if span.requested <= at <= max(span.end, span.leaders_until)]
+        active = [span for span in self._spans if span.requested <= at <= span.observed_until]
         named = [(since, leader) for span in active for since, leader in span.leaders if since <= at]
         named += [(span.requested, span.victim) for span in active if span.was_aimed_at_leader]
         first = min((since for since, _ in named), default=math.inf)

@@ -219,7 +219,7 @@ def test_what_happened_to_a_system_call_is_said_in_plain_words(
     [({"held": 0.02, "killed": True}, "4.620"), ({"killed": True}, "4.600"), ({"held": 0.02}, "4.520")],
 )
 def test_a_fault_at_a_system_call_ends_with_its_hold_or_the_restart(story: Story, outcome, end) -> None:
-    stop = {"fired": {"n2": {"after": 1.5, **outcome}}, "leaders": [[4.8, "n1"]]}
+    stop = {"nodes": [], "fired": {"n2": {"after": 1.5, **outcome}}, "leaders": [[4.8, "n1"]]}
     story.inject("syscall", 3, 6, stop, nodes=["n2"], action="hold-kill", boot=0.1)
     story.read_stale_value(5, "n2")
     _, nodes, fault, *_ = story.explain()
@@ -227,9 +227,22 @@ def test_a_fault_at_a_system_call_ends_with_its_hold_or_the_restart(story: Story
     assert "Leader at 5.000 s: n1." in nodes
 
 
+@pytest.mark.parametrize(("restarted", "title"), [([], "The last fault"), (["n2"], "In effect")])
+def test_a_kill_at_a_call_lasts_while_its_node_is_down_and_has_its_failover(story: Story, restarted, title):
+    stop = {"nodes": restarted, "fired": {"n2": {"after": 0.5, "killed": True}}}
+    story.inject("syscall", 3, 6, stop, nodes=["n2"], action="kill", boot=0.1)
+    story.read_stale_value(5, "n2")
+    story.explain()
+    elections = [("n2", 0.5, 1), ("n1", 4.5, 2)]
+    steps = [{"node": node, "at": at, "role": "leader", "term": term} for node, at, term in elections]
+    protocol_trace.write(story.directory, steps, began=0.0)
+    _, _, fault, _, election = explain_run(story.directory)
+    assert fault.startswith(title) and election == "n1 replaced n2 as the leader at 4.500 s."
+
+
 def test_earlier_power_cuts_of_the_node_are_named_too(story: Story) -> None:
     for at, (kind, node) in enumerate(
-        [("power", "n2"), ("power", "n3"), ("pause", "n2"), ("power", "n2")], 1
+        [("power", "n2"), ("power", "n3"), ("custom", "n2"), ("power", "n2")], 1
     ):
         story.inject(kind, at, at + 0.5, nodes=[node])
     story.read_stale_value(5, "n2")
