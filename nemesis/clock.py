@@ -112,11 +112,6 @@ def _convert_skew_to_dict(skew: Skew) -> dict[str, float]:
     return {name: value for name, value in asdict(skew).items() if value or name in ("offset", "rate")}
 
 
-def schedule_clock_readings(time_limit: float) -> list[Operation]:
-    """Return the operations that measure the skewed clocks once a second."""
-    return [Operation(CHECK_OFFSETS, time=nanoseconds(second)) for second in range(1, int(time_limit))]
-
-
 def build_clock_package(
     nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
@@ -125,7 +120,9 @@ def build_clock_package(
     specifications: Sequence[Any] = [[target, kind] for kind in kinds for target in _TARGETS]
     if "clock rate" in capabilities and not KINDS.keys() & set(timing.targets):
         specifications = _TARGETS
-    readings = schedule_clock_readings(timing.time_limit)
+    readings = [
+        Operation(CHECK_OFFSETS, time=nanoseconds(second)) for second in range(1, int(timing.time_limit))
+    ]
     needs_offset = CONSTANT in timing.targets or not (kinds or "clock rate" in capabilities)
     if CONSTANT not in timing.targets:
         schedule = schedule_faults("clock", specifications or _TARGETS, timing, random)

@@ -12,7 +12,7 @@ import msgspec
 
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.faults.timeline import AWAIT_MOMENT, CHECK_OFFSETS, is_fault_start, parse_fault_name
-from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, any_of, nanoseconds
+from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import fill_in_process_and_time
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.simulation.candidates import get_script
@@ -21,7 +21,6 @@ from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.systems import try_fetch_leader
 from splitbrain.harness.test import Environment, Nemesis, Test
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.clock import schedule_clock_readings
 from splitbrain.nemesis.moments import ELECTION, LOG, EventTriggeredNemesis
 from splitbrain.nemesis.schedule import LEADER
 from splitbrain.nemesis.sequences import SUCCESSOR
@@ -32,6 +31,9 @@ _WATCH_SECONDS = 1.0
 """The length of one `await-moment` operation. The run cannot end while one lasts."""
 _LOOKUP_SECONDS = 0.25
 """How long a fault that spares the leader waits to learn which node that is."""
+_READING_INTERVAL_NS = nanoseconds(1.0)
+_READING_MARGIN_NS = nanoseconds(0.25)
+"""Clocks are not read this soon before a step, because the reading could delay it."""
 
 
 def build_script_test(scenario: Scenario) -> Test:
@@ -41,17 +43,18 @@ def build_script_test(scenario: Scenario) -> Test:
     """
     record = scenario.build_test_record(scenario.world)
     test, script = build_test(record), get_script(scenario)
+    capabilities = scenario.create_world(scenario.world).capabilities.union(record.besides)
+    reads_clocks = CHECK_OFFSETS in test.nemesis.nemesis.fs and "clock reading" in capabilities
     schedule = ScriptSchedule(
-        tuple(script.steps_by_label.items()), nanoseconds(scenario.time_limit), len(script.background)
+        tuple(script.steps_by_label.items()),
+        nanoseconds(scenario.time_limit),
+        len(script.background),
+        reading_due_ns=_READING_INTERVAL_NS if reads_clocks else None,
     )
-    reads_clocks = CHECK_OFFSETS in test.nemesis.nemesis.fs and (
-        "clock reading" in scenario.create_world(scenario.world).capabilities.union(record.besides)
-    )
-    readings = schedule_clock_readings(scenario.time_limit) if reads_clocks else None
     package = replace(
         test.nemesis,
         nemesis=ScriptedNemesis(test.nemesis.nemesis, script.steps_by_label),
-        generator=any_of(schedule, readings) if schedule.steps else None,
+        generator=schedule if schedule.steps else None,
         safety_only=scenario.safety_only,
         core=None,
         asked=(),
@@ -78,14 +81,18 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
     events_left: int = 0
     """How many events of the current operation are still to come: its invocation and its completion."""
     has_moment_come: bool = False
+    reading_due_ns: int | None = None
+    """When the skewed clocks are next to be measured, or None if they never are."""
 
     def op(self, context: Context) -> Step:
         if self.events_left:
             return PENDING
         if self.position == len(self.steps):
-            return None
+            return self._emit_reading(context, self.end_ns)
         label, step = self.steps[self.position]
         due = self.since_ns + nanoseconds(step.after)
+        if (reading := self._emit_reading(context, min(due, self.end_ns))) is not None:
+            return reading
         if self.position == self.loop_start and due >= self.end_ns:
             return None
         is_waiting = (
@@ -94,23 +101,36 @@ class ScriptSchedule(msgspec.Struct, frozen=True):
             and context.time < due + nanoseconds(LINE_TIMEOUT_SECONDS)
         )
         value = label if is_fault_start(step.f) else None
-        operation = fill_in_process_and_time(
-            Operation(AWAIT_MOMENT if is_waiting else step.f, value, time=due), context
-        )
-        if not isinstance(operation, Operation):
+        return self._emit(Operation(AWAIT_MOMENT if is_waiting else step.f, value, time=due), context)
+
+    def _emit_reading(self, context: Context, idle_until_ns: int) -> Step:
+        if self.reading_due_ns is None:
+            return None
+        at = max(self.reading_due_ns, context.time)
+        has_time = at + _READING_MARGIN_NS <= idle_until_ns
+        return self._emit(Operation(CHECK_OFFSETS, time=at), context) if has_time else None
+
+    def _emit(self, operation: Operation, context: Context) -> Step:
+        filled = fill_in_process_and_time(operation, context)
+        if not isinstance(filled, Operation):
             return PENDING
-        return operation, msgspec.structs.replace(self, events_left=2)
+        return filled, msgspec.structs.replace(self, events_left=2)
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.process != NEMESIS or not self.events_left:
             return self
         if self.events_left == 2:
             return msgspec.structs.replace(self, events_left=1)
+        if event.f == CHECK_OFFSETS:
+            due = event.time + _READING_INTERVAL_NS
+            return msgspec.structs.replace(self, events_left=0, reading_due_ns=due)
         if event.f == AWAIT_MOMENT:
             has_come = isinstance(event.value, Mapping) and event.value["node"] is not None
             return msgspec.structs.replace(self, events_left=0, has_moment_come=has_come)
         position = self.position + 1 if self.position + 1 < len(self.steps) else self.loop_start
-        return ScriptSchedule(self.steps, self.end_ns, self.loop_start, position, event.time)
+        return msgspec.structs.replace(
+            self, position=position, since_ns=event.time, events_left=0, has_moment_come=False
+        )
 
 
 class ScriptedNemesis:

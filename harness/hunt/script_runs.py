@@ -37,8 +37,8 @@ _TRIAL_MEMORY_BYTES = 1 << 30
 _ELAPSED_FACTOR_MAX = 3
 _SCRIPT_FILE = "script.json"
 
-CommandBuilder = Callable[[Path], list[str]]
-"""A function that returns the command that replays a script's file."""
+ReplayCommand = Sequence[str] | Callable[[Path], Sequence[str]]
+"""The command that repeats a run, or a function that builds it from the path of the run's script."""
 
 
 class _NeedsNormalSpeed(Exception):
@@ -62,11 +62,11 @@ class ScriptRun:
         return self.results.summary if self.has_symptom or self.results.outcome not in store.KEPT else None
 
 
-def run_script(scenario: Scenario, root: Path, command: CommandBuilder | None = None) -> ScriptRun:
+def run_script(scenario: Scenario, root: Path, command: ReplayCommand = ()) -> ScriptRun:
     """Run the scenario's fault script once on a new cluster, and save the run in the store at `root`.
 
     As with a hunt's trial, a passing run gets no report. The run keeps a copy of the scenario, because the
-    user may edit the original, and records the `command` for that copy.
+    user may edit the original, and records `command`.
 
     Raises the exceptions of `execute_run`, and KeyboardInterrupt after Ctrl-C.
     """
@@ -86,7 +86,7 @@ def run_script(scenario: Scenario, root: Path, command: CommandBuilder | None = 
             (directory / _SCRIPT_FILE).write_bytes(encode(scenario))
         except OSError as error:
             raise store.StoreError(f"cannot write {directory / _SCRIPT_FILE}: {error.strerror}") from error
-        return command(directory / _SCRIPT_FILE) if command else []
+        return list(command(directory / _SCRIPT_FILE) if callable(command) else command)
 
     try:
         directory, results = execute_run(
@@ -109,7 +109,7 @@ def run_script(scenario: Scenario, root: Path, command: CommandBuilder | None = 
 
 
 def repeat_script(
-    scenario: Scenario, root: Path, seconds: float = REPLAY_SECONDS, command: CommandBuilder | None = None
+    scenario: Scenario, root: Path, seconds: float = REPLAY_SECONDS, command: ReplayCommand = ()
 ) -> Iterator[ScriptRun]:
     """Yield runs of the scenario's script, each on a new cluster, until one has the script's symptom.
 

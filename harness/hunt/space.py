@@ -68,14 +68,16 @@ class TrialSpace:
 
     @property
     def choices_by_category(self) -> dict[str, list[str]]:
-        """The names of all "workloads", "faults" and "settings" that can be drawn, for the hunt's summary."""
+        """The names of all workloads, faults, settings and read modes that can be drawn, for the summary."""
         kinds = {kind for some in self.kinds.values() for kind in some}
         if get_option_value(parse_options(self.fixed, "hunt"), "nemesis") is not None:
             kinds = set()
         elif MAINTENANCE.name in kinds:
             kinds = kinds - {MAINTENANCE.name} | {f"{MAINTENANCE.name}:{one}" for one in self.operations}
         settings = [f"{name}={one}" for name, values in self.settings.items() for one in values]
-        return {"workloads": list(self.workloads), "faults": sorted(kinds), "settings": settings}
+        choices = {"workloads": list(self.workloads), "faults": sorted(kinds), "settings": settings}
+        modes = sorted({f"reads={mode}" for some in self.read_modes.values() for mode in some})
+        return choices | ({"read modes": modes} if modes else {})
 
     def copy_without_power_cuts(self) -> TrialSpace:
         """Return a space that lacks the kinds of fault which lose unsynced writes."""

@@ -229,7 +229,7 @@ _GROUPS = ("workload", "node count", "read mode", "fault", "target", "moment", "
 def _list_drawn_parameters(entry: EntryRecord) -> Iterator[tuple[str, str]]:
     yield "workload", entry.workload
     yield from (("node count", count) for count in _list_option_values(entry, "nodes"))
-    yield "read mode", next(iter(_list_option_values(entry, "reads")), "consistent")
+    yield "read mode", "reads=" + next(iter(_list_option_values(entry, "reads")), "consistent")
     for name in entry.nemesis.split(","):
         kind, _, target = name.partition(":")
         is_work = kind == MAINTENANCE.name and target not in ("", "leader", "one", "all")

@@ -15,7 +15,7 @@ import pytest
 from splitbrain.harness import execution, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import History
-from splitbrain.harness.hunt.script_runs import run_script
+from splitbrain.harness.hunt.script_runs import repeat_script, run_script
 from splitbrain.harness.simulation.candidates import get_script
 from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.simulation.scenario import Scenario, read, write
@@ -100,15 +100,21 @@ def test_a_run_that_is_repeated_at_normal_speed_keeps_its_script(
     assert History.read(run.directory / "history.jsonl").nemesis[0][0].value == "step 1"
 
 
-def test_a_replay_measures_skewed_clocks(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("wait", "is_read"), [(None, True), (2.5, True), (0.1, False)])
+def test_a_replay_measures_skewed_clocks_unless_a_step_is_near(wait, is_read, tmp_path: Path) -> None:
     if why := Netns().explain_missing_capabilities().get("clock reading"):
         pytest.skip(why)
     skew = ScriptStep(0.0, "start-clock", {"clocks": {"n1": {"offset": 60}}})
-    script = FaultScript(LOST, background=[skew])
+    script = FaultScript(LOST, [ScriptStep(wait, "stop-pause")] if wait else [], background=[skew])
     scenario = Scenario(world="netns", workload="set", nodes=1, servers=1, time_limit=3.0, script=script)
     history = History.read(run_script(scenario, tmp_path).directory / "history.jsonl")
     readings = [done.value["offsets"] for begun, done in history.nemesis if begun.f == "check-offsets"]
-    assert readings[0] == {"n1": pytest.approx(60, abs=1)}
+    assert readings[:1] == [{"n1": pytest.approx(60, abs=1)}] * is_read
+
+
+def test_a_given_command_is_recorded(tmp_path: Path) -> None:
+    [run] = repeat_script(FIXED, tmp_path, 1.0, ["make", "replay"])
+    assert store.read_test_record(run.directory).command == ["make", "replay"]
 
 
 def test_the_generated_test_fails_with_the_bug(tmp_path: Path) -> None:
