@@ -65,7 +65,7 @@ def run_hunt(
         scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
         budget = result.format_duration(scheduler.compute_remaining_seconds())
         print_line(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
-        if missing := [name for name in space.left_out if name in KINDS]:
+        if missing := [name for name in space.left_out if name in KINDS and not KINDS[name].safety_only]:
             print_line(f"No trial can have {', '.join(missing)}. The result says why.")
         obstacles, indexed = StartFailureDetector(record), time.monotonic()
         for entry in stack.enter_context(closing(scheduler.run_entries())):

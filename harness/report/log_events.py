@@ -43,7 +43,7 @@ def extract_protocol_events(logs: Iterable[Log], history: History | None) -> Seq
     }
     found_steps = [step for log in logs for step in _parse_events_from_log(log, ids)]
     if found_steps and history is not None:
-        found_steps += _extract_node_kill_events(history)
+        found_steps += _extract_node_kill_events(history, [step for step in found_steps if step.role])
     return sorted(found_steps, key=lambda step: step.at)
 
 
@@ -53,7 +53,7 @@ def parse_role_change(line: str) -> tuple[str, int] | None:
     return found and (found[1], int(found[2]))
 
 
-def _extract_node_kill_events(history: History) -> Iterator[ProtocolEvent]:
+def _extract_node_kill_events(history: History, roles: Sequence[ProtocolEvent]) -> Iterator[ProtocolEvent]:
     dead: frozenset[str] = frozenset()
     for condition in list_cluster_fault_states(history):
         yield from (
@@ -63,6 +63,11 @@ def _extract_node_kill_events(history: History) -> Iterator[ProtocolEvent]:
         dead = condition.dead
     for fault in list_injected_faults(history):
         yield from (ProtocolEvent(at, node, ended=True) for at, node in list_kills_at_calls(fault))
+        begin, end = fault.begin_ns / 1e9, fault.end_ns / 1e9
+        for node in list_named_nodes(fault.value, "fell"):
+            # A role that was logged during the fault may be that of the restarted process.
+            if not any(step.node == node and begin <= step.at <= end for step in roles):
+                yield ProtocolEvent(end, node, ended=True)
     # Other crashes have no recorded time, but a node that a stop restarts was down by then.
     for begun, completed in history.nemesis:
         is_stop = is_fault_operation(begun.f) and not is_fault_start(begun.f)

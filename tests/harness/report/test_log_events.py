@@ -91,7 +91,8 @@ def test_a_vote_is_of_its_term_alone(tmp_path: Path) -> None:
     [
         ("syscall", {"nodes": [], "fired": {"n1": {"after": 0.5, "held": 0.25, "killed": True}}}, [4.75]),
         ("syscall", {"nodes": [], "fired": {"n1": {"after": 0.5, "held": 0.25}}}, []),
-        ("crash-point", {"nodes": ["n1"], "fell": ["n1"]}, [6.0]),
+        ("crash-point", {"nodes": ["n1"], "fell": []}, [6.0]),
+        ("crash-point", {"nodes": [], "fell": ["n1"]}, [6.0]),
     ],
 )
 def test_a_role_ends_with_a_crash_inside_a_fault(kind, stop, ends, tmp_path: Path) -> None:
