@@ -5,12 +5,62 @@ from __future__ import annotations
 import os
 import sysconfig
 import traceback
+from typing import Final
 
 _PACKAGE_DIRECTORY = os.path.dirname(os.path.dirname(__file__)) + os.sep
 _STDLIB_DIRECTORY = sysconfig.get_path("stdlib") + os.sep
 
 
-class Refused(Exception):
+class ErrorCode:
+    """The reasons why an operation did not succeed, as in `Refused("held", code=ErrorCode.CONFLICT)`.
+
+    The history records the code, and checkers decide by it. A client may also use codes of its own.
+    """
+
+    TIMEOUT: Final = "timeout"
+    """No response arrived in time."""
+    NO_CONNECTION: Final = "no-connection"
+    """No connection to the node could be made."""
+    NOT_SENT: Final = "not-sent"
+    """The client had nothing to send, so the operation says nothing about the node."""
+    MISMATCH: Final = "mismatch"
+    """A compare-and-set was served, and found another value."""
+    UNSUPPORTED: Final = "unsupported"
+    """The system lacks this optional operation."""
+    CONFLICT: Final = "conflict"
+    """A healthy node declined, for example because a lock was held or a transaction was aborted."""
+    CLIENT_BUG: Final = "client-bug"
+    """The client raised an unexpected exception, or returned a value that is not JSON."""
+    REFUSED: Final = "refused"
+    """Any other `Refused`."""
+    INDETERMINATE: Final = "indeterminate"
+    """Any other `Indeterminate`."""
+
+
+class _OperationError(Exception):
+    code: str | None = None
+    status: int | str | None = None
+
+    def __init__(self, *args: object, code: str | None = None, status: int | str | None = None) -> None:
+        super().__init__(*args)
+        if code is not None:  # a subclass may have attributes of these names
+            self.code = code
+        if status is not None:
+            self.status = status
+
+
+def get_code_and_status(error: BaseException) -> tuple[str | None, int | str | None]:
+    """Return the code and the status that a `Refused` or an `Indeterminate` states."""
+    if not isinstance(error, _OperationError):
+        return None, None
+    code, status = error.code, error.status  # a subclass may use these names for values of any type
+    return (
+        str(code) if isinstance(code, str) else None,
+        int(status) if isinstance(status, int) else str(status) if isinstance(status, str) else None,
+    )
+
+
+class Refused(_OperationError):
     """An exception that a client raises if its operation definitely had no effect. It is recorded as `fail`.
 
     Checkers rely on this, so a wrong `Refused` causes a false verdict. When in doubt, and after every
@@ -22,6 +72,9 @@ class Refused(Exception):
             raise Refused("not the leader") from error
         except TimeoutError as error:
             raise Indeterminate("timeout") from error
+
+    The history also records the optional keywords `code` (an `ErrorCode`) and `status` (the system's own
+    name for the error, such as an HTTP status).
     """
 
 
@@ -33,17 +86,20 @@ class Disconnected(Refused):
     """
 
 
-class Indeterminate(Exception):
+class Indeterminate(_OperationError):
     """An exception that a client raises if its operation may have taken effect, or still may.
 
     The operation is recorded as `info`, and the client is closed. `received` is a partial result, such as a
     message whose acknowledgement timed out. The `info` event then has the value `{"received": received}`.
+    `code` and `status` are as for `Refused`.
     """
 
     received: object = None  # for subclasses that do not call this constructor
 
-    def __init__(self, *args: object, received: object = None) -> None:
-        super().__init__(*args)
+    def __init__(
+        self, *args: object, received: object = None, code: str | None = None, status: int | str | None = None
+    ) -> None:
+        super().__init__(*args, code=code, status=status)
         self.received = received
 
 

@@ -5,9 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from itertools import combinations
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple
 
 import msgspec
+
+from splitbrain.harness.old_messages import derive_error_code
+
+if TYPE_CHECKING:
+    _Code = str | None
+    _Status = int | str | None
+else:  # other programs' histories may have fields of these names, with values of any type
+    _Code = _Status = Any
 
 OpType = Literal["invoke", "ok", "fail", "info"]
 NEMESIS = "nemesis"
@@ -58,6 +66,17 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True):
     """The version of the object that an "ok" operation wrote or read, if the system reports one (Consul's
     ModifyIndex, etcd's mod_revision). Every write increases it, and 0 means that the object was never
     written."""
+    code: _Code = None
+    """The `ErrorCode` that was recorded with `error`. Decide by `error_code`, which old histories have too."""
+    status: _Status = None
+    """The system's own name for the error, such as an HTTP status."""
+
+    @property
+    def error_code(self) -> str | None:
+        """The `ErrorCode` of a "fail" or "info" completion, or None if the reason is not known."""
+        if isinstance(self.code, str):
+            return self.code
+        return None if self.error is None else derive_error_code(str(self.error))
 
 
 class VersionedValue(NamedTuple):

@@ -25,7 +25,13 @@ class CrashTracker:
     def report_crashes(self, cluster: Cluster, problems: Problems) -> None:
         for exit_ in cluster.exits:
             if exit_.lost:
-                problems.add("injection", f"{exit_.node} was {exit_.status}")
+                problems.add(
+                    "injection",
+                    f"{exit_.node} was {exit_.status}",
+                    code="node-lost",
+                    node=exit_.node,
+                    status=exit_.status,
+                )
         # A node that exits with the same status after each restart counts as one crash.
         crashes = Counter((one.node, one.status) for one in cluster.exits if not (one.lost or one.expected))
         for (node, status), count in crashes.items():
@@ -34,4 +40,12 @@ class CrashTracker:
             if cluster.is_process_running(node) or sum(one.node == node for one in cluster.exits) > count:
                 line = self._last_lines.get((node, status), line)  # a later process has written since
             message = f"{node} ended on its own{times}: {status} (log: {cluster.get_log_path(node)}) {line}"
-            problems.add("crash", message, self._crashed_at.get((node, status)))
+            problems.add(
+                "crash",
+                message,
+                self._crashed_at.get((node, status)),
+                code="exited",
+                node=node,
+                status=status,
+                detail=line.partition("|")[2].strip(),
+            )

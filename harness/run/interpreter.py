@@ -33,10 +33,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import Any
 
-from splitbrain.harness.errors import Unanswered, describe_exception
+from splitbrain.harness.errors import ErrorCode, Unanswered, describe_exception, get_code_and_status
 from splitbrain.harness.generator import PENDING, Generator, Operation, Source, to_generator, validate
 from splitbrain.harness.generator.core import EXHAUSTED, is_reactive
 from splitbrain.harness.history import NEMESIS, Op, OpType
+from splitbrain.harness.old_messages import derive_error_code
 from splitbrain.harness.run.alarms import Alarm, ReusableTimeout
 from splitbrain.harness.run.recorder import Recorder, UnrecordableValue
 from splitbrain.harness.run.threads import ThreadState, ThreadTable
@@ -62,8 +63,8 @@ _CLEAN_UP_TIMEOUT = 10.0
 _log = logging.getLogger("splitbrain.harness.run")
 
 
-_Outcome = tuple[OpType, Any, str | None]
-"""The type, value and error of an operation's completion."""
+_Outcome = tuple[OpType, Any, str | None, str | None, int | str | None]
+"""The type, value, error, code and status of an operation's completion."""
 
 
 class PartialInjectionError(InjectionError):
@@ -307,16 +308,16 @@ class Interpreter:
     def _record_completion(self, thread: ThreadState, operation: Operation, outcome: _Outcome) -> Op:
         process, threads = operation.process, self._threads
         assert process is not None
-        kind, value, error = outcome
+        kind, value, error, code, status = outcome
         try:
             event = self._recorder.record(
-                kind, process, operation.f, operation.key, value, error, thread.node
+                kind, process, operation.f, operation.key, value, error, thread.node, code, status
             )
         except UnrecordableValue as bug:
             self._on_bug(str(bug))
             kind, value, error = "info", operation.value, f"cannot be recorded: {bug}"
             event = self._recorder.record(
-                kind, process, operation.f, operation.key, value, error, thread.node
+                kind, process, operation.f, operation.key, value, error, thread.node, ErrorCode.CLIENT_BUG
             )
         if thread is threads.nemesis:
             self._acted[True] = event.time
@@ -395,13 +396,13 @@ class Interpreter:
                 if client is None:
                     client, why = await self._open_thread_client(node)
                 if client is None:
-                    ended: _Outcome = "fail", operation.value, why
+                    ended: _Outcome = "fail", operation.value, why, ErrorCode.NO_CONNECTION, None
                 else:
                     if self._virtual is not None:  # only a simulated world sees what an operation changed
                         ATTEMPT.set(attempt := OperationAttempt())
                     try:
                         with timeout:
-                            ended = "ok", await client.invoke(operation), None
+                            ended = "ok", await client.invoke(operation), None, None, None
                     except Exception as error:
                         ended, usable = self._classify_client_error(node, operation, error)
                 overdue_alarm.clear()
@@ -442,20 +443,25 @@ class Interpreter:
     ) -> tuple[_Outcome, bool]:
         """Return the outcome of an operation that raised `error`, and whether its client is still usable."""
         value = operation.value
+        code, status = get_code_and_status(error)
         if isinstance(error, Refused):
-            return ("fail", value, str(error) or "refused"), not isinstance(error, Disconnected)
+            code = code or derive_error_code(str(error)) or ErrorCode.REFUSED
+            return ("fail", value, str(error) or "refused", code, status), not isinstance(error, Disconnected)
         if isinstance(error, Indeterminate):
             if error.received is not None:
                 value = {"received": error.received}
-            return ("info", value, str(error) or "indeterminate"), isinstance(error, Unanswered)
+            code = code or derive_error_code(str(error)) or ErrorCode.INDETERMINATE
+            return ("info", value, str(error) or "indeterminate", code, status), isinstance(error, Unanswered)
         if isinstance(error, TimeoutError):
-            return ("info", value, f"no answer within {self._operation_timeout:g} s"), False
+            message = f"no answer within {self._operation_timeout:g} s"
+            return ("info", value, message, ErrorCode.TIMEOUT, None), False
         if isinstance(error, SetupError):  # its message has the remedy
             self._on_bug(str(error))
-            return ("info", value, str(error)), False
+            return ("info", value, str(error), ErrorCode.CLIENT_BUG, None), False
         # A client's bug must be reported, and not blamed on the system.
         self._on_bug(f"client of {node}, {operation.f}: {describe_exception(error)}")
-        return ("info", value, f"bug in the client: {type(error).__name__}: {error}"), False
+        message = f"bug in the client: {type(error).__name__}: {error}"
+        return ("info", value, message, ErrorCode.CLIENT_BUG, None), False
 
     async def _open_thread_client(self, node: str) -> tuple[Client | None, str | None]:
         """Open a client for the thread's node, and return (client, None).
@@ -478,14 +484,14 @@ class Interpreter:
     async def _perform_nemesis_operation(self, operation: Operation) -> _Outcome:
         value = operation.value
         try:
-            return "info", await self._nemesis(operation), None
+            return "info", await self._nemesis(operation), None, None, None
         except InjectionError as failure:
             value = failure.value if isinstance(failure, PartialInjectionError) else value
             error = f"{operation.f}: {failure}"
         except Exception as bug:  # a fault that did not happen must end the run, whatever the reason
             error = f"nemesis, {operation.f}: {describe_exception(bug)}"
         self._on_injection_failure(error)
-        return "info", value, error
+        return "info", value, error, None, None
 
     def _discard_client(self, node: str, client: Client) -> None:
         """Close the thread's client without waiting for it."""

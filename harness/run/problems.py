@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from splitbrain.harness.history import UNSUPPORTED
+from splitbrain.harness.store.records import ProblemRecord
 
 ProblemKind = Literal[
     "violation",
@@ -51,6 +52,20 @@ class Problem:
     message: str
     at: float | None = None
     """When an agent first crashed in this way, in seconds since the first operation."""
+    code: str | None = None
+    """The case within the kind, in lower-case words joined by hyphens, such as "not-serving"."""
+    node: str | None = None
+    """The node that the problem concerns, if there is one."""
+    status: str | None = None
+    """For a crash, how the process ended, such as "exit status 1"."""
+    detail: str | None = None
+    """What tells problems of one code apart: a crashed node's last log line, the name of a violated property,
+    or the function that never succeeded."""
+
+
+def to_problem_record(problem: Problem | ProblemRecord) -> ProblemRecord:
+    """Return the problem in the form that verdicts.json stores."""
+    return ProblemRecord(**{name: getattr(problem, name) for name in ProblemRecord.__struct_fields__})
 
 
 class Problems:
@@ -63,8 +78,18 @@ class Problems:
     def __iter__(self) -> Iterator[Problem]:
         return iter(self._problems)
 
-    def add(self, kind: ProblemKind, message: str, at: float | None = None) -> None:
-        self._problems.append(Problem(kind, message, at))
+    def add(
+        self,
+        kind: ProblemKind,
+        message: str,
+        at: float | None = None,
+        *,
+        code: str | None = None,
+        node: str | None = None,
+        status: str | None = None,
+        detail: str | None = None,
+    ) -> None:
+        self._problems.append(Problem(kind, message, at, code, node, status, detail))
 
     def add_harness_bug(self, message: str) -> None:
         """Record a bug in a client, adapter or nemesis as a problem.

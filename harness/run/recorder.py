@@ -79,6 +79,8 @@ class Recorder:
         value: Any,
         error: str | None,
         node: str | None,
+        code: str | None = None,
+        status: int | str | None = None,
     ) -> Op:
         """Append an event with the current time to the history, and return it.
 
@@ -87,7 +89,7 @@ class Recorder:
         version = None
         if type(value) is VersionedValue:
             value, version = value
-        op = Op(self.recorded, self.now(), kind, process, f, key, value, error, node, version)
+        op = Op(self.recorded, self.now(), kind, process, f, key, value, error, node, version, code, status)
         try:
             line = _encoder.encode(op)
         except Exception as error:  # TypeError, OverflowError or UnicodeEncodeError

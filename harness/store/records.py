@@ -73,6 +73,8 @@ class VerdictSettingsRecord(msgspec.Struct, kw_only=True):
     """Whether the faults went beyond what a system has to recover from."""
     asked: list[list[str]]
     """Groups of fault kinds. At least one fault of each group had to take effect."""
+    evidence: bool = False
+    """Whether the run collected the evidence that a pass needs."""
 
 
 class TestRecord(Spec, frozen=True, kw_only=True):
@@ -123,6 +125,10 @@ class ProblemRecord(msgspec.Struct, kw_only=True):
     message: str
     at: float | None = None
     """For a crash, the seconds since the first operation."""
+    code: str | None = None
+    node: str | None = None
+    status: str | None = None
+    detail: str | None = None
 
 
 class Results(msgspec.Struct, kw_only=True):
@@ -140,3 +146,7 @@ class Results(msgspec.Struct, kw_only=True):
     """Per function: how many ended "ok", "fail", "info", and how many were left "open"."""
     seconds: float
     """The time from the first event to the last."""
+    tested: list[str] = []
+    """What the run has shown, in one sentence each."""
+    untested: list[str] = []
+    """What the run could not show, in one sentence each."""

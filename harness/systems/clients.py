@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.errors import Disconnected as Disconnected
+from splitbrain.harness.errors import ErrorCode as ErrorCode
 from splitbrain.harness.errors import Indeterminate as Indeterminate
 from splitbrain.harness.errors import Refused as Refused
 
@@ -29,9 +30,9 @@ if TYPE_CHECKING:  # a client may run on a host that lacks the packages that `hi
 
 
 NOT_SENT = "not sent"
-"""The prefix of a `Refused` message for an operation that the client could not send."""
+"""A `Refused` that has no code and whose message has this prefix gets `ErrorCode.NOT_SENT`."""
 MISMATCH = "the value was not"
-"""The prefix of a `Refused` message for a compare-and-set that was served and found another value."""
+"""A `Refused` that has no code and whose message has this prefix gets `ErrorCode.MISMATCH`."""
 
 
 class KV(Protocol):
