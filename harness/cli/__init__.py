@@ -39,6 +39,7 @@ from typing import NoReturn
 
 from splitbrain import __version__
 from splitbrain.harness.cli import machine_output
+from splitbrain.harness.cli._help import FIRST_STEPS, GroupedCommandsFormatter
 from splitbrain.harness.cli._output import BROKEN_INPUT as BROKEN_INPUT
 from splitbrain.harness.cli._output import INTERNAL_ERROR as OWN_BUG
 from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
@@ -100,9 +101,11 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
         prog="splitbrain",
         description="Test a distributed system under faults, check the recorded histories, and find and "
         "shrink failures in a deterministic simulator.",
+        epilog=FIRST_STEPS,
+        formatter_class=GroupedCommandsFormatter,
     )
     parser.add_argument("--version", action="version", version=f"splitbrain {__version__}")
-    commands = parser.add_subparsers(required=True, metavar="COMMAND")
+    commands = parser.add_subparsers(title="commands", required=True, metavar="COMMAND")
     if is_check:
         check.add_check_command(commands)
         return parser
@@ -114,13 +117,14 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
 
     test = commands.add_parser(
         "test",
+        usage="%(prog)s [options]",
         help="run workloads against a system under faults, and check the results",
         description="Run each workload against the system under the selected faults, check its history, "
         "and write a report into the store. In a clone of the repository, `pytest harness/` does the same.",
         epilog="This command also accepts every pytest option, and returns pytest's exit codes.",
     )
     machine_output.add_json_option(test)
-    run_options.add_options(test.add_argument)
+    run_options.add_option_groups(test, "test")
 
     night.add_night_command(commands)
     hunt.add_hunt_command(commands)

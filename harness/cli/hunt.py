@@ -14,7 +14,12 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.cli import machine_output, night
 from splitbrain.harness.cli._output import USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
-from splitbrain.harness.options import WrongOption, add_options, get_option_value, list_non_default_arguments
+from splitbrain.harness.options import (
+    WrongOption,
+    add_option_groups,
+    get_option_value,
+    list_non_default_arguments,
+)
 from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.terminal import make_printable
 
@@ -31,9 +36,10 @@ def add_hunt_command(commands: Any) -> None:
     """Add the `hunt` subcommand."""
     hunt = commands.add_parser(
         "hunt",
+        usage="%(prog)s [options]",
         help="search for bugs with short trials that have random workloads, faults and settings",
         description="Search for bugs in a system: run short trials with random workloads, faults and "
-        "settings until the time budget is spent, and list the failures by cause.",
+        "settings until the time budget is spent, and list the failures by symptom.",
         epilog="A run option that you give applies to every trial. The hunt draws the workload, nodes, "
         "concurrency, rate, nemesis, interval, fault duration, moment, time limit and settings that you "
         "leave out.",
@@ -44,7 +50,7 @@ def add_hunt_command(commands: Any) -> None:
         "--resume", action="store_true", help="resume the last hunt; with --budget, also a finished one"
     )
     machine_output.add_json_option(hunt)
-    add_options(hunt.add_argument, "hunt")
+    add_option_groups(hunt, "hunt")
     add_trust_option(
         hunt,
         _run_hunt_command,

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.cli import machine_output
 from splitbrain.harness.cli._output import USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
-from splitbrain.harness.options import Options, WrongOption, add_options, get_option_value
+from splitbrain.harness.options import Options, WrongOption, add_option_groups, get_option_value
 from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.terminal import make_printable
 
@@ -39,6 +39,7 @@ def add_night_command(commands: Any) -> None:
     """Add the `night` subcommand."""
     night = commands.add_parser(
         "night",
+        usage="%(prog)s [options] [PLAN]",
         help="run a plan in parallel within a time budget, and follow up on failures",
         description="Run the entries of a plan in parallel until its time budget is spent. A failed run is "
         "repeated to see whether it is flaky, and a failure in the simulator is shrunk.",
@@ -57,7 +58,7 @@ def add_night_command(commands: Any) -> None:
         "--list", action="store_true", help="list the planned runs in order, without running them"
     )
     machine_output.add_json_option(night)
-    add_options(night.add_argument, "night")
+    add_option_groups(night, "night")
     add_trust_option(
         night,
         _run_night_command,

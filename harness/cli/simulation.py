@@ -22,7 +22,7 @@ from splitbrain.harness.options import (
     SIMULATED_WORLD,
     WrongOption,
     add_limit_option,
-    add_options,
+    add_option_groups,
     get_option_value,
     list_non_default_arguments,
     validate,
@@ -44,6 +44,7 @@ def add_simulation_commands(commands: Any) -> None:
     """Add `sweep`, `replay` and `shrink` to the subparsers of `splitbrain`."""
     sweep = commands.add_parser(
         "sweep",
+        usage="%(prog)s [options]",
         help="run many seeds in the simulator, and save every failure",
         description="Simulate each seed with each workload, and save every failure as a scenario that "
         "`splitbrain replay` and `splitbrain shrink` accept.",
@@ -81,7 +82,7 @@ def add_simulation_commands(commands: Any) -> None:
         metavar="DIR",
         help="the directory for the scenarios of failures (default: failures)",
     )
-    add_options(sweep.add_argument, "sweep", store=_TrackExplicitOptionAction)
+    add_option_groups(sweep, "sweep", store=_TrackExplicitOptionAction)
     sweep.set_defaults(run=_run_sweep, splitbrain_world=SIMULATED_WORLD, given=())
 
     replay = commands.add_parser(
@@ -108,6 +109,7 @@ def add_simulation_commands(commands: Any) -> None:
 
     shrink = commands.add_parser(
         "shrink",
+        usage="%(prog)s [options] RUN|SCENARIO|SEED",
         help="shrink a failed run or scenario, and print it as a test",
         description="Search for the smallest scenario that fails for the same reason, and save it with a "
         "pytest test. A run on real processes becomes a short script of faults that fails as often as "
@@ -143,8 +145,7 @@ def add_simulation_commands(commands: Any) -> None:
         action="store_true",
         help="keep single client operations instead of the workload, for a failure that needs no race",
     )
-    of_seed = shrink.add_argument_group("options of the run, only with a SEED")
-    add_options(of_seed.add_argument, "shrink", store=_TrackExplicitOptionAction)
+    add_option_groups(shrink, "shrink", store=_TrackExplicitOptionAction, title_suffix=" (only with a SEED)")
     add_trust_option(shrink, partial(_run_with_scenario_import_path, _run_shrink), _TRUST)
     shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
 

@@ -46,6 +46,15 @@ _IN_ANY_WORLD: tuple[Command, ...] = ("test", "night", "hunt", "plan")
 """The commands that are not tied to the simulator."""
 _LIMIT = "splitbrain_limit"
 
+_Group = Literal["system", "workload", "faults", "world", "run"]
+_GROUP_TITLES: Mapping[_Group, str] = {
+    "system": "the system under test",
+    "workload": "workload and clients",
+    "faults": "faults",
+    "world": "where the nodes run",
+    "run": "running and results",
+}
+
 
 class WrongOption(Exception):
     """An error for an invalid command-line option. The message names the option and gives the reason."""
@@ -92,6 +101,8 @@ class Option:
     """Converts the parsed value to the field's value."""
     from_field: Callable[[Any], Any] = _identity
     """The inverse of `to_field`."""
+    group: _Group = "run"
+    """The section of `--help` that lists it."""
 
     @property
     def destination(self) -> str:
@@ -121,6 +132,7 @@ TABLE: Sequence[Option] = (
         "where nodes run: netns, docker, ssh, sim, memory, or module:Class (default: netns, else sim)",
         field="world",
         commands=_IN_ANY_WORLD,
+        group="world",
     ),
     Option(
         "image",
@@ -129,6 +141,7 @@ TABLE: Sequence[Option] = (
         field="image",
         commands=_IN_ANY_WORLD,
         world="docker",
+        group="world",
     ),
     Option(
         "containers",
@@ -137,6 +150,7 @@ TABLE: Sequence[Option] = (
         field="containers",
         commands=_IN_ANY_WORLD,
         world="docker",
+        group="world",
     ),
     Option(
         "compose",
@@ -145,6 +159,7 @@ TABLE: Sequence[Option] = (
         commands=_IN_ANY_WORLD,
         metavar="FILE",
         world="docker",
+        group="world",
     ),
     Option(
         "services",
@@ -153,6 +168,7 @@ TABLE: Sequence[Option] = (
         field="services",
         commands=_IN_ANY_WORLD,
         world="docker",
+        group="world",
     ),
     Option(
         "ports",
@@ -161,6 +177,7 @@ TABLE: Sequence[Option] = (
         commands=_IN_ANY_WORLD,
         metavar="USUAL:ACTUAL",
         world="docker",
+        group="world",
     ),
     Option(
         "tls",
@@ -170,6 +187,7 @@ TABLE: Sequence[Option] = (
         commands=_IN_ANY_WORLD,
         metavar="on|CERTIFICATE,KEY",
         world="docker",
+        group="world",
     ),
     Option(
         "hosts",
@@ -178,6 +196,7 @@ TABLE: Sequence[Option] = (
         field="hosts",
         commands=_IN_ANY_WORLD,
         world="ssh",
+        group="world",
     ),
     Option(
         "clocks",
@@ -187,6 +206,7 @@ TABLE: Sequence[Option] = (
         commands=_IN_ANY_WORLD,
         choices=("hosts",),
         world="ssh",
+        group="world",
     ),
     Option(
         "system",
@@ -194,6 +214,7 @@ TABLE: Sequence[Option] = (
         "(default: {default})",
         field="system",
         default="proconsul",
+        group="system",
     ),
     Option(
         "workload",
@@ -202,6 +223,7 @@ TABLE: Sequence[Option] = (
         field="workload",
         default_text="register,set,gossip; in a night or a hunt: all",
         defaults={"sweep": "all", "shrink": "register"},
+        group="workload",
     ),
     Option(
         "nemesis",
@@ -211,6 +233,7 @@ TABLE: Sequence[Option] = (
         default="none",
         default_text="drawn",
         defaults={"sweep": "swarm", "shrink": "swarm", "hunt": None},
+        group="faults",
     ),
     Option(
         "interval",
@@ -219,6 +242,7 @@ TABLE: Sequence[Option] = (
         field="interval",
         parse=parse_seconds,
         metavar="SECONDS",
+        group="faults",
     ),
     Option(
         "fault-duration",
@@ -227,6 +251,7 @@ TABLE: Sequence[Option] = (
         field="fault_duration",
         parse=parse_seconds,
         metavar="SECONDS",
+        group="faults",
     ),
     Option(
         "nodes",
@@ -234,12 +259,14 @@ TABLE: Sequence[Option] = (
         f"{get_default_node_count(2)})",
         field="nodes",
         parse=parse_count,
+        group="system",
     ),
     Option(
         "servers",
         "how many of them are servers (default: all, at most 5)",
         field="servers",
         parse=parse_count,
+        group="system",
     ),
     Option(
         "datacenters",
@@ -247,6 +274,7 @@ TABLE: Sequence[Option] = (
         field="datacenters",
         parse=parse_count,
         default=1,
+        group="system",
     ),
     Option(
         "wan-latency",
@@ -255,6 +283,7 @@ TABLE: Sequence[Option] = (
         parse=parse_positive_number,
         metavar="MS",
         from_field=lambda latency: latency or None,
+        group="world",
     ),
     Option(
         "concurrency",
@@ -264,6 +293,7 @@ TABLE: Sequence[Option] = (
         default=10,
         default_text="drawn",
         defaults={"hunt": None},
+        group="workload",
     ),
     Option(
         "rate",
@@ -271,6 +301,7 @@ TABLE: Sequence[Option] = (
         field="rate",
         parse=parse_positive_number,
         metavar="HZ",
+        group="workload",
     ),
     Option(
         "time-limit",
@@ -278,6 +309,7 @@ TABLE: Sequence[Option] = (
         field="time_limit",
         parse=parse_seconds,
         metavar="SECONDS",
+        group="workload",
     ),
     Option(
         "speed",
@@ -290,6 +322,7 @@ TABLE: Sequence[Option] = (
         default=1,
         default_text="drawn for systems with long timeouts",
         defaults={"hunt": None},
+        group="world",
     ),
     Option(
         "seed",
@@ -310,6 +343,7 @@ TABLE: Sequence[Option] = (
         field="reads",
         choices=("consistent", "default", "stale"),
         default="consistent",
+        group="workload",
     ),
     Option(
         "agent",
@@ -318,6 +352,7 @@ TABLE: Sequence[Option] = (
         parse=validate_shell_command,
         to_field=lambda text: shlex.split(text) or None,
         from_field=lambda words: shlex.join(words) if words else None,
+        group="system",
     ),
     Option(
         "client",
@@ -329,6 +364,7 @@ TABLE: Sequence[Option] = (
         metavar="COMMAND",
         to_field=lambda text: shlex.split(text) or None,
         from_field=lambda words: shlex.join(words) if words else None,
+        group="workload",
     ),
     Option(
         "assertions",
@@ -336,6 +372,7 @@ TABLE: Sequence[Option] = (
         field="assertions",
         commands=_IN_ANY_WORLD,
         kind="flag",
+        group="system",
     ),
     Option(
         "bug",
@@ -343,6 +380,7 @@ TABLE: Sequence[Option] = (
         field="bug",
         metavar="NAME",
         default="",
+        group="system",
     ),
     Option(
         "op-timeout",
@@ -351,6 +389,7 @@ TABLE: Sequence[Option] = (
         parse=parse_seconds,
         metavar="SECONDS",
         default=5.0,
+        group="workload",
     ),
     Option(
         "nightly",
@@ -385,6 +424,7 @@ TABLE: Sequence[Option] = (
         metavar="NAME=VALUE",
         to_field=lambda settings: dict(one.split("=", 1) for one in settings),
         from_field=lambda extra: [f"{name}={setting}" for name, setting in extra.items()],
+        group="system",
     ),
     Option(
         "moment",
@@ -394,6 +434,7 @@ TABLE: Sequence[Option] = (
         metavar="election|action|log:TEXT",
         default="",
         defaults={"hunt": None},
+        group="faults",
     ),
     Option(
         "upgrade-to",
@@ -402,6 +443,7 @@ TABLE: Sequence[Option] = (
         field="upgrade_to",
         kind="repeated",
         metavar="PROGRAM|NAME=VALUE",
+        group="faults",
     ),
 )
 
@@ -425,19 +467,39 @@ def add_options(
     for the options that take a single value.
     """
     for option in list_command_options(command):
-        default = option.get_default(command)
-        settings: dict[str, Any] = {
-            "dest": option.destination,
-            "default": default,
-            "help": option.help.format(default=option.default_text if default is None else default),
-            "action": {"flag": "store_true", "repeated": "append"}.get(option.kind, store or "store"),
-        }
-        if option.choices is not None:
-            settings["choices"] = option.choices
-        elif option.kind != "flag":
-            settings |= {"type": option.parse, "metavar": option.metavar or option.name.upper()}
-        add(f"--{option.name}", **settings)
+        _add_option(add, option, command, store)
     add_limit_option(add)
+
+
+def add_option_groups(
+    parser: argparse.ArgumentParser,
+    command: Command,
+    *,
+    store: type[argparse.Action] | None = None,
+    title_suffix: str = "",
+) -> None:
+    """Declare the options of `command` as `add_options` does, in one section of `--help` for each subject."""
+    groups = {name: parser.add_argument_group(title + title_suffix) for name, title in _GROUP_TITLES.items()}
+    for option in list_command_options(command):
+        _add_option(groups[option.group].add_argument, option, command, store)
+    add_limit_option(parser.add_argument)
+
+
+def _add_option(
+    add: Callable[..., Any], option: Option, command: Command, store: type[argparse.Action] | None
+) -> None:
+    default = option.get_default(command)
+    settings: dict[str, Any] = {
+        "dest": option.destination,
+        "default": default,
+        "help": option.help.format(default=option.default_text if default is None else default),
+        "action": {"flag": "store_true", "repeated": "append"}.get(option.kind, store or "store"),
+    }
+    if option.choices is not None:
+        settings["choices"] = option.choices
+    elif option.kind != "flag":
+        settings |= {"type": option.parse, "metavar": option.metavar or option.name.upper()}
+    add(f"--{option.name}", **settings)
 
 
 def add_limit_option(add: Callable[..., Any]) -> None:
