@@ -13,7 +13,7 @@ from tests.docs import generate_api, generate_cli
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 README = ROOT / "README.md"
-PAGES = [README, ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md", *sorted(DOCS.rglob("*.md"))]
+PAGES = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
 
 
 def read_prose(page):
@@ -68,6 +68,14 @@ def test_every_page_is_within_two_clicks_of_the_readme():
     first = {file for file, _ in list_links(README) if file.suffix == ".md"}
     second = {file for page in first for file, _ in list_links(page)}
     assert {page.resolve() for page in PAGES} - first - second == set()
+
+
+def test_each_finding_has_the_status_that_the_list_gives_it():
+    listing = (DOCS / "reference" / "known-bugs.md").read_text()
+    for page in (DOCS / "found").glob("*.md"):
+        cells = re.findall(r"^\| (?:Status|Depends on the disk model) \| ([\w ]*\w)", page.read_text(), re.M)
+        assert len(cells) == 2, page.name
+        assert f"/{page.name}) | {' | '.join(cells).lower()} |" in listing
 
 
 @pytest.mark.parametrize("script", [generate_api, generate_cli], ids=["api", "cli"])
