@@ -14,7 +14,7 @@ Complexity
 
 The summary is the completion of `collect-assertions`: `{"unreadable": 0, "assertions": [{"message": ...,
 "type": "Always", "place": "raft.go:12", "required": true, "held": [node], "failed": [node], "details":
-...}]}`.
+...}], "incomplete": [node]}`. `incomplete` names the sources that may have lost lines; old runs lack it.
 """
 
 from __future__ import annotations
@@ -44,6 +44,12 @@ class Assertions:
             return self._give_up("The run ended before the nodes' assertions were read.")
         assertions, unreadable = found[-1].value["assertions"], found[-1].value["unreadable"]
         failed = [one for one in assertions if one["failed"]]
+        if not failed and (incomplete := found[-1].value.get("incomplete")):
+            return self._give_up(
+                f"Assertions of {', '.join(incomplete)} may be lost: processes truncated the SDK's file at "
+                "the same moment, or it was replaced or could not be read. Do not remove that file, and "
+                "use an SDK that appends, such as Go's 0.8 or Python's 0.4."
+            )
         if not failed and unreadable:
             return self._give_up(f"{unreadable} lines of the nodes' assertions are not in the SDK's format.")
         if not assertions:

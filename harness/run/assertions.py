@@ -1,4 +1,4 @@
-"""Collects the assertions that the nodes have made with an Antithesis SDK (`--assertions`).
+"""Collects the assertions that nodes and clients have made with an Antithesis SDK (`--assertions`).
 
 An SDK writes one JSON line when it registers an assertion, when the assertion first holds, and when it first
 fails. It writes at once, so the lines survive a kill. They have no times.
@@ -6,7 +6,9 @@ fails. It writes at once, so the lines survive a kill. They have no times.
 
 from __future__ import annotations
 
-from typing import Any
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
@@ -15,6 +17,12 @@ from splitbrain.harness.worlds import Cluster, ClusterWithAssertions, SetupError
 _OWN_OF_GO_SDK = "Go application under test compiled with CGO enabled"
 """The SDK fails this assertion of its own in every program that was built without cgo."""
 _DETAILS_MAX = 1000
+_SIGN_OF_FAILURE = re.compile(rb'"condition"\s*:\s*false|"Unreachable"')
+
+
+@runtime_checkable
+class _ClusterWithOtherSources(Protocol):
+    async def read_other_assertion_output(self) -> Mapping[str, Sequence[bytes]]: ...
 
 
 class _Assertion(msgspec.Struct):
@@ -39,6 +47,7 @@ class _Assertion(msgspec.Struct):
 
 class _Line(msgspec.Struct):
     antithesis_assert: _Assertion | None = None
+    splitbrain_possible_loss: bool = False
 
 
 def enable_assertions(cluster: Cluster) -> None:
@@ -49,22 +58,26 @@ def enable_assertions(cluster: Cluster) -> None:
 
 
 async def collect_assertions(cluster: Cluster) -> dict[str, Any]:
-    """Read every node's output, and return the value that `checkers.assertions` describes."""
+    """Read the SDKs' output, and return the value that `checkers.assertions` describes."""
     assert isinstance(cluster, ClusterWithAssertions)
     found: dict[tuple[str, str], dict[str, Any]] = {}
-    unreadable = 0
-    for node in cluster.nodes:
-        for content in await cluster.read_assertion_output(node):
-            *lines, _ = content.split(b"\n")  # the last line is empty, or still being written
-            for line in filter(bytes.strip, lines):
-                try:
-                    assertion = msgspec.json.decode(line, type=_Line).antithesis_assert
-                except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-                    unreadable += 1
-                    continue
-                if assertion is not None and assertion.message != _OWN_OF_GO_SDK:
-                    _add_assertion(found, assertion, node)
-    return {"assertions": list(found.values()), "unreadable": unreadable}
+    outputs = [(node, await cluster.read_assertion_output(node)) for node in cluster.nodes]
+    if isinstance(cluster, _ClusterWithOtherSources):
+        outputs += (await cluster.read_other_assertion_output()).items()
+    unreadable, incomplete = 0, set()
+    for source, contents in outputs:
+        for text in (one for content in contents for one in content.splitlines(keepends=True) if one.strip()):
+            try:
+                line = msgspec.json.decode(text, type=_Line)
+            except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+                # A line without an end is still being written, or its process was killed.
+                unreadable += text.endswith(b"\n") or _SIGN_OF_FAILURE.search(text) is not None
+                continue
+            if line.splitbrain_possible_loss:
+                incomplete.add(source)
+            if (assertion := line.antithesis_assert) is not None and assertion.message != _OWN_OF_GO_SDK:
+                _add_assertion(found, assertion, source)
+    return {"assertions": list(found.values()), "unreadable": unreadable, "incomplete": sorted(incomplete)}
 
 
 def _add_assertion(found: dict[tuple[str, str], dict[str, Any]], assertion: _Assertion, node: str) -> None:

@@ -36,6 +36,8 @@ Each message is one JSON object in one SEQPACKET datagram:
     {"op": "probe port"}              returns the UDP port of `node.link_probe`
     {"op": "send probes", "token": ..., "sender": name, "to": [[address, port], ...], "count": 1}
     {"op": "receive probes", "token": ...}    returns the number of probes from each sender
+    {"op": "keep assertions"}         returns the SDKs' directory (`node.assertion_files`), relative to home
+    {"op": "save assertions"}         returns the name of a file that has their output so far
     responses  {"ok": true}, with any result under "told", or {"error": message}
     notices    {"ended": 7, "status": wait status, "asked": whether a request caused the exit,
                 "left": names of the processes that it left running}
@@ -66,6 +68,7 @@ if TYPE_CHECKING:
 
     from splitbrain.harness.worlds.clocks.faster import ClockSpeedUpTracer
     from splitbrain.harness.worlds.clocks.node import ClockSkewController
+    from splitbrain.harness.worlds.node.assertion_files import AssertionFiles
     from splitbrain.harness.worlds.node.syscalls import SyscallSupervisor
 
 MESSAGE_BYTES_MAX = 1 << 20
@@ -274,6 +277,10 @@ class _InitProcess:
                 self._link_probe.send(request["token"], request["sender"], request["to"], request["count"])
             case "receive probes":
                 return self._link_probe.receive(request["token"])
+            case "keep assertions":
+                return str(self._assertion_files.output_directory)
+            case "save assertions":
+                return str(self._assertion_files.save())
             case _ if self._faults is not None:
                 result = self._faults.handle_request(request)
                 self.reap_children()  # rule 3: a crash point may have triggered before it was cleared
@@ -329,6 +336,12 @@ class _InitProcess:
     @cached_property
     def _link_probe(self) -> LinkProbe:
         return LinkProbe()
+
+    @cached_property
+    def _assertion_files(self) -> AssertionFiles:
+        from splitbrain.harness.worlds.node import assertion_files  # imported late: few nodes need it
+
+        return assertion_files.AssertionFiles(Path("assertions"))  # outside `data`, which a power cut damages
 
     def _is_paused(self, pid: int | None) -> bool | None:
         # CPU throttling and the clock's tracer also stop and continue the process.

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import (
-    ASSERTIONS_VARIABLE,
+    ClientError,
     Exit,
     InjectionError,
     Link,
@@ -25,6 +25,7 @@ from splitbrain.harness.worlds import (
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.file_calls import CAPABILITY_BY_CALL, FileCallCount, SyscallFault
 from splitbrain.harness.worlds.links.reset import Connection
+from splitbrain.harness.worlds.node import assertion_files
 from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
 from splitbrain.harness.worlds.real.control import NodeHandle, to_numbered_links
 from splitbrain.harness.worlds.resources import ResourceLimits
@@ -67,8 +68,9 @@ class RealCluster(ABC):
         self._speed = NORMAL_SPEED
         self._node_speeds: dict[str | None, ClusterTimeScale] = {}
         """The same speed, relative to the clock of each node's host."""
-        self._assertion_files: dict[str, list[str]] = {}
-        """If assertions are enabled, the file of each start of each node, relative to its home."""
+        self._has_assertions = False
+        self._client_assertions: list[Any] = []
+        """A proxy of the `ClientAssertionFiles` of each process that has hosted clients outside the nodes."""
 
     @abstractmethod
     def get_home_directory(self, node: str) -> str: ...
@@ -85,10 +87,8 @@ class RealCluster(ABC):
     async def _start_process(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
-        if (files := self._assertion_files.get(node)) is not None:
-            # Some SDKs truncate their file. It is outside `data`, so that a power cut loses nothing.
-            files.append(f"assertions-{len(files) + 1}.jsonl")
-            env = {**env, ASSERTIONS_VARIABLE: f"{self.get_home_directory(node)}/{files[-1]}"}
+        if self._has_assertions:
+            env = {**env, **await self._prepare_assertion_output(node)}
         log = os.open(self.get_log_path(node), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
         try:
             await self._hosts[node].start(argv, env, log, user, self._intercepted_syscalls)
@@ -190,14 +190,40 @@ class RealCluster(ABC):
     # --- Assertions
 
     def enable_assertions(self) -> None:
-        self._assertion_files = {node: [] for node in self.nodes}
+        self._has_assertions = True
+
+    async def _prepare_assertion_output(self, node: str) -> Mapping[str, str]:
+        """Return the variables that direct a new process's assertions. Raises SetupError."""
+        try:
+            directory = await self._hosts[node].send_request_for_result({"op": "keep assertions"})
+        except InjectionError as error:
+            raise SetupError(f"--assertions: {node} cannot collect them: {error}") from error
+        return assertion_files.build_sdk_environment(f"{self.get_home_directory(node)}/{directory}")
 
     async def read_assertion_output(self, node: str) -> Sequence[bytes]:
+        try:
+            name = await self._hosts[node].send_request_for_result({"op": "save assertions"})
+            return (await self.read(node, name)).split(assertion_files.SEPARATOR)
+        except (InjectionError, OSError):  # the other nodes' failures still count
+            return [assertion_files.POSSIBLE_LOSS]
+
+    async def read_other_assertion_output(self) -> Mapping[str, Sequence[bytes]]:
+        """Return the SDKs' output outside the nodes, by a name for its source."""
         contents = []
-        for name in self._assertion_files[node]:
-            with suppress(FileNotFoundError):
-                contents.append(await self.read(node, name))
-        return contents
+        for files in self._client_assertions:
+            try:
+                contents += await files.read()
+            except ClientError:
+                contents.append(assertion_files.POSSIBLE_LOSS)
+        return {"the client": contents}
+
+    async def _keep_client_assertions(self, host: ClientHostConnection) -> None:
+        directory = self._directory / f"client-assertions-{len(self._client_assertions) + 1}"
+        try:
+            files = await host.create_client(assertion_files.ClientAssertionFiles, [str(directory)])
+        except ClientError as error:
+            raise SetupError(f"--assertions: the client's cannot be collected: {error}") from error
+        self._client_assertions.append(files)
 
     # --- Faults at system calls
 
@@ -338,12 +364,14 @@ class RealCluster(ABC):
         the process uses that node's network, and so is subject to its network faults.
         """
         host = await self._start_client_host(at_node)
-        if self._speed.factor != 1:
-            try:
+        try:
+            if self._speed.factor != 1:
                 await host.set_speed(self._node_speeds.get(at_node, self._speed))
-            except BaseException:
-                host.close()
-                raise
+            if self._has_assertions and at_node is None:
+                await self._keep_client_assertions(host)
+        except BaseException:
+            host.close()
+            raise
         return host
 
     @abstractmethod
