@@ -20,6 +20,8 @@ A response has the eight-byte call number before the pickle, so that it can be m
 unpickling fails:
 
     ("ok", value) or ("refused" | "disconnected" | "indeterminate" | "failed", message)
+
+Unless it is "failed", an error's code and status follow its message.
 """
 
 from __future__ import annotations
@@ -37,7 +39,13 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
-from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, describe_exception
+from splitbrain.harness.errors import (
+    Disconnected,
+    Indeterminate,
+    Refused,
+    describe_exception,
+    get_code_and_status,
+)
 from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 LENGTH_BYTES = 4
@@ -105,9 +113,11 @@ class _ClientRpcServer:
             answer = pickle.dumps(("ok", await work))
         except Refused as error:
             kind = "disconnected" if isinstance(error, Disconnected) else "refused"
-            answer = pickle.dumps((kind, str(error)))
+            answer = pickle.dumps((kind, str(error), *get_code_and_status(error)))
         except Indeterminate as error:
-            answer = pickle.dumps(("indeterminate", (str(error), error.received)))
+            answer = pickle.dumps(
+                ("indeterminate", (str(error), error.received), *get_code_and_status(error))
+            )
         except (Exception, SystemExit) as error:  # some libraries exit
             answer = pickle.dumps(("failed", describe_exception(error)))
         length = CALL_BYTES + len(answer)
