@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.worlds import DEFAULT_PACKAGES, Cluster, Link, SetupError, Shape
+from splitbrain.harness.worlds.errors import SLOW_START
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
     from splitbrain.harness.history import VersionedValue
@@ -74,6 +75,12 @@ class Options:
     """The program that performs the operations in place of the adapter's client (`--client`)."""
     assertions: bool = False
     """Whether the harness collects the assertions that the nodes make (`--assertions`)."""
+
+    def __post_init__(self) -> None:
+        fifth: object = self.bug
+        if fifth is None or isinstance(fifth, Mapping):  # In ba1630d, the fifth argument was `extra`.
+            object.__setattr__(self, "extra", self.extra if fifth is None else fifth)
+            object.__setattr__(self, "bug", "")
 
     def get_datacenter_of(self, node: str) -> str:
         """Return the name of the node's datacenter: "dc1", "dc2", and so on."""
@@ -599,7 +606,8 @@ async def await_nodes(
             return
         node, why = next(iter(waiting.items()))
         raise SetupError(
-            f"{node} did not become ready within {timeout:.0f} s: {why}\n{format_log_tail(cluster, node)}"
+            f"{node} did not become ready within {timeout:.0f} s: {why}\n{format_log_tail(cluster, node)}",
+            code=SLOW_START,
         ) from None
     finally:
         for task in tasks:  # after one node has failed, stop polling the others
