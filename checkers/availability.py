@@ -7,7 +7,8 @@ Verifies
 
 Does not verify
     availability during faults, which is only reported: a system may give up availability in a partition
-    and still keep its promise. Nor that the system stays available after it has recovered.
+    and still keep its promise. Nor that the system stays available after it has recovered, or that
+    every kind of operation works again (`checkers.evidence.operations`).
 
 Algorithm and source
     A scan of the operations against `harness.faults.timeline`. The idea of a liveness phase after the safety
@@ -24,7 +25,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.checkers._common.time_bounds import is_connection_error
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.timeline import (
     find_last_heal_time_ns,
     is_fault_operation,
@@ -52,8 +53,6 @@ _CONDITIONAL = frozenset(
     }
 )
 """The functions that also fail on a healthy node, for example because another client holds the lock."""
-_NOT_SENT = "not sent"
-"""The prefix of the error of an operation that the client itself declined (`harness.systems.clients`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,10 +183,12 @@ def _may_have_recovered_in_time(pairs: Iterable[_Pair], node: str, heal_ns: int,
 
 def _is_sign_of_outage(completion: Op) -> bool:
     """Return whether an operation that did not succeed shows that its node was out of service."""
-    error = str(completion.error or "")
-    if completion.type == "info" or is_connection_error(error):
+    if completion.type == "info" or completion.error_code == ErrorCode.NO_CONNECTION:
         return True
-    return completion.f not in _CONDITIONAL and not error.startswith(_NOT_SENT)
+    return completion.f not in _CONDITIONAL and completion.error_code not in (
+        ErrorCode.NOT_SENT,
+        ErrorCode.CONFLICT,
+    )
 
 
 def _find_nodes_with_checkable_recovery(

@@ -42,9 +42,9 @@ from splitbrain.checkers._common.monotonic import find_monotonicity_violations
 from splitbrain.checkers._common.time_bounds import (
     NEEDS_QUORUM,
     build_lateness_excuse_details,
-    is_connection_error,
 )
 from splitbrain.checkers._common.values import make_hashable
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
@@ -290,7 +290,7 @@ class _LockHistory:
         last_ns = max(since_ns, int(time[ends].max()) if len(ends) else 0)
         late = time[operations.invoke[self.refused_row]] > last_ns + free_seconds * 1e9
         for row in self.refused_row[late].tolist():
-            if not is_connection_error(self.history.ops[int(operations.complete[row])].error):
+            if self.history.ops[int(operations.complete[row])].error_code != ErrorCode.NO_CONNECTION:
                 break
         else:
             return []

@@ -13,7 +13,8 @@ Verifies
 Does not verify
     order, removals, or that the final read is fresh. If the system does not promise fresh reads, a lagging
     node can make an element look lost. The verdict is unknown if no read began after some element was
-    acknowledged, even if an earlier read saw it, or if no add or no read succeeded.
+    acknowledged, even if an earlier read saw it, or if no add or no read succeeded. It is also unknown if
+    one node's final read lacks an acknowledged element that another node has.
 
 Algorithm and source
     Jepsen's `checker/set-full`, which keeps a timeline per element. Unlike Jepsen, this checker treats an
@@ -27,7 +28,7 @@ Complexity
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -56,6 +57,8 @@ class SetFull:
     """The initial elements of all sets, or a map from key to initial elements."""
     converges: float | None = None
     """The seconds after the last add and the last fault after which every read must be complete."""
+    on_every_node: bool = True
+    """Whether each node's final read must have every acknowledged element, and not only some node's."""
 
     @property
     def name(self) -> str:
@@ -72,6 +75,11 @@ class SetFull:
         return max(changes, default=0) + self.converges * 1e9
 
     def check(self, history: History) -> Verdict:
+        functions = {history.fs[f] for f in set(history.operations.f.tolist())}
+        others = ", ".join(sorted(functions - {"add", "read"}))
+        if others and "add" not in functions:
+            summary = f"Not judged: a set has add and read, not {others}."
+            return Verdict(checker=self.name, valid="unknown", summary=summary)
         sets: dict[Any, _SetHistory] = {}
         try:
             first = {
@@ -121,6 +129,11 @@ class SetFull:
                 f"{total['lagging']} elements are missing from the last read, but its node was still allowed "
                 "to lag. A final read is missing."
             )
+        elif self.on_every_node and (
+            evidence := [one for own in sets.values() for one in own.find_nodes_behind()]
+        ):
+            validities.append("unknown")
+            summary = evidence[0].summary
         else:
             first_too = f" and {total['there at first']} older" if total["there at first"] else ""
             summary = (
@@ -128,6 +141,8 @@ class SetFull:
                 f"{total['recovered']} adds of unknown outcome also took effect; {total['stale']} elements "
                 "were missing for a while."
             )
+        if others:
+            summary += f" These operations were ignored: {others}."
         return Verdict(
             checker=self.name,
             valid=pick_most_severe_validity(validities),
@@ -282,6 +297,29 @@ class _SetHistory:
             if one.last_seen >= 0 and one.known is not None and one.row is not None and not one.is_lost:
                 last = one.missing[-1][0].index if one.missing else one.known
                 self.stable_latencies.append(float(time[last] - time[one.known]) / 1e9)
+
+    def find_nodes_behind(self) -> Iterator[Evidence]:
+        """Yield the final reads that lack acknowledged elements.
+
+        A final read follows the last acknowledgement, and is the last read of its node. In a history without
+        nodes, no other read began after it.
+        """
+        acknowledged = {token: one.acknowledged for token, one in self.elements.items() if one.acknowledged}
+        last_add = max((op.index for op in acknowledged.values()), default=-1)
+        last_reads = {invoke.node: invoke.index for invoke, _ in self.reads}
+        for invoke, read in self.reads:
+            if invoke.index < last_add or last_reads[invoke.node] > (invoke if invoke.node else read).index:
+                continue
+            view = {make_hashable(value) for value in read.value or ()}
+            if lacking := [token for token in acknowledged if token not in view]:
+                yield self._build_evidence(
+                    "node-behind",
+                    f"The final read{self.where} at {self._format_time(read)}{self._format_client(read)} "
+                    f"lacks {len(lacking):,} of {len(acknowledged):,} acknowledged elements, which other "
+                    "reads saw. Nothing shows that the nodes converge",
+                    [acknowledged[lacking[0]], invoke, read],
+                    [from_hashable(token) for token in lacking],
+                )
 
     def collect_evidence(self, linearizable: bool) -> list[Evidence]:
         found: list[Evidence] = []

@@ -23,7 +23,8 @@ from typing import Any
 
 import numpy as np
 
-from splitbrain.harness.history import FAIL, INFO, OK, OPEN, UNSUPPORTED, History
+from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.history import FAIL, INFO, OK, OPEN, History
 from splitbrain.harness.verdict import Validity, Verdict
 
 _OUTCOMES = {"ok": OK, "fail": FAIL, "info": INFO, "open": OPEN}
@@ -46,7 +47,11 @@ class Stats:
                 name: int((mine == code).sum()) for name, code in _OUTCOMES.items() if (mine == code).any()
             }
         never = [f for f, outcomes in counts.items() if not outcomes.get("ok")]
-        lacking = sorted({op.f for op in history.ops if op.error == UNSUPPORTED} & {*never}) if never else []
+        lacking = (
+            sorted({op.f for op in history.ops if op.error_code == ErrorCode.UNSUPPORTED} & {*never})
+            if never
+            else []
+        )
         never = [f for f in never if f not in lacking]
         details: dict[str, Any] = {"counts": counts}
         valid: Validity = "valid"

@@ -30,18 +30,13 @@ from splitbrain.harness.store import (
 from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.systems.consul_features import FEATURE_OF_OPERATION, FEATURES, add_features
 from splitbrain.harness.systems.described import is_system_file
-from splitbrain.harness.verdict import EXCUSED_BY, Verdict
 
 _HOST_DEPENDENT = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
 """The nemeses whose available faults depend on the host, and not only on the world."""
 
-_UNTIMED_KINDS = frozenset(
-    {"unexpected", "phantom", "garbage-read", "duplicated", "duplicate", "lost-update"}
-)
-"""The kinds of evidence that a late write cannot explain."""
+_FIRST_FORMAT_WITH_EVIDENCE = 3
 
 if TYPE_CHECKING:
-    from splitbrain.harness.history import History
     from splitbrain.harness.store.spec import Spec
     from splitbrain.harness.systems import Options, Promise, System
     from splitbrain.harness.test import Checker, Test, Workload
@@ -79,6 +74,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     from splitbrain.harness import registry
     from splitbrain.harness.test import Test
     from splitbrain.nemesis import schedule
+    from splitbrain.nemesis.long_faults import compute_min_time_limit
 
     options = record.build_system_options(record.nodes, adopted=record.adopted)
     system, chosen, capabilities = (
@@ -94,6 +90,9 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     )
     if record.world == "sim":  # Simulated time is cheap, so each seed draws its own fault timing.
         timing = schedule.vary_timing(timing, Random(f"{record.seed}/timing"))
+    has_room_for_long_fault = not (record.interval or record.fault_duration) and (
+        record.time_limit >= compute_min_time_limit(timing.long_fault_seconds)
+    )
     test = Test(
         name=record.name,
         system=system,
@@ -120,6 +119,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         time_limit=record.time_limit,
         operation_timeout=record.operation_timeout,
         seed=record.seed,
+        long_fault_seconds=timing.long_fault_seconds if has_room_for_long_fault else 0.0,
     )
     promised = test.promise.model if test.promise is not None else None
     if promised is not None and chosen.models is not None and promised not in chosen.models:
@@ -128,6 +128,28 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
             f"{', '.join(sorted(chosen.models))}"
         )
     return test
+
+
+def compute_default_time_limit(workload: Workload, system: System, options: Options) -> float:
+    """Return the workload's time limit, or a longer one if its long faults need that with this system."""
+    from splitbrain.nemesis.long_faults import compute_min_time_limit
+
+    return max(workload.time_limit, compute_min_time_limit(workload.long_fault_seconds(system, options)))
+
+
+def find_default_time_limit(spec: Spec) -> float:
+    """Return the time limit that the run has without `--time-limit`. Raises `registry.UnknownName`."""
+    from splitbrain.harness import registry
+    from splitbrain.harness.worlds import SetupError
+
+    workload = find_workload(spec.workload)
+    if spec.nemesis == "none":
+        return workload.time_limit
+    try:
+        options = spec.build_system_options(spec.nodes)
+        return compute_default_time_limit(workload, registry.create_system(spec.system), options)
+    except (registry.UnknownName, SetupError):  # building the test reports it
+        return workload.time_limit
 
 
 def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Test:
@@ -143,6 +165,8 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
 
     judging = record.judging
     assert judging is not None
+    collects_evidence = record.format >= _FIRST_FORMAT_WITH_EVIDENCE
+    is_replay = not judging.final or (collects_evidence and not judging.evidence)
     if untrusted or record.workload in workloads.get_workload_class_paths():
         system, chosen, _ = _build_stub_adapter_and_workload(record)
     else:
@@ -167,7 +191,8 @@ def build_test_for_recheck(record: TestRecord, *, untrusted: bool = False) -> Te
         time_limit=record.time_limit,
         operation_timeout=record.operation_timeout,
         seed=record.seed,
-        script=None if judging.final else Script(None, None, final=False),
+        script=Script(None, None, final=judging.final) if is_replay else None,
+        collects_evidence=collects_evidence,
     )
 
 
@@ -303,6 +328,7 @@ def collect_verdict_settings(test: Test) -> VerdictSettingsRecord:
         final=test.script is None or test.script.final,
         safety_only=test.nemesis.safety_only,
         asked=[sorted(kinds) for kinds in test.nemesis.asked],
+        evidence=test.requires_evidence,
     )
 
 
@@ -366,15 +392,18 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     run.
     """
     from splitbrain.checkers.assertions import Assertions
+    from splitbrain.checkers.evidence.checker import EvidenceForPass
     from splitbrain.checkers.faults import FaultEffectiveness
     from splitbrain.checkers.replicas import Replicas
     from splitbrain.checkers.script import ScriptOutcome
     from splitbrain.checkers.total_availability import TotalAvailability
     from splitbrain.checkers.unpromised import restrict_checker_to_promise
+    from splitbrain.harness.errors import ErrorCode
     from splitbrain.harness.faults.timeline import SCRIPT
-    from splitbrain.harness.history import UNSUPPORTED
+    from splitbrain.harness.run.evidence import list_requirements
+    from splitbrain.harness.run.lateness import TimingSensitiveChecker
     from splitbrain.harness.systems import Replicated
-    from splitbrain.harness.systems.clients import MISMATCH, NOT_SENT
+    from splitbrain.nemesis.long_faults import compute_min_time_limit
 
     own: list[Checker] = [Assertions()] if test.options.assertions else []
     own += [ScriptOutcome()] if test.nemesis.name == SCRIPT else []
@@ -395,7 +424,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
     judges = [restrict_checker_to_promise(one, test.promise, test.nodes) for one in workload_checkers]
     if test.options.speed != 1 and _may_serve_stale_reads(test.promise, test.options):
-        judges = [_TimingSensitiveChecker(one) for one in judges]
+        judges = [TimingSensitiveChecker(one) for one in judges]
     if compared:
         # Replicas must converge even if the system does not give the workload's promise.
         judges.append(
@@ -404,10 +433,17 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
             )
         )
     if test.promise is not None and test.promise.totally_available:
-        available = TotalAvailability(excused=(NOT_SENT, MISMATCH, UNSUPPORTED))
+        available = TotalAvailability(excused=(ErrorCode.NOT_SENT, ErrorCode.MISMATCH, ErrorCode.UNSUPPORTED))
         restricted = restrict_checker_to_promise(available, test.promise, test.nodes)
-        judges.append(restricted if test.options.speed == 1 else _TimingSensitiveChecker(restricted))
-    return [*judges, *own, faults]
+        judges.append(restricted if test.options.speed == 1 else TimingSensitiveChecker(restricted))
+    evidence = EvidenceForPass(
+        list_requirements(test),
+        test.system.get_max_recovery_seconds(test.options),
+        time_limit_min=compute_min_time_limit(test.workload.long_fault_seconds(test.system, test.options)),
+        is_required=test.requires_evidence,
+        safety_only=test.nemesis.safety_only,
+    )
+    return [*judges, *own, faults, evidence]
 
 
 def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:
@@ -420,25 +456,6 @@ def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:
     return promise.staleness is not None or (
         options.reads != "consistent" and not promise.forbids_stale_reads
     )
-
-
-class _TimingSensitiveChecker:
-    """A wrapper for a checker whose violations may be caused by a slow machine instead of a bug.
-
-    With `--speed`, the machine seems slower to the cluster. The wrapper therefore adds "speed" to the
-    possible excuses of an invalid verdict, unless some of its evidence does not depend on timing.
-    """
-
-    def __init__(self, checker: Checker) -> None:
-        self._checker = checker
-        self.name = checker.name
-
-    def check(self, history: History) -> Verdict:
-        verdict = self._checker.check(history)
-        if verdict.valid != "invalid" or any(one.kind in _UNTIMED_KINDS for one in verdict.evidence):
-            return verdict
-        excuses = [*verdict.details.get(EXCUSED_BY, ()), "speed"]
-        return msgspec.structs.replace(verdict, details={**verdict.details, EXCUSED_BY: excuses})
 
 
 def explain_missing_promise(test: Test) -> str | None:

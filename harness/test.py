@@ -11,7 +11,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any, ClassVar, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol, runtime_checkable
 
 from splitbrain._compat.renamed import KeepsOldNames, accept_old_client_names, accept_old_names
 from splitbrain.harness.faults.kinds import NETWORK
@@ -31,6 +31,9 @@ from splitbrain.harness.worlds import (
     TrafficShapingWorld,
     World,
 )
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.evidence.requirement import Requirement
 
 SINGLE_KEYS = frozenset({"linearizable", "consistent-prefix"})
 """The consistency models of registers and sets: one for fresh reads, and one for stale reads."""
@@ -138,7 +141,8 @@ class Workload(Protocol, metaclass=KeepsOldNames):
     name: str
     """The name that `System.promises` and the store use for this workload."""
     time_limit: float = 16.0
-    """The default of `--time-limit`: the length of the main phase, in seconds."""
+    """The default of `--time-limit`: the length of the main phase, in seconds. It grows to make room for
+    `long_fault_seconds`."""
     rate: float = 100.0
     """The default of `--rate`: operations per second, for all clients together."""
     models: frozenset[str] | None = None
@@ -205,6 +209,14 @@ class Workload(Protocol, metaclass=KeepsOldNames):
         again.
         """
         ...
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        """Return what a run must have observed to be `valid` or `allowed`, such as `WritesAreSeen`.
+
+        The harness adds `OperationsRecover()` unless the result has such a requirement. Like `checkers`, the
+        result must depend on nothing but `test`.
+        """
+        return ()
 
 
 @runtime_checkable
@@ -418,6 +430,11 @@ class Test:
     """The seed of the run's random choices."""
     script: Script | None = None
     """The operations and faults to replay. With None, the generators draw them."""
+    long_fault_seconds: float = 0.0
+    """The length of a fault that the run may add if its own were too brief for the workload. It is 0 if the
+    user has asked for a shorter run or for shorter faults."""
+    collects_evidence: bool = True
+    """False for a stored run whose release did not collect the evidence for a pass."""
 
     def __post_init__(self) -> None:
         accept_old_names(self.system, System)
@@ -432,6 +449,11 @@ class Test:
     def has_load(self) -> bool:
         """Whether clients perform a workload. A scripted test may have only its own requests."""
         return not getattr(self.workload, "is_idle", False)
+
+    @property
+    def requires_evidence(self) -> bool:
+        """Whether missing evidence costs the pass. A replay only asks whether its failure returns."""
+        return self.collects_evidence and self.script is None
 
     @property
     def final_thread_count(self) -> int:

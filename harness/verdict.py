@@ -25,6 +25,12 @@ because the same node repeatedly served a control request while the failed one w
 EXCUSED_BY = "excused by"
 """The key in `Verdict.details` that lists the kinds of problem, such as "crash", after which the violations
 prove nothing."""
+LIVENESS_EXCUSES = ("crowded", "speed", "client", "clock")
+"""The kinds of problem that excuse every verdict on liveness (`harness.run.lateness`)."""
+
+TESTED = "tested"
+UNTESTED = "untested"
+"""The keys in `Verdict.details` for what the run did and did not test: a sentence, or a list of them."""
 
 SAFETY_ONLY_FROM = "only safety from"
 """The key in `Verdict.details` that maps each node to the time of the first fault on it that no system has to

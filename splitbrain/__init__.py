@@ -6,6 +6,7 @@
 - A workload subclasses `Workload`, and draws each `Operation` from a `generator`.
 - A `ModelWorkload` gets its operations and its checker from the `rule`s of a `StateMachine`.
 - A `Checker` reads a `History` and returns a `Verdict`.
+- A `Requirement` says what a run must have observed in order to pass.
 - A scripted pytest test gets a `ScriptedCluster`.
 
 The checkers' modules (such as `splitbrain.checkers.set_full`) and the Hypothesis strategies
@@ -23,7 +24,7 @@ from splitbrain._compat import finder as _finder
 
 _finder.install()
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 ROOT = Path(__file__).resolve().parents[1]
 """The directory that must be on `sys.path` for a process to import this package."""
@@ -45,6 +46,7 @@ __all__ = (
     "Draw",
     "Echoing",
     "Electing",
+    "ErrorCode",
     "Events",
     "Evidence",
     "Exemption",
@@ -61,10 +63,12 @@ __all__ = (
     "ModelWorkload",
     "Nemesis",
     "Numbering",
+    "Observed",
     "OneShotTransactions",
     "Op",
     "Operated",
     "Operation",
+    "OperationsRecover",
     "Options",
     "Permissions",
     "Proconsul",
@@ -77,6 +81,7 @@ __all__ = (
     "Refused",
     "Renamable",
     "Replicated",
+    "Requirement",
     "Revisioned",
     "ScriptedCluster",
     "SearchSpace",
@@ -91,12 +96,14 @@ __all__ = (
     "Test",
     "Transactional",
     "UniqueIds",
+    "Unsettled",
     "Verdict",
     "Versioned",
     "VersionedValue",
     "Watching",
     "Whole",
     "Workload",
+    "WritesAreSeen",
     "await_nodes",
     "generator",
     "open_stream",
@@ -104,10 +111,14 @@ __all__ = (
 )
 
 if TYPE_CHECKING:
+    from splitbrain.checkers.evidence.operations import OperationsRecover
+    from splitbrain.checkers.evidence.requirement import Observed, Requirement
+    from splitbrain.checkers.evidence.visibility import WritesAreSeen
     from splitbrain.checkers.linearizability.models import IMPOSSIBLE, Model
     from splitbrain.checkers.state_machine.machine import Draw, StateMachine, rule
     from splitbrain.checkers.state_machine.responses import ANY
     from splitbrain.harness import generator
+    from splitbrain.harness.errors import ErrorCode
     from splitbrain.harness.generator import Operation, Source
     from splitbrain.harness.history import History, Op, Versioned, VersionedValue
     from splitbrain.harness.scripted.cluster import ScriptedCluster
@@ -162,6 +173,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.publishing import Publishing
     from splitbrain.harness.systems.search import SearchSpace, Setting
     from splitbrain.harness.systems.streams import open_stream
+    from splitbrain.harness.systems.unsettled import Unsettled
     from splitbrain.harness.test import Checker, Client, Test, Workload
     from splitbrain.harness.verdict import Evidence, Verdict
     from splitbrain.harness.worlds import Cluster, SetupError
@@ -169,6 +181,11 @@ if TYPE_CHECKING:
     from splitbrain.workloads.model import ModelWorkload
 else:
     _MODULES = {
+        "checkers.evidence.operations": ("OperationsRecover",),
+        "checkers.evidence.requirement": ("Observed", "Requirement"),
+        "checkers.evidence.visibility": ("WritesAreSeen",),
+        "harness.errors": ("ErrorCode",),
+        "harness.systems.unsettled": ("Unsettled",),
         "checkers.linearizability.models": ("IMPOSSIBLE", "Model"),
         "checkers.state_machine.machine": ("Draw", "StateMachine", "rule"),
         "checkers.state_machine.responses": ("ANY",),

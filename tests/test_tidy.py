@@ -44,6 +44,8 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "nemesis": ("nemesis", "harness"),
     "workloads": ("workloads", "checkers", "harness"),
     "harness/assembly.py": OURS,
+    "harness/run/evidence.py": ("harness", "checkers.evidence"),
+    "harness/test.py": ("harness", "checkers.evidence.requirement"),
     "harness/cli/check.py": OURS,
     "harness/cli/__init__.py": OURS,
     "harness/plugin.py": OURS,

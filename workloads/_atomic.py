@@ -15,6 +15,7 @@ from contextlib import asynccontextmanager
 from typing import Any, Protocol
 
 from splitbrain._compat.renamed import accept_old_client_names
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.systems.clients import (
     Disconnected,
     Indeterminate,
@@ -133,14 +134,14 @@ class InteractiveAtomicClient:
             await self._roll_back()
             raise
         except Indeterminate as error:
-            raise Disconnected(f"nothing was committed yet: {error}") from error
+            raise Disconnected(f"nothing was committed yet: {error}", code=error.code) from error
         await self._client.commit()
 
     async def _roll_back(self) -> None:
         try:
             await self._client.rollback()
         except Indeterminate as error:
-            raise Disconnected(f"nothing was committed: {error}") from error
+            raise Disconnected(f"nothing was committed: {error}", code=error.code) from error
 
 
 class OptimisticAtomicClient:
@@ -160,11 +161,11 @@ class OptimisticAtomicClient:
         try:
             found = await self._client.read_all(keys) if keys else {}
         except Indeterminate as error:
-            raise Disconnected(f"nothing was written yet: {error}") from error
+            raise Disconnected(f"nothing was written yet: {error}", code=error.code) from error
         written = change({key: one.value for key, one in found.items()})
         versions = {key: one.version for key, one in found.items()}
         if written and not await self._client.write_all(written, versions):
-            raise Refused("another transaction came in between")
+            raise Refused("another transaction came in between", code=ErrorCode.CONFLICT)
 
     async def execute_transaction(self, micros: list[list[Any]]) -> list[list[Any]]:
         first: dict[str, str] = {}

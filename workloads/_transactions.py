@@ -9,10 +9,12 @@ lost writes. Half of the clients only read, as in `register`, because a write to
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any, Literal
 
 import msgspec
 
+from splitbrain.checkers.evidence.visibility import Access
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Promise
@@ -42,6 +44,12 @@ class TransactionClient:
         if operation.f != "txn":
             raise ValueError(f"no transaction: {operation.f}")
         return await self._client.execute_transaction(operation.value)
+
+
+def list_transaction_accesses(op: Op) -> Iterator[Access]:
+    """Yield what a successful transaction wrote and saw."""
+    for f, key, value in op.value if op.f == "txn" else ():
+        yield "r" if f == "r" else "w", key, value if isinstance(value, list | tuple) else [value]
 
 
 def get_consistency_models(promise: Promise | None) -> tuple[str, ...]:

@@ -12,6 +12,8 @@ from collections.abc import Sequence
 
 from splitbrain.checkers.elle import consistency
 from splitbrain.checkers.elle.transactions import Workload as Model
+from splitbrain.checkers.evidence.operations import WRITING_TRANSACTION
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.generator import Operation, Source
@@ -19,12 +21,14 @@ from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import open_atomic_client
 from splitbrain.workloads._checkers import build_common_checkers
+from splitbrain.workloads._requirements import require_visible_writes
 from splitbrain.workloads._transactions import (
     PROBE,
     TransactionClient,
     Write,
     create_transaction_generator,
     get_consistency_models,
+    list_transaction_accesses,
 )
 
 
@@ -51,6 +55,9 @@ class Append(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return TransactionClient(await open_atomic_client(test, cluster, node))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return require_visible_writes(test, WRITING_TRANSACTION, list_transaction_accesses)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Isolation(

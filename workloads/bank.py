@@ -1,7 +1,7 @@
 """A bank: clients transfer money between accounts and read all balances. The total must not change.
 
 A lost update changes the total, because two transfers read the same balance and both write it. A read that
-sees half of a transfer shows a wrong total, too.
+sees half of a transfer shows a wrong total, too. The final balances show whether transfers were lost.
 
 Source: Jepsen's bank workload (jepsen.tests.bank).
 """
@@ -12,18 +12,27 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from splitbrain.checkers.bank import Bank as Balances
+from splitbrain.checkers.bank_balances import FinalBalances
+from splitbrain.checkers.evidence.final_reads import LastReadsAreComplete
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Observed, Requirement
 from splitbrain.harness import generator as gen
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Context, Operation, Source
+from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import AtomicClient, open_atomic_client
 from splitbrain.workloads._checkers import build_common_checkers
+from splitbrain.workloads._settled import read_until_nodes_agree
 
 ACCOUNTS = tuple(f"account{number}" for number in range(8))
 BEGINNING = 100
 """The balance of an account that has not been written yet."""
 AMOUNT_MAX = 5
+CONSTANT_TOTAL = "constant-total"
+"""The model of a system that keeps the total, but may lose whole transfers."""
 
 
 class Bank(Workload):
@@ -35,7 +44,7 @@ class Bank(Workload):
         return gen.mix(_draw_transfer, gen.repeat(Operation("read")))
 
     def final_generator(self, test: Test) -> Source:
-        return gen.each_thread(gen.until_ok(gen.repeat(Operation("read"))))
+        return read_until_nodes_agree(test, Operation("read"))
 
     def make_probe_operation(self) -> Operation:
         return Operation("read")
@@ -43,8 +52,21 @@ class Bank(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return BankClient(await open_atomic_client(test, cluster, node))
 
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        requirements: list[Requirement] = [
+            OperationsRecover(["transfer"]),
+            Observed("a read showed a transfer", _shows_transfer),
+        ]
+        # Where a loss is allowed, the final balances cannot tell it from a node that is behind.
+        if _are_transfers_durable(test) and (test.promise is None or test.promise.is_unconditional):
+            is_up_to_date = FinalBalances(BEGINNING).is_up_to_date
+            requirements.append(LastReadsAreComplete("showed the acknowledged transfers", is_up_to_date))
+        return requirements
+
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Balances(BEGINNING * len(ACCOUNTS)), *build_common_checkers(test)
+        # A run of an earlier release was judged by its total alone, and keeps that verdict.
+        final = [FinalBalances(BEGINNING)] if _are_transfers_durable(test) and test.collects_evidence else []
+        return Balances(BEGINNING * len(ACCOUNTS)), *final, *build_common_checkers(test)
 
 
 def _draw_transfer(context: Context) -> Operation:
@@ -76,7 +98,7 @@ class BankClient:
         def compute_new_balances(found: Mapping[str, Any]) -> Mapping[str, Any]:
             balances = _fill_in_initial_balances(found)
             if balances[source] < amount:
-                raise Refused(f"{source} has but {balances[source]}")
+                raise Refused(f"{source} has but {balances[source]}", code=ErrorCode.CONFLICT)
             return {source: balances[source] - amount, target: balances[target] + amount}
 
         await self._client.read_modify_write((source, target), compute_new_balances)
@@ -84,3 +106,11 @@ class BankClient:
 
 def _fill_in_initial_balances(found: Mapping[str, Any]) -> dict[str, int]:
     return {account: BEGINNING if balance is None else balance for account, balance in found.items()}
+
+
+def _shows_transfer(op: Op) -> bool:
+    return op.f == "read" and any(balance != BEGINNING for balance in op.value.values())
+
+
+def _are_transfers_durable(test: Test) -> bool:
+    return test.promise is None or test.promise.model != CONSTANT_TOTAL

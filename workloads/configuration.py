@@ -21,6 +21,8 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.expectations import Expectations
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation, Source
@@ -83,6 +85,9 @@ class Configuration(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return ConfigurationClient(test, cluster, node)
 
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [OperationsRecover(["reload"])]
+
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Expectations(("reload", "reject")), *build_common_checkers(test)
 
@@ -96,7 +101,7 @@ class ConfigurationClient(OperatorClient):
             return None
         if operation.f not in _WEIGHTS:
             raise ValueError(f"no such operation on configurations: {operation.f}")
-        files = self.system.files
+        files = self.system.get_agent_files()
         async with files.editing[self.node]:
             self._version = files.versions[self.node]
             await self.call("GET agent/self")  # the agent has read its files
@@ -113,7 +118,7 @@ class ConfigurationClient(OperatorClient):
 
     async def _apply(self, files: Mapping[str, bytes]) -> list[str] | str:
         """Reload with these files. Return the settings that wait for a restart, or the agent's refusal."""
-        await self.system.files.write_overlay(self.cluster, self.node, files, self._version)
+        await self.system.get_agent_files().write_overlay(self.cluster, self.node, files, self._version)
         response = await self.send("PUT agent/reload", headers={TOKEN_HEADER: RECOVERY_TOKEN})
         if _REFUSAL in response.text() and "[Errno" not in response.text():  # a disk fault may refuse any
             return response.text().replace(self.cluster.get_home_directory(self.node), "~")

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.membership.coordinates import Coordinates
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
@@ -55,6 +57,9 @@ class CoordinatesWorkload(Workload):
         return CoordinatesClient(
             await test.open_system_client(cluster, node, "estimate_round_trip_seconds"), origin, away
         )
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [OperationsRecover(["coordinates"])]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Coordinates(MEDIAN, settle=SETTLED), Stats(), Performance()

@@ -10,14 +10,18 @@ from typing import Any
 
 from splitbrain.checkers.counter import Counter as Bounds
 from splitbrain.checkers.counter import StaleCounter
+from splitbrain.checkers.evidence.final_reads import LastReadsAreComplete, find_last_reads
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Observed, Requirement
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems.clients import Counting
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._settled import read_after_staleness_bound
+from splitbrain.workloads._settled import read_after_staleness_bound, read_until_nodes_agree
 
 KEY = "counter"
 
@@ -32,6 +36,8 @@ class Counter(Workload):
         return gen.mix(gen.repeat(Operation("add", 1, KEY)), gen.repeat(Operation("read", None, KEY)))
 
     def final_generator(self, test: Test) -> Source:
+        if _may_lag_without_bound(test):
+            return read_until_nodes_agree(test, Operation("read", None, KEY))
         reads = read_after_staleness_bound(test, gen.until_ok(gen.repeat(Operation("read", None, KEY))))
         if test.promise is None or test.promise.staleness is None:
             return reads
@@ -43,6 +49,17 @@ class Counter(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return CounterClient(await test.open_system_client(cluster, node, "add", "read_counter_value"))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        requirements: list[Requirement] = [
+            OperationsRecover(["add"]),
+            Observed("a read showed an addition", lambda op: op.f == "read" and bool(op.value)),
+        ]
+        if _may_lag_without_bound(test):
+            requirements.append(
+                LastReadsAreComplete("was as high as any other node's", _is_highest_last_read, key=KEY)
+            )
+        return requirements
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model, staleness = (test.promise.model, test.promise.staleness) if test.promise else (None, None)
@@ -71,3 +88,14 @@ class CounterClient:
             case "read":
                 return await self._client.read_counter_value(key)
         raise ValueError(f"no such operation on a counter: {operation.f}")
+
+
+def _may_lag_without_bound(test: Test) -> bool:
+    promise = test.promise
+    return promise is not None and promise.model == "consistent-prefix" and promise.staleness is None
+
+
+def _is_highest_last_read(history: History, read: Op) -> bool:
+    return all(
+        (other.value or 0) <= (read.value or 0) for other in find_last_reads(history, key=KEY).values()
+    )

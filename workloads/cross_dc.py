@@ -6,7 +6,13 @@ must still be linearizable: a forwarded write must not apply twice, and no datac
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import WritesAreSeen
 from splitbrain.harness.generator import Source
+from splitbrain.harness.history import Op
 from splitbrain.harness.test import Test
 from splitbrain.workloads.register import Register, RegisterGenerator, create_initial_keys
 
@@ -17,6 +23,15 @@ class CrossDatacenterWorkload(Register):
 
     name = "cross-dc"
 
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        writes = [f"write in dc{number}" for number in range(1, test.options.datacenters + 1)]
+        return OperationsRecover(writes, _classify_by_datacenter), WritesAreSeen()
+
     def generator(self, test: Test) -> Source:
         homes = [f"dc{number}/" for number in range(1, test.options.datacenters + 1)]
         return RegisterGenerator(create_initial_keys(homes), len(homes))
+
+
+def _classify_by_datacenter(op: Op) -> str:
+    datacenter, slash, _ = str(op.key).partition("/")
+    return f"write in {datacenter}" if slash and op.f == "write" else op.f

@@ -10,8 +10,11 @@ import itertools
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Observed, Requirement
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Collections
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -24,6 +27,8 @@ class CollectionWorkload(Workload):
 
     model: str
     """A name in `checkers.linearizability.models`."""
+    write: str | None = None
+    """The function that adds an element."""
     models = frozenset({"linearizable"})
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
@@ -31,6 +36,13 @@ class CollectionWorkload(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return CollectionClient(await test.open_system_client(cluster, node, "apply_to_collection"))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        writes = [self.write] if self.write else []
+        return OperationsRecover(writes), Observed("an operation found an element", self._has_found_element)
+
+    def _has_found_element(self, op: Op) -> bool:
+        return op.f not in (self.write, "tail", "remove") and op.value is not None and op.value is not False
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Linearizable(self.model), *build_common_checkers(test)
@@ -40,6 +52,7 @@ class Stack(CollectionWorkload):
     """A workload that checks that a stack is linearizable: a pop must return the newest element."""
 
     name = model = "stack"
+    write = "push"
 
     def generator(self, test: Test) -> Iterator[Operation]:
         return _generate_fill_and_drain_rounds(self.name, "push", "pop")
@@ -53,6 +66,7 @@ class PriorityQueue(CollectionWorkload):
     element."""
 
     name = model = "priority-queue"
+    write = "insert"
 
     def generator(self, test: Test) -> Iterator[Operation]:
         return _generate_fill_and_drain_rounds(self.name, "insert", "delete-min")
@@ -66,6 +80,7 @@ class Log(CollectionWorkload):
     that its append returned."""
 
     name = model = "log"
+    write = "append"
 
     def generator(self, test: Test) -> Iterator[Operation]:
         for first in itertools.count(0, 5):
@@ -86,6 +101,7 @@ class MutableSet(CollectionWorkload):
 
     name = "mutable-set"
     model = "set"
+    write = "add"
 
     def generator(self, test: Test) -> Iterator[Operation]:
         for element in itertools.count():

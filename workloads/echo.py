@@ -9,6 +9,8 @@ import itertools
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.systems.clients import Echoing
@@ -33,6 +35,9 @@ class Echo(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return EchoClient(await test.open_system_client(cluster, node, "echo"))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [OperationsRecover(["echo"])]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return EchoChecker(), *build_common_checkers(test)

@@ -6,18 +6,23 @@ reach, within the system's bound, every node that stayed connected to its sender
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.membership.rumours import Rumours
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.history import Op
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 
 EVENTS_MAX = 200
 """The most events that a run fires. Agents keep only the latest ones (Consul: 256)."""
+EVENTS_AFTER_HEAL = 60
+"""How many of them a long run saves for its recovery."""
 PAUSE_SECONDS = 0.4
 """The average time between two events."""
 BURST_SIZE = 3
@@ -35,6 +40,8 @@ class Events(Workload):
     def generator(self, test: Test) -> Source:
         random, seconds, fire = test.make_random_generator("events"), 0.0, []
         for number in range(EVENTS_MAX):
+            if number == EVENTS_MAX - EVENTS_AFTER_HEAL:
+                seconds = max(seconds, test.time_limit)
             if random.random() < 1 / BURST_SIZE:
                 seconds += random.uniform(0, 2 * BURST_SIZE * PAUSE_SECONDS)
             fire.append(Operation("fire", f"e{number}", time=gen.nanoseconds(seconds)))
@@ -51,6 +58,9 @@ class Events(Workload):
         return EventsClient(
             await test.open_system_client(cluster, node, "fire_event", "list_received_events")
         )
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [WritesAreSeen(_list_accesses, after_heal=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Rumours(
@@ -86,3 +96,10 @@ def _get_dissemination_bound(test: Test) -> tuple[float, str]:
     if bounds is None or not bounds.spread:
         raise SetupError(f"{test.system.name} does not say how fast events spread (MembershipBounds.spread)")
     return bounds.spread, "two exchanges of states, for an event that all its copies missed"
+
+
+def _list_accesses(op: Op) -> Iterator[Access]:
+    if op.f == "fire":
+        yield "w", op.key, [op.value]
+    elif op.f == "events":
+        yield "r", op.key, op.value

@@ -11,9 +11,11 @@ from functools import partial
 from operator import eq
 from typing import Any
 
+from splitbrain.checkers.evidence.requirement import Observed, Requirement
 from splitbrain.checkers.membership.failover import Datacenter, Failover
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Generator, Operation, Source, nanoseconds
+from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -68,6 +70,12 @@ class FailoverWorkload(Workload):
         return FailoverClient(
             await test.open_system_client(cluster, node, "register", "deregister", "find_nearest_instances")
         )
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        def has_failed_over(op: Op) -> bool:
+            return op.f == "nearest" and op.value[0] not in ("", test.options.get_datacenter_of(str(op.node)))
+
+        return [Observed("a query found the service in another datacenter", has_failed_over)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         datacenters = {

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from splitbrain.checkers.evidence.detection import FailureOutlastsBound
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.membership.gossip import Gossip as GossipChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
@@ -44,6 +46,9 @@ class Gossip(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return GossipClient(test, cluster, node)
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [FailureOutlastsBound(_require_membership_bounds(test).detect, test.nodes)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         bounds = _require_membership_bounds(test)

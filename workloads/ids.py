@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.unique_ids import UniqueIds
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
@@ -36,6 +38,9 @@ class UniqueIdsWorkload(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return IdClient(await test.open_system_client(cluster, node, "generate_unique_id"))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [OperationsRecover(["generate"])]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return UniqueIds(), *build_common_checkers(test)

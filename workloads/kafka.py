@@ -14,9 +14,14 @@ from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Any
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.offsets import Offsets
 from splitbrain.harness import generator as gen
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import NOT_SENT, Refused, Streaming
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -51,6 +56,9 @@ class Kafka(Workload):
                 cluster, node, "send", "poll", "commit_offset", "fetch_committed_offset"
             )
         )
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return OperationsRecover(["send"]), WritesAreSeen(_list_accesses, after_heal=False)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Offsets(), *build_common_checkers(test)
@@ -91,7 +99,7 @@ class KafkaClient:
                 return {"from": 0, "records": await self._read_whole_log(key)}
             case "commit":
                 if key not in self._polled:
-                    raise Refused(f"{NOT_SENT}: this client has polled no message")
+                    raise Refused(f"{NOT_SENT}: this client has polled no message", code=ErrorCode.NOT_SENT)
                 await self._client.commit_offset(key, self._polled[key])
                 return self._polled[key]
             case "resume":
@@ -117,3 +125,10 @@ class KafkaClient:
 
 def _compute_next_offset(records: Sequence[tuple[int, Any]], position: int) -> int:
     return max([position, *(offset + 1 for offset, _ in records)])
+
+
+def _list_accesses(op: Op) -> Iterator[Access]:
+    if op.f == "send":
+        yield "w", op.key, [op.value[1]]
+    elif op.f in ("poll", "drain"):
+        yield "r", op.key, [message for _, message in op.value["records"]]

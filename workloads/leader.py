@@ -7,16 +7,19 @@ greater term than all earlier ones, and a fresh read never shows an earlier lead
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.history import History
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds import Cluster
@@ -57,6 +60,9 @@ class Leader(Workload):
         return LeaderClient(
             await test.open_system_client(cluster, node, "claim_leadership", "resign", "read_leader_term")
         )
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS), WritesAreSeen(_list_accesses)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)
@@ -110,3 +116,10 @@ class LeaderClient:
 
     async def close(self) -> None:
         await self._kv.close()
+
+
+def _list_accesses(op: Op) -> Iterator[Access]:
+    if op.f == "acquire":
+        yield "w", op.key, [op.value]
+    elif op.f == "observe":
+        yield "r", op.key, [op.value]

@@ -8,12 +8,14 @@ one node, as a real client's are, and the others through any node. The final rea
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import Access
 from splitbrain.checkers.leases import Leases as LeasesChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
@@ -23,6 +25,7 @@ from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
+from splitbrain.workloads._requirements import require_visible_writes
 
 ROOT = "leases/"
 TTL_SECONDS = (2, 3)
@@ -62,6 +65,9 @@ class Leases(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         methods = "grant_lease", "put_leased", "renew_lease", "revoke_lease", "scan"
         return LeasesClient(await test.open_system_client(cluster, node, *methods))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return require_visible_writes(test, "grant", _list_accesses)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return LeasesChecker(
@@ -177,3 +183,10 @@ class ReadUntilEmptyGenerator(msgspec.Struct, frozen=True):
 
     def update(self, context: Context, event: Op) -> Generator:
         return ReadUntilEmptyGenerator(is_done=True) if event.type == "ok" and not event.value else self
+
+
+def _list_accesses(op: Op) -> Iterator[Access]:
+    if op.f == "grant":
+        yield "w", ROOT, [f"{ROOT}{op.key}a"]
+    elif op.f == "read":
+        yield "r", ROOT, op.value

@@ -15,6 +15,8 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
@@ -72,6 +74,9 @@ class Lock(Workload):
             await test.open_system_client(cluster, node, "acquire", "write_under_lock", "release", "read")
         )
 
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS)]
+
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Locks(fencing=True, free_seconds=FREE_SECONDS), *build_common_checkers(test)
 
@@ -114,7 +119,7 @@ class LockClient:
                 try:
                     await self._kv.release(key)
                 except Refused as error:  # there is no retry, and an open session would keep the lock
-                    raise Disconnected(str(error)) from error
+                    raise Disconnected(str(error), code=error.code) from error
                 return None
             case "read":
                 return await self._kv.read(key)

@@ -13,6 +13,8 @@ from collections.abc import Sequence
 
 import msgspec
 
+from splitbrain.checkers.evidence.operations import WRITING_TRANSACTION
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.long_fork import LongFork as Forks
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
@@ -20,7 +22,8 @@ from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import open_atomic_client
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._transactions import PROBE, TransactionClient
+from splitbrain.workloads._requirements import require_visible_writes
+from splitbrain.workloads._transactions import PROBE, TransactionClient, list_transaction_accesses
 
 KEYS = 3
 """The number of keys in a group."""
@@ -45,6 +48,9 @@ class LongFork(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return TransactionClient(await open_atomic_client(test, cluster, node))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return require_visible_writes(test, WRITING_TRANSACTION, list_transaction_accesses)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Forks(), *build_common_checkers(test)

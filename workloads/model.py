@@ -14,9 +14,9 @@ from splitbrain.checkers.state_machine import MatchesModel
 from splitbrain.checkers.state_machine.execution import State
 from splitbrain.checkers.state_machine.machine import StateMachine, list_rules
 from splitbrain.checkers.stats import Stats
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.registry import UnknownName
-from splitbrain.harness.systems.clients import NOT_SENT
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
@@ -92,7 +92,7 @@ class ModelWorkload(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         common = (one for one in build_common_checkers(test) if not isinstance(one, Stats))
-        return MatchesModel(self.create_model(test), excused=(NOT_SENT,)), *common
+        return MatchesModel(self.create_model(test), excused=(ErrorCode.NOT_SENT,)), *common
 
     def list_functions(self) -> tuple[str, ...]:
         """Return the functions that the workload's operations may have."""

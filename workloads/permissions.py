@@ -17,6 +17,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Observed, Requirement
 from splitbrain.checkers.permissions import Permissions as PermissionsChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
@@ -67,6 +69,13 @@ class Permissions(Workload):
             cluster, node, *methods, "assign_role", "set_permission", "try_access", "read"
         )
         return PermissionsClient(client)
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return (
+            OperationsRecover(["change"], lambda op: "change" if op.f in ("create", *CHANGES) else op.f),
+            Observed("an access was allowed", lambda op: op.f == "access" and bool(op.value)),
+            Observed("an access was denied", lambda op: op.f == "access" and not op.value),
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return PermissionsChecker(), *build_common_checkers(test)

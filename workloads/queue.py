@@ -14,6 +14,10 @@ from typing import Any, get_args
 import msgspec
 
 from splitbrain.checkers.delivery import Guarantee, Order, delivery
+from splitbrain.checkers.evidence.final_reads import LastReadsAreComplete
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
@@ -55,6 +59,13 @@ class Queue(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return QueueClient(await test.open_system_client(cluster, node, "enqueue", "dequeue"))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return (
+            OperationsRecover(["enqueue"]),
+            WritesAreSeen(_list_accesses, after_heal=False),
+            LastReadsAreComplete("found the queue empty", lambda _, op: op.value is None, "dequeue", QUEUE),
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "at-least-once"
@@ -110,3 +121,10 @@ class QueueClient:
             case "dequeue":
                 return await self._client.dequeue(queue)
         raise ValueError(f"no such operation on a queue: {operation.f}")
+
+
+def _list_accesses(op: Op) -> Iterator[Access]:
+    if op.f == "enqueue":
+        yield "w", op.key, [op.value]
+    elif op.f == "dequeue":
+        yield "r", op.key, [op.value]

@@ -17,9 +17,11 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.online import OnlineRegisterChecker
 from splitbrain.checkers.versions.stale_reads import StaleReads
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import (
     PENDING,
     Context,
@@ -34,6 +36,7 @@ from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting,
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
+from splitbrain.workloads._requirements import require_visible_writes
 
 KEYS_AT_A_TIME = 3
 OPERATIONS_PER_KEY = 250
@@ -49,6 +52,7 @@ MORTAL = (("read", 0.25), ("delete", 0.25), ("write", 0.2), ("cas before", 0.2),
 cache versions."""
 
 _NO_DELETE = f"{NOT_SENT}: its clients have no `delete`"
+_NO_DELETE_STATUS = "no-delete"
 
 
 class Register(Workload):
@@ -70,6 +74,9 @@ class Register(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return RegisterClient(await test.open_system_client(cluster, node, "read", "write"))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return require_visible_writes(test, "write")
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         promise, options = test.promise, test.options
@@ -103,16 +110,16 @@ class RegisterClient:
                 return await self._kv.read(key)
             case "write" if operation.value is None:
                 if not isinstance(self._kv, Deleting):
-                    raise Refused(_NO_DELETE)
+                    raise Refused(_NO_DELETE, code=ErrorCode.NOT_SENT, status=_NO_DELETE_STATUS)
                 await self._kv.delete(key)
             case "write":
                 await self._kv.write(key, operation.value)
             case "cas" if not hasattr(self._kv, "cas"):
-                raise Refused(UNSUPPORTED)
+                raise Refused(UNSUPPORTED, code=ErrorCode.UNSUPPORTED)
             case "cas":
                 old, new = operation.value
                 if not await self._kv.cas(key, old, new):
-                    raise Refused(f"{MISMATCH} {old}")
+                    raise Refused(f"{MISMATCH} {old}", code=ErrorCode.MISMATCH)
             case _:
                 raise ValueError(f"no such operation on a register: {operation.f}")
         return operation.value
@@ -213,10 +220,10 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
         return operation, RegisterGenerator(slots, keys, values, self.compares)
 
     def update(self, context: Context, event: Op) -> Generator:
-        if event.error == _NO_DELETE:
+        if event.type == "fail" and event.status == _NO_DELETE_STATUS:
             slots = tuple(msgspec.structs.replace(slot, is_deletable=False) for slot in self.slots)
             return msgspec.structs.replace(self, slots=slots)
-        if event.error == UNSUPPORTED:
+        if event.type == "fail" and event.error_code == ErrorCode.UNSUPPORTED:
             return msgspec.structs.replace(self, compares=False)
         if event.type != "ok" or event.f not in ("read", "write", "cas"):
             return self

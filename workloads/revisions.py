@@ -14,21 +14,25 @@ bursts, each followed by a compaction and a pause, because further writes can re
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from random import Random
 from typing import Any, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import Access
 from splitbrain.checkers.versions.revisions import Revisions as RevisionsChecker
 from splitbrain.harness import generator as gen
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import NOT_SENT, RangeOperations, Refused, Revisioned
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
+from splitbrain.workloads._requirements import require_visible_writes
 from splitbrain.workloads._settled import read_after_staleness_bound
 
 ROOT = "rev/"
@@ -66,6 +70,7 @@ WAIT_SECONDS = 0.05
 """How long a poll waits for a notification."""
 NOTHING_ARRIVED = "no notification arrived"
 """The error of an empty poll. It is not `ok`, because that would count as proof that the node serves."""
+_EMPTY_POLL = "empty-poll"
 
 _T = TypeVar("_T")
 
@@ -114,6 +119,9 @@ class Revisions(Workload):
             "receive_notifications",
         )
         return RevisionsClient(await test.open_system_client(cluster, node, *methods))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return require_visible_writes(test, "write", _list_accesses)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "linearizable"
@@ -167,7 +175,7 @@ class RevisionsClient:
 
     async def _poll_notifications(self, pause: float, *, request_progress: bool) -> list[Mapping[str, Any]]:
         if not self._is_watching:
-            raise Refused(f"{NOT_SENT}: this client has no watch")
+            raise Refused(f"{NOT_SENT}: this client has no watch", code=ErrorCode.NOT_SENT)
         # An error may lose notifications, and the next poll would then look like a gap.
         self._is_watching = False
         if request_progress:
@@ -176,7 +184,7 @@ class RevisionsClient:
         notifications = list(await self._client.receive_notifications(WAIT_SECONDS))
         self._is_watching = not any("oldest" in one for one in notifications)
         if not notifications:
-            raise Refused(NOTHING_ARRIVED)
+            raise Refused(NOTHING_ARRIVED, code=_EMPTY_POLL)
         return notifications
 
 
@@ -349,7 +357,7 @@ def _compute_next_watcher_state(watcher: WatcherState, event: Op) -> WatcherStat
     This updates the revision from which to resume, and the number of polls left.
     """
     if event.type != "ok":
-        return watcher if event.error == NOTHING_ARRIVED else replace(watcher, polls_left=0)
+        return watcher if event.code == _EMPTY_POLL else replace(watcher, polls_left=0)
     if event.f == "watch":
         return replace(watcher, position=watcher.position or event.value + 1)
     for notification in event.value:
@@ -362,3 +370,12 @@ def _compute_next_watcher_state(watcher: WatcherState, event: Op) -> WatcherStat
 
 def _draw_weighted_choice(random: Random, shares: Mapping[_T, float]) -> _T:
     return random.choices(list(shares), list(shares.values()))[0]
+
+
+def _list_accesses(op: Op) -> Iterator[Access]:
+    if op.f == "write" and op.value["changed"]:
+        yield "w", ROOT, [op.value["revision"]]
+    elif op.f == "read":
+        yield "r", ROOT, [revision for _, revision in op.value["items"].values()]
+    elif op.f == "poll":
+        yield "r", ROOT, [event[0] for one in op.value for event in one.get("events", ())]

@@ -13,6 +13,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.security import ACCESS, SPARE_KEYS_FROM
 from splitbrain.checkers.security import Security as SecurityChecker
 from splitbrain.harness import generator as gen
@@ -65,6 +67,9 @@ class Security(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return SecurityClient(test, cluster, node)
 
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [OperationsRecover(["install"])]
+
     def checkers(self, test: Test) -> Sequence[Checker]:
         return SecurityChecker(len(test.nodes)), *build_common_checkers(test)
 
@@ -73,7 +78,7 @@ class SecurityClient(OperatorClient):
     """The client of the `security` workload."""
 
     async def invoke(self, operation: Operation) -> Any:
-        rotation = self.system.operator.rotation
+        rotation = self.system.get_maintenance_operator().rotation
         match operation.f, operation.key:
             case "install" | "remove", int(key):
                 method = "POST" if operation.f == "install" else "DELETE"

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
@@ -19,6 +21,8 @@ from splitbrain.workloads._contest import LockContentionGenerator
 
 PLACES = 3
 LEASE_SECONDS = 2.0
+FREE_SECONDS = 4 * LEASE_SECONDS
+"""The maximum time for which a silent client keeps its slot."""
 
 
 class Semaphore(Workload):
@@ -47,6 +51,9 @@ class Semaphore(Workload):
                 cluster, node, "acquire_semaphore_slot", "release_semaphore_slot", "read"
             )
         )
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Locks(lease_seconds=LEASE_SECONDS, places=PLACES), *build_common_checkers(test)

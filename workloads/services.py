@@ -10,11 +10,14 @@ sometimes has no instance at all, and its index must still grow.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.evidence.detection import FailureOutlastsBound
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.membership.discovery import Discovery
 from splitbrain.checkers.membership.indexes import LookupIndexes
 from splitbrain.checkers.unpromised import Hoped
@@ -75,6 +78,11 @@ class Services(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return ServicesClient(
             await test.open_system_client(cluster, node, "register", "deregister", "discover")
+        )
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return WritesAreSeen(_list_accesses, after_heal=False), FailureOutlastsBound(
+            get_discovery_bound_seconds(test), test.nodes
         )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
@@ -223,3 +231,10 @@ def get_discovery_bound_seconds(test: Test) -> float:
             f"{test.system.name} does not say how soon services are found (MembershipBounds.discover)"
         )
     return bounds.discover
+
+
+def _list_accesses(op: Op) -> Iterator[Access]:
+    if op.f == "register":
+        yield "w", op.key, [op.value]
+    elif op.f == "discover":
+        yield "r", op.key, op.value

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.versions.servers import ServerLocalReads
 from splitbrain.checkers.versions.sessions import SINGLE, Sessions
 from splitbrain.checkers.versions.staleness import Staleness
@@ -27,6 +28,7 @@ from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._freshness import must_reads_be_fresh, must_server_reads_be_monotonic
+from splitbrain.workloads._requirements import require_visible_writes
 
 KEYS = 3
 WRITES = 0.35
@@ -62,6 +64,9 @@ class Session(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return SessionClient(await test.open_system_client(cluster, node, "read", "write"))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return require_visible_writes(test, "write")
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         servers = ServerLocalReads(test.nodes[: test.options.servers], one_sequence=True)

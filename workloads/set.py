@@ -11,15 +11,20 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.online_set import OnlineSetChecker
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._settled import read_after_staleness_bound
+from splitbrain.workloads._requirements import require_visible_writes
+from splitbrain.workloads._settled import read_after_staleness_bound, read_until_nodes_agree
 
 PREFIX = "set/"
 ADDS_PER_READ = 15
@@ -35,6 +40,8 @@ class Set(Workload):
         return _generate_operations()
 
     def final_generator(self, test: Test) -> Source:
+        if test.promise is not None and not test.requires_fresh_reads and test.promise.staleness is None:
+            return read_until_nodes_agree(test, Operation("read"))
         return read_after_staleness_bound(test, gen.until_ok(gen.repeat(Operation("read"))))
 
     def make_probe_operation(self) -> Operation:
@@ -42,6 +49,12 @@ class Set(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return SetClient(await test.open_system_client(cluster, node, "write", "scan"))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        if test.promise is None or (test.promise.is_unconditional and test.requires_fresh_reads):
+            # The final reads must show every element, so the recovery need not wait for a read.
+            return OperationsRecover(["add"]), WritesAreSeen(_list_accesses, after_heal=False)
+        return require_visible_writes(test, "add", _list_accesses)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         converges = test.promise.staleness if test.promise else None
@@ -54,7 +67,11 @@ class Set(Workload):
             converges = math.inf  # without final reads, a loss cannot be distinguished from a lag
         return (
             # Reads that are not consistent may be stale, but no element may be lost.
-            SetFull(linearizable=test.requires_fresh_reads, converges=converges),
+            SetFull(
+                linearizable=test.requires_fresh_reads,
+                converges=converges,
+                on_every_node=test.requires_evidence,
+            ),
             *build_common_checkers(test),
         )
 
@@ -93,3 +110,10 @@ class SetClient:
 
     async def close(self) -> None:
         await self._kv.close()
+
+
+def _list_accesses(op: Op) -> Iterator[Access]:
+    if op.f == "add":
+        yield "w", op.key, [op.value]
+    elif op.f == "read":
+        yield "r", op.key, op.value

@@ -16,8 +16,12 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import WritesAreSeen
 from splitbrain.checkers.snapshots import Snapshots
 from splitbrain.harness import generator as gen
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op, VersionedValue
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -66,6 +70,9 @@ class Snapshot(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return SnapshotClient(test, cluster, node)
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return OperationsRecover(["write"]), WritesAreSeen(after_heal=False)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Snapshots(), *build_common_checkers(test)
@@ -116,7 +123,7 @@ class SnapshotClient(OperatorClient):
         try:
             return await self.cluster.read(self.options.nodes[0], f"backups/{state}.snap")
         except FileNotFoundError:
-            raise Refused(f"state {state} was not saved") from None
+            raise Refused(f"state {state} was not saved", code=ErrorCode.NOT_SENT) from None
 
     async def _create_quiet_key(self) -> None:
         # Only if it is missing: a write before each save would hide a save by a deposed leader.
@@ -127,7 +134,9 @@ class SnapshotClient(OperatorClient):
     async def _watch_quiet_key(self) -> bool:
         """Block on a key that only restores change, and return whether the query slept through a change."""
         if not self.is_server:
-            raise Refused("a client agent may send two stale reads to different servers")
+            raise Refused(
+                "a client agent may send two stale reads to different servers", code=ErrorCode.NOT_SENT
+            )
         path, loop = "/v1/kv/quiet?stale", asyncio.get_running_loop()
         await self._create_quiet_key()
         response = await self.http.request("GET", path)

@@ -10,13 +10,16 @@ end one client of each node reads the whole stream, and every client checks that
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.streams import PublisherRecoveryChecker, StreamContentsChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import Indeterminate, Refused, Unanswered
@@ -71,6 +74,11 @@ class Stream(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         connect = partial(test.open_system_client, cluster, node, "publish", "has_stream", "read_stream")
         return StreamClient(await connect(), connect)
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return OperationsRecover(
+            ["publish"], _classify_operation, grace_seconds=STALL_SECONDS
+        ), WritesAreSeen(_list_accesses, after_heal=False)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = _list_promised_guarantees(test)
@@ -252,3 +260,14 @@ def _build_publish_result(acknowledged: list[list[Any]]) -> dict[str, Any]:
     if not acknowledged:
         raise Unanswered("no message was acknowledged")
     return {"acknowledged": acknowledged}
+
+
+def _classify_operation(op: Op) -> str:
+    return "publish" if op.f == "flush" else op.f
+
+
+def _list_accesses(op: Op) -> Iterator[Access]:
+    if op.f == "publish":
+        yield "w", op.key, [message for _, message in op.value["acknowledged"]]
+    elif op.f == "read" and op.value:
+        yield "r", op.key, [message for _, message in op.value["records"]]

@@ -8,12 +8,14 @@ later write wakes them.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
 
 from splitbrain.checkers.availability import Availability
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.visibility import Access
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.versions.watch import Watch as WatchChecker
@@ -23,6 +25,7 @@ from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._freshness import list_servers_with_monotonic_reads, must_reads_be_fresh
+from splitbrain.workloads._requirements import require_visible_writes
 
 WAIT = 2.0
 """Seconds that a watch waits for a change."""
@@ -53,6 +56,9 @@ class Watch(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return WatchClient(await test.open_system_client(cluster, node, "watch", "write"))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return require_visible_writes(test, "write", _list_accesses)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         bound = test.system.get_max_recovery_seconds(test.options)
@@ -135,3 +141,10 @@ def _compute_watcher_thread_mask(context: Context) -> int:
     """Return the bit mask of the threads that watch keys, which are the upper half of the client threads."""
     half = context.concurrency // 2
     return context.client_mask >> half << half
+
+
+def _list_accesses(op: Op) -> Iterator[Access]:
+    if op.f == "write":
+        yield "w", op.key, [op.value]
+    elif op.f == "watch":
+        yield "r", op.key, [op.value["value"]]

@@ -43,10 +43,11 @@ from splitbrain.checkers.membership._instances import (
 )
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
+from splitbrain.harness.verdict import UNTESTED, Evidence, Validity, Verdict, pick_most_severe_validity
 
 EVIDENCE_MAX = 5
 _TIMED_KINDS = ("missing", "stale", "dead")
+_NO_DEAD_INSTANCE = "No lookup tested whether the instances of a failed node disappear."
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +106,7 @@ class Discovery:
                 ),
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in check.evidence)),
                 "seconds bound": self.bound,
+                **({} if check.has_judged_dead_instance else {UNTESTED: _NO_DEAD_INSTANCE}),
                 **build_lateness_excuse_details(check.evidence, _TIMED_KINDS, NEEDS_QUORUM),
             },
         )
@@ -139,6 +141,7 @@ class _DiscoveryCheck:
     instances: dict[Any, ServiceInstance]
     looks: list[_Lookup]
     judged: int = 0
+    has_judged_dead_instance: bool = False
     vanished: list[float] = field(default_factory=list)
     evidence: list[Evidence] = field(default_factory=list)
     reported: set[tuple[str, Any]] = field(default_factory=set)
@@ -185,6 +188,7 @@ class _DiscoveryCheck:
                         self._record_violation("missing", one.name, text, look, one.begun)
                 elif not there or one.left_ns <= since_ns:
                     self.judged += 1
+                    self.has_judged_dead_instance |= not there and look.end.time <= one.leaves_ns
                     if found:
                         why = "had been deregistered" if there else f"ran at {one.node}, out of reach"
                         text = f"still found {_format_name(one.name)}, which {why}"

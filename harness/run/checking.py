@@ -8,11 +8,7 @@ Rules
 3. A run with any problem other than an interruption is not `valid`. Faults that no system has to survive
    excuse only a system that does not serve, and the crashes of nodes that they have hit. A promise that
    could not be checked stays unknown.
-4. A time bound holds in a healthy cluster. If a problem shows that the cluster was not healthy, a verdict
-   that rests only on such a bound is `unknown`, and the problem decides the outcome. A crash does
-   not excuse a bound that was missed well before it.
-5. A higher speed is such a problem, but only if the run has missed a time bound. It excuses every verdict
-   on liveness too.
+4. A missed time bound may have an excuse (`harness.run.lateness`). The problem then decides the outcome.
 """
 
 from __future__ import annotations
@@ -24,15 +20,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, get_args
 
-import msgspec
-
 from splitbrain.harness import store
 from splitbrain.harness.faults.timeline import ANY_NODE, is_node_exit_excused_by_fault
 from splitbrain.harness.history import History
 from splitbrain.harness.kernels.timing import COMPILATION, read_checker_clock
-from splitbrain.harness.run.problems import Problem
+from splitbrain.harness.run import lateness
+from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.problems import Problem, to_problem_record
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
-from splitbrain.harness.verdict import EXCUSED_BY, SAFETY_ONLY_FROM, Validity, Verdict
+from splitbrain.harness.verdict import SAFETY_ONLY_FROM, TESTED, UNTESTED, Validity, Verdict
 
 if TYPE_CHECKING:
     from splitbrain.harness.test import Checker
@@ -52,6 +48,7 @@ _BY_PROBLEM: Mapping[str, Outcome] = {
     "crowded": "unknown",
     "speed": "unknown",
     "client": "unknown",
+    "clock": "unknown",
     "interrupted": "valid",
 }
 
@@ -71,20 +68,6 @@ WEIGHT: Sequence[Outcome] = (
 _EXCUSED = ("crash", "recovery", "no-success")
 """The problems that are ignored under faults that no system has to survive."""
 
-_EXCUSE_REASONS = {
-    "crash": "a node had crashed",
-    "recovery": "the system had not recovered",
-    "crowded": "the processors were saturated",
-    "speed": "the cluster ran faster than normal",
-    "client": "the client program had broken",
-}
-
-_EXIT_SECONDS = 5.0
-"""How long a crashing process may have been out of service before it exits."""
-
-_TIMED = ("setup", "recovery", "no-success", "injection", "crowded")
-"""The problems that a lack of time can cause."""
-
 
 def check_history_and_decide_outcome(
     history: History,
@@ -98,84 +81,53 @@ def check_history_and_decide_outcome(
     violations and errors of the harness affect the outcome.
     """
     verdicts = [run_checker_with_timeout(one, history, CHECK_TIMEOUT) for one in checkers]
-    problems = _drop_speed_problem_if_irrelevant(verdicts, problems, safety_only)
-    verdicts = [
-        downgrade_unreliable_verdict(one, _drop_crashes_after_evidence(problems, one, history))
-        for one in verdicts
-    ]
+    problems = _drop_unneeded_excuses(verdicts, problems, safety_only)
+    verdicts = [lateness.excuse_verdict(one, problems, history) for one in verdicts]
     outcome, summary = decide_outcome(verdicts, problems, safety_only)
     counts = _count_outcomes(history)
     return Results(
         outcome=outcome,
         summary=summary,
         verdicts=verdicts,
-        problems=[ProblemRecord(kind=one.kind, message=one.message, at=one.at) for one in problems],
+        problems=[to_problem_record(one) for one in problems],
         operations=sum(sum(count.values()) for count in counts.values()),
         counts=counts,
+        tested=_collect_sentences(verdicts, TESTED),
+        untested=_collect_sentences(verdicts, UNTESTED),
         seconds=(int(history.time[-1]) - int(history.time[0])) / 1e9 if len(history) else 0.0,
     )
 
 
-def _drop_crashes_after_evidence(
-    problems: Sequence[Problem | ProblemRecord], verdict: Verdict, history: History
-) -> Sequence[Problem | ProblemRecord]:
-    """Return the problems, without node crashes that happened after the verdict's violations.
-
-    A crash well after the last operation in the evidence cannot have caused them, so it must not excuse the
-    verdict.
-    """
-    if "crash" not in _list_excusing_problem_kinds(verdict) or all(
-        problem.at is None for problem in problems
-    ):
-        return problems
-    if not verdict.evidence or not all(evidence.operations for evidence in verdict.evidence):
-        return problems
-    last = max(max(evidence.operations) for evidence in verdict.evidence)
-    if any(invocation.index <= last and completion is None for invocation, completion in history.pairs()):
-        return problems  # an operation that never completed may have become late at any time
-    latest = history.ops[last].time / 1e9 + _EXIT_SECONDS
-    return [problem for problem in problems if problem.at is None or problem.at <= latest]
+def _collect_sentences(verdicts: Sequence[Verdict], key: str) -> list[str]:
+    values = (verdict.details.get(key, ()) for verdict in verdicts)
+    return [str(one) for value in values for one in (value if isinstance(value, list | tuple) else [value])]
 
 
-def _drop_speed_problem_if_irrelevant(
+def check_history_on_shared_machine(
+    history: History,
+    checkers: Iterable[Checker],
+    problems: Sequence[Problem],
+    safety_only: bool,
+    crowding: CpuLoadMonitor | None,
+) -> Results:
+    """Check the history of a run that competed for the processors, such as a hunt's trial."""
+    problems = lateness.drop_outdated_excuses(problems)
+    results = check_history_and_decide_outcome(history, checkers, problems, safety_only)
+    if lateness.excuse_saturation(results, crowding):
+        results.outcome, results.summary = decide_outcome(results.verdicts, results.problems, safety_only)
+    return results
+
+
+def _drop_unneeded_excuses(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> Sequence[Problem | ProblemRecord]:
-    """Remove the problem of kind "speed", unless the speed-up may be why the run did not pass.
-
-    Every run with `--speed` above 1 starts with such a problem. It is kept only if the run missed a time
-    bound, and the other problems and the verdicts already keep the run from passing. Return the remaining
-    problems.
-    """
-    speed = [problem for problem in problems if problem.kind == "speed"][:1]
-    others = [problem for problem in problems if problem.kind != "speed"]
-    is_late = any(problem.kind in _TIMED for problem in others) or any(
-        map(_can_slowness_explain_verdict, verdicts)
-    )
-    if speed and is_late and decide_outcome(verdicts, others, safety_only)[0] not in store.KEPT:
-        return [*speed, *others]
+    """Return the problems, without `lateness.PRECAUTIONS` unless a missed time bound has cost the pass."""
+    excuses = {one.kind: one for one in reversed(problems) if one.kind in lateness.PRECAUTIONS}
+    others = [problem for problem in problems if problem.kind not in excuses]
+    is_late = lateness.has_missed_time_bound(verdicts, others)
+    if excuses and is_late and decide_outcome(verdicts, others, safety_only)[0] not in store.KEPT:
+        return [*excuses.values(), *others]
     return others
-
-
-def _can_slowness_explain_verdict(verdict: Verdict) -> bool:
-    """Return whether a slow machine could have caused the verdict.
-
-    It could if the verdict reports a missed time bound, or nodes that did not serve requests.
-    """
-    if verdict.valid == "unknown":
-        kinds = {evidence.kind for evidence in verdict.evidence}
-        return verdict.outcome == "liveness" or "majority-unserved" in kinds
-    return "speed" in _list_excusing_problem_kinds(verdict)
-
-
-def _list_excusing_problem_kinds(verdict: Verdict) -> Sequence[str]:
-    """Return the kinds of problem, such as "crash", that could explain the verdict's violations.
-
-    If the run had such a problem, the verdict is not trusted, and becomes `unknown`.
-    """
-    if verdict.valid != "invalid":
-        return ()
-    excuses = verdict.details.get(EXCUSED_BY, ())
-    return [*excuses, "speed", "client"] if "crowded" in excuses or verdict.outcome == "liveness" else excuses
 
 
 def needs_rerun_at_normal_speed(results: Results) -> bool:
@@ -186,20 +138,6 @@ def needs_rerun_at_normal_speed(results: Results) -> bool:
     """
     kinds = {problem.kind for problem in results.problems}
     return "speed" in kinds and results.outcome not in store.FAILED
-
-
-def downgrade_unreliable_verdict(verdict: Verdict, problems: Sequence[Problem | ProblemRecord]) -> Verdict:
-    """Change an `invalid` verdict to `unknown` if a problem of the run may have caused it.
-
-    Examples of such problems are a crashed node and an overloaded machine. The changed verdict keeps its
-    evidence. Any other verdict is returned unchanged.
-    """
-    excuses = _list_excusing_problem_kinds(verdict)
-    for kind, reason in _EXCUSE_REASONS.items():
-        if kind in excuses and any(problem.kind == kind for problem in problems):
-            summary = f"This proves nothing, because {reason}: {verdict.summary}"
-            return msgspec.structs.replace(verdict, valid="unknown", summary=summary)
-    return verdict
 
 
 def decide_outcome(
@@ -219,7 +157,7 @@ def decide_outcome(
         for verdict in sorted(verdicts, key=_rank_violation)
         if not (safety_only and verdict.outcome == "liveness")
     ]
-    if any(problem.kind in ("crowded", "speed", "client") for problem in problems):
+    if lateness.is_liveness_excused(problems):
         reasons = [reason for reason in reasons if reason[0] != "no liveness"]
     if not verdicts:
         reasons.append(("unknown", "nothing was checked"))
@@ -227,7 +165,7 @@ def decide_outcome(
         reasons.append(("valid", "No safety property was violated. Nothing else was checked."))
     outcome, summary = min(reasons, key=lambda reason: WEIGHT.index(reason[0]))
     if outcome in store.KEPT:
-        untested = [str(one.details["untested"]) for one in verdicts if "untested" in one.details]
+        untested = _collect_sentences(verdicts, UNTESTED)
         summary = " ".join([summary, *(note for note in untested if note not in summary)])
     return outcome, summary
 
@@ -254,9 +192,9 @@ def _is_ignored_in_safety_only_run(
     problem: Problem | ProblemRecord, excused_from: Mapping[str, float]
 ) -> bool:
     """Return whether a problem is ignored in a run that checks only safety."""
-    node = problem.message.partition(" ")[0]  # the message of a crash begins with its node
     return problem.kind in _EXCUSED and (
-        problem.at is None or is_node_exit_excused_by_fault(excused_from, node, problem.at)
+        problem.at is None
+        or is_node_exit_excused_by_fault(excused_from, problem.node or ANY_NODE, problem.at)
     )
 
 
@@ -396,3 +334,7 @@ def _count_outcomes(history: History) -> dict[str, dict[str, int]]:
         count = counts.setdefault(invocation.f, {"ok": 0, "fail": 0, "info": 0, "open": 0})
         count["open" if completion is None else completion.type] += 1
     return counts
+
+
+# Its place in earlier releases.
+downgrade_unreliable_verdict = lateness.downgrade_unreliable_verdict

@@ -1,15 +1,6 @@
-"""Keeps a system from being blamed for a time bound that it missed because it got no processor time.
+"""Measures whether the processors were saturated, which excuses a late system (`harness.run.lateness`).
 
-A hunt runs many clusters at once, so its trials use this. Any other run holds the system to its bounds.
-
-Rules
------
-1. If the processors were saturated during a wait for the system, the wait is repeated.
-2. A system that recovers only then has no verdict on its liveness: the run gets a `crowded` problem.
-3. A system that does not recover has failed only if the processors were not saturated during the last wait.
-   One large cluster can saturate a small machine by itself.
-4. A checker's time bound cannot be extended. If one is missed on a saturated machine, the run has no verdict.
-   The exception is a verdict with a control (`harness.verdict.CONTROLLED`).
+Hunts and script replays run many clusters at once, and use this. Other runs hold the system to its bounds.
 """
 
 from __future__ import annotations
@@ -40,7 +31,7 @@ class CpuLoadMonitor:
     def should_extend_timeout(self) -> bool:
         """Return whether to keep waiting after a timeout, because the CPUs were saturated during the wait.
 
-        Only the first EXTRA_WAITS timeouts of a run can be extended.
+        Each wait can be extended EXTRA_WAITS times.
         """
         earlier, self._sample = self._sample, load.sample_cpu_counters()
         is_saturated = self.was_last_wait_saturated = _was_cpu_saturated_between(earlier, self._sample)

@@ -37,7 +37,7 @@ async def _run_final_operations(test: Test, driver: PhaseDriver, source: Source)
     failures = outcomes.describe_failures(seconds)
     if failures is not None and not unserved and driver.now() >= deadline:
         # Checkers see only the nodes that answered, and would call the whole cluster valid.
-        driver.problems.add("no-success", failures)
+        driver.problems.add("no-success", failures, code="final-operations-failed")
 
 
 def list_nodes_without_clients(test: Test) -> tuple[str, ...]:

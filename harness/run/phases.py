@@ -8,10 +8,11 @@ from typing import Any
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.timeline import COLLECT_ASSERTIONS
 from splitbrain.harness.generator import Generator, Operation
-from splitbrain.harness.history import COMPARE, NEMESIS, Op
-from splitbrain.harness.run import assertions, final_phase, replicas
+from splitbrain.harness.history import COMPARE, NEMESIS, History, Op
+from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.run.evidence import choose_long_fault
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
@@ -54,6 +55,7 @@ class PhaseRunner:
         """Whether the nemesis is taking nodes out for the core phase."""
         self.left_out: frozenset[str] = frozenset()
         """The nodes that it has taken out."""
+        self._setbacks: list[aftermath.ClockSetback] = []
         interpreter = Interpreter(
             concurrency=test.concurrency,
             seed=test.seed,
@@ -105,6 +107,7 @@ class PhaseRunner:
         """Update the state of the phases with a client's completion, or an event of the nemesis."""
         if event.process == NEMESIS:
             self.injector.record_event(event)
+            self._setbacks += aftermath.list_clock_setbacks(event)
         if event.type == "ok":  # the nemesis's events are all `info`
             self.driver.last_success_ns = event.time
 
@@ -127,6 +130,8 @@ class PhaseRunner:
             for kind in kinds:
                 if clients is not None and not (problems.has_kind("interrupted") or problems.is_fatal()):
                     clients = await self._inject_fallback_faults(clients, kind, attempt)
+        if clients is not None and not (problems.has_kind("interrupted") or problems.is_fatal()):
+            clients = await self._inject_long_fault(clients)
         # Fewer than three servers have no minority to leave out.
         has_core = test.nemesis.core is not None and (script is not None or test.options.servers >= 3)
         if clients is not None and has_core and not problems.is_fatal():
@@ -186,6 +191,21 @@ class PhaseRunner:
             await self._heal_all_faults()
         return None if left is None else gen.clients(left)
 
+    async def _inject_long_fault(self, clients: Generator) -> Generator | None:
+        """Repeat a fault for longer if the workload needs that. Return the clients' remaining operations."""
+        start = choose_long_fault(self.test, History(list(self.injector._events)))
+        if start is None:
+            return clients
+        self.driver.begin_phase("redraw")
+        try:
+            await self.driver.run_generator(gen.nemesis(start), await_clients=False)
+            if self.problems.has_kind("interrupted") or self.problems.is_fatal():
+                return clients
+            deadline = self.driver.now() + gen.nanoseconds(self.test.long_fault_seconds)
+            return await self.driver.run_generator(clients, deadline=deadline, await_clients=False)
+        finally:
+            await self._heal_all_faults()
+
     async def _heal_all_faults(self) -> None:
         """Undo all faults, unless a violation has stopped the run.
 
@@ -219,9 +239,16 @@ class PhaseRunner:
         return left
 
     async def _run_recovery_phase(self, clients: Generator) -> Generator | None:
+        aftermath.report_nodes_left_stopped(self.cluster, self.problems, self.left_out)
+        if self.problems.is_fatal():
+            return None
         since_ns = self.injector.find_fault_free_time_ns()
         phase = RecoveryPhase(self.test, self.cluster, self.driver, self.left_out, self.crowding, since_ns)
-        return await phase.run(clients)
+        healed_ns = self.driver.now() if since_ns is None else since_ns
+        left = await phase.run(clients)
+        bound_ns = gen.nanoseconds(self.test.system.get_max_recovery_seconds(self.test.options))
+        lateness.note_clock_setback(self.problems, self._setbacks, healed_ns, self.driver.now() - bound_ns)
+        return left
 
     async def _perform_nemesis_operation(self, operation: Operation) -> Any:
         if operation.f == COMPARE:

@@ -1,27 +1,37 @@
-"""The recovery phase: after the heal, waits until every node serves and the system has settled."""
+"""The recovery phase: after the heal, waits until every node serves and the system has settled.
+
+The phase is a state machine. Each state is a method that returns the next state, or None at the end:
+
+    probe quietly -> run clients -> ask silent nodes -> await settling -> conclude
+                                                              ^   |
+                                                              |   v
+                                                           work overtime
+
+The clients also run until the workload has its evidence for a pass, such as a successful write. The checker
+in `checkers.evidence` judges that from the history. `harness.run.lateness` has the excuses for a late system.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Set
+from collections.abc import Awaitable, Callable, Set
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Generator, Thread
 from splitbrain.harness.history import Op
-from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
+from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver
-from splitbrain.harness.systems import MayRejectReadinessProbes, has_settled
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.run.evidence import EvidenceCollection
+from splitbrain.harness.run.lateness import Overtime
+from splitbrain.harness.run.settling import SettlingPoller
+from splitbrain.harness.systems import MayRejectReadinessProbes
 from splitbrain.harness.test import Test
-from splitbrain.harness.worlds import (
-    Cluster,
-)
+from splitbrain.harness.worlds import Cluster
 
 QUIET = 0.5
-"""The share of runs in which the system must recover without any write."""
+"""The share of runs in which every node must serve again before any write."""
 
-_POLL_SECONDS = 0.1
+_State = Callable[[], Awaitable["_State | None"]]
 
 
 class RecoveryPhase:
@@ -40,170 +50,190 @@ class RecoveryPhase:
         crowding: CpuLoadMonitor | None = None,
         fault_free_since_ns: int | None = None,
     ) -> None:
-        self._fault_free_since_ns = fault_free_since_ns
         self.crowding = crowding
         self.test = test
         self.cluster = cluster
         self.driver = driver
         self.problems = driver.problems
         self.left_out = left_out
+        self._clients: Generator | None = None
+        self._silent = {test.get_node_of_thread(thread) for thread in range(test.concurrency)} - left_out
+        """The nodes that have not served a client yet."""
+        self._last_completions: dict[str | None, Op] = {}
+        self._settling = SettlingPoller(test, cluster, driver)
+        self._overtime = Overtime(crowding)
+        self._evidence = EvidenceCollection(test, driver.recorder.counts, is_last_recovery=not left_out)
+        self._bound_seconds = test.system.get_max_recovery_seconds(test.options)
+        self._healed_ns = self._resumed_ns = driver.now()
+        self._promised_ns = self._healed_ns + gen.nanoseconds(self._bound_seconds)
+        # The operation that shows the recovery may itself take as long as an operation may.
+        self._wait_ns = gen.nanoseconds(self._bound_seconds + test.operation_timeout)
+        self._earliest_ns, self._observation_ns = self._compute_minimum_times(fault_free_since_ns)
+        self._deadline_ns = max(self._earliest_ns, self._healed_ns + max(self._observation_ns, self._wait_ns))
 
     async def run(self, clients: Generator) -> Generator | None:
         """Run the clients until the system has recovered. Return a generator of their remaining work."""
         self.driver.begin_phase("recovery")
-        if self.crowding is not None:
-            self.crowding.start_measuring_load()
-        settling = asyncio.create_task(self._await_system_settled())
+        self._clients = clients
+        self._settling.start(is_needed=not self.left_out)  # a system cannot settle while nodes are missing
+        state: _State | None = self._probe_quietly
         try:
-            return await self._await_recovery(settling, clients)
+            while state is not None:
+                state = await state()
+                if self._clients is None or self.problems.is_fatal():
+                    return None
         finally:
-            settling.cancel()
+            self._settling.cancel()
+        return gen.clients(self._clients)
 
-    async def _await_recovery(self, settling: asyncio.Task[int], clients: Generator) -> Generator | None:
-        """Run the clients until the system has recovered, and return the generator of their remaining
-        operations.
+    # --- States
 
-        Recovery needs three things: every node with a client has served a request, the task `settling` has
-        finished, and the workload's `get_seconds_to_run_after_heal` have passed. If that takes longer than
-        the system's `get_max_recovery_seconds`, add a problem to the run.
-        """
-        test = self.test
-        healed = self.driver.now()
-        lasting = (
-            0
-            if self.problems.has_kind("interrupted")
-            or (self.left_out and getattr(test.workload, "needs_all_nodes", False))
-            else gen.nanoseconds(test.workload.get_seconds_to_run_after_heal(test))
+    async def _probe_quietly(self) -> _State:
+        """In some runs, send only probes at first, because a write can repair a stuck node."""
+        may_be_quiet = self.test.script is None and self.driver.recorder.counts and self._silent
+        if may_be_quiet and self.test.make_random_generator("quiet").random() < QUIET:
+            await self._probe_silent_nodes(self._deadline_ns)
+            # Leave a gap after the last response, so that a replay by timestamps gets the same order.
+            await asyncio.sleep(0.001)
+            self._resumed_ns = self.driver.now()
+            if not self._silent:
+                self._deadline_ns = max(self._deadline_ns, self._resumed_ns + self._observation_ns)
+        return self._run_clients
+
+    async def _run_clients(self) -> _State:
+        def should_stop(event: Op) -> bool:
+            self._record(event)
+            if self._has_recovered() and event.time >= min(
+                self._find_end_of_observation_ns(), self._deadline_ns
+            ):
+                return self._evidence.is_complete()
+            return event.time >= self._deadline_ns
+
+        self._clients = await self.driver.run_generator(
+            self._evidence.watch(self._clients),
+            deadline=max(self._deadline_ns, self._healed_ns + self._wait_ns + self._evidence.grace_ns),
+            stop_when=should_stop,
         )
-        silent = {test.get_node_of_thread(thread) for thread in range(test.concurrency)} - self.left_out
+        return self._ask_silent_nodes
 
-        free = healed
-        """When the clients began their normal operations."""
-        script = test.script
-        earliest = 0 if script is None else script.rejoined_ns if self.left_out else script.recovered_ns
-        if getattr(test.workload, "is_passive", False) and self._fault_free_since_ns is not None:
+    async def _ask_silent_nodes(self) -> _State:
+        """Probe the silent nodes if one of them was not asked when its time was up."""
+        script, now = self.test.script, self.driver.now()
+        lasts = [self._last_completions.get(node) for node in self._silent]
+        is_unasked = any(last is None or last.time < self._promised_ns for last in lasts)
+        if script is None:
+            # The workload may have ended, or have spent all its operations on other nodes.
+            is_due = now >= self._deadline_ns or bool(self.test.nemesis.kinds)
+            if is_unasked and is_due and not self.problems.has_kind("interrupted"):
+                timeout_ns = gen.nanoseconds(self.test.operation_timeout)
+                await self._probe_silent_nodes(max(self._deadline_ns, now + timeout_ns))
+        elif self._silent and now < self._deadline_ns:
+            if is_unasked or not script.healed_ns:
+                await self._probe_silent_nodes(self._deadline_ns)
+            else:
+                await self.driver.idle_until(self._deadline_ns)
+        return self._await_settling
+
+    async def _await_settling(self) -> _State:
+        await self._settling.wait_until(self._deadline_ns)
+        running = map(self.cluster.is_process_running, set(self.test.nodes) - self.left_out)
+        if self._is_overdue() and self._overtime.request(are_nodes_running=all(running)):
+            return self._work_overtime
+        return self._conclude
+
+    async def _work_overtime(self) -> _State:
+        self._deadline_ns = self.driver.now() + self._wait_ns
+        if self._silent:
+            await self._probe_silent_nodes(self._deadline_ns)
+        return self._await_settling
+
+    async def _conclude(self) -> None:
+        if (
+            self._overtime.excuse(self.problems, has_recovered=self._has_recovered())
+            or not self._is_overdue()
+        ):
+            return
+        if self._silent:
+            self._report_silent_nodes()
+            return
+        reason = await self._settling.find_reason(since_ns=self._promised_ns, timeout_ns=self._wait_ns)
+        if reason is not None:
+            self._report(f"{self.test.system.name} did not settle", str(reason), "not-settled", reason.node)
+
+    # --- Conditions
+
+    def _has_recovered(self) -> bool:
+        return not self._silent and self._settling.settled_ns is not None
+
+    def _is_overdue(self) -> bool:
+        is_time_up = self.driver.now() >= self._deadline_ns
+        return is_time_up and not self._has_recovered() and not self.problems.has_kind("interrupted")
+
+    def _compute_minimum_times(self, fault_free_since_ns: int | None) -> tuple[int, int]:
+        """Return when the phase may end at the earliest, and how long clients observe the settled system."""
+        workload, script = self.test.workload, self.test.script
+        earliest_ns = 0 if script is None else script.rejoined_ns if self.left_out else script.recovered_ns
+        if self.problems.has_kind("interrupted") or (
+            self.left_out and getattr(workload, "needs_all_nodes", False)
+        ):
+            return earliest_ns, 0
+        observation_ns = gen.nanoseconds(workload.get_seconds_to_run_after_heal(self.test))
+        if getattr(workload, "is_passive", False) and fault_free_since_ns is not None:
             # The workload has been observing the recovery since the last fault ended.
-            earliest, lasting = max(earliest, self._fault_free_since_ns + lasting), 0
+            return max(earliest_ns, fault_free_since_ns + observation_ns), 0
+        return earliest_ns, observation_ns
 
-        answered: dict[str | None, int] = {}
-        """When an operation on each node last ended, with whatever outcome."""
+    def _find_end_of_observation_ns(self) -> int:
+        begin_ns = max(self._resumed_ns, self._settling.settled_ns or 0)
+        return max(self._earliest_ns, begin_ns + self._observation_ns)
 
-        def has_recovered(event: Op) -> bool:
-            answered[event.node] = event.time
-            if event.type == "ok" and event.node is not None:
-                silent.discard(event.node)
-            if silent or not settling.done():
-                return False
-            return event.time >= max(earliest, max(free, settling.result()) + lasting)
+    def _record(self, completion: Op) -> None:
+        self._last_completions[completion.node] = completion
+        if completion.type == "ok" and completion.node is not None:
+            self._silent.discard(completion.node)
 
-        # The operation that shows the recovery may itself take as long as an operation may.
-        bound = test.system.get_max_recovery_seconds(test.options) + test.operation_timeout
-        deadline = max(earliest, healed + max(lasting, gen.nanoseconds(bound)))
+    # --- Actions
 
-        def has_recovered_after_probe(event: Op) -> bool:
-            system = test.system
+    async def _probe_silent_nodes(self, deadline_ns: int) -> None:
+        """Repeat the workload's probe on each silent node until it serves."""
+        test, system = self.test, self.test.system
+
+        def is_silent(thread: Thread) -> bool:
+            return isinstance(thread, int) and test.get_node_of_thread(thread) in self._silent
+
+        def should_stop(event: Op) -> bool:
+            self._record(event)
             if (
-                event.node
-                and event.error
+                event.error
                 and isinstance(system, MayRejectReadinessProbes)
                 and system.is_serving_despite(event.error)
             ):
-                silent.discard(event.node)
-            return has_recovered(event)
+                self._silent.discard(str(event.node))
+            return self._has_recovered() and event.time >= self._find_end_of_observation_ns()
 
-        async def probe_unrecovered_nodes() -> None:
-            """Repeat the workload's probe on each node that has not served a client yet, until it does."""
-            one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.make_probe_operation())))
-            paced = gen.stagger(1 / test.rate, gen.on_threads(self._make_thread_filter(silent), one))
-            await self.driver.run_generator(paced, deadline=deadline, stop_when=has_recovered_after_probe)
+        probes = gen.each_thread(gen.until_ok(gen.repeat(test.workload.make_probe_operation())))
+        paced = gen.stagger(1 / test.rate, gen.on_threads(is_silent, probes))
+        await self.driver.run_generator(paced, deadline=deadline_ns, stop_when=should_stop)
 
-        quiet = (
-            test.script is None
-            and bool(self.driver.recorder.counts)
-            and test.make_random_generator("quiet").random() < QUIET
+    def _report_silent_nodes(self) -> None:
+        nodes, success_ns = sorted(self._silent), self.driver.last_success_ns
+        what, code = f"no operation succeeded on {', '.join(nodes)}", "not-serving"
+        if success_ns < self._healed_ns:
+            what, code = (
+                f"all nodes stopped serving at {success_ns / 1e9:.0f} s: {what}",
+                "cluster-not-serving",
+            )
+        last = self._last_completions.get(nodes[0])
+        self._report(
+            what, "" if last is None else f"the last {last.f} on {last.node}: {last.error}", code, nodes[0]
         )
-        if quiet and silent:
-            await probe_unrecovered_nodes()
-            # Leave a gap after the last response, so that a replay by timestamps gets the same order.
-            await asyncio.sleep(0.001)
-            free = self.driver.now()
-            if not silent:
-                deadline = max(deadline, free + lasting)
-        left = await self.driver.run_generator(clients, deadline=deadline, stop_when=has_recovered)
-        promised = healed + gen.nanoseconds(test.system.get_max_recovery_seconds(test.options))
-        unasked = any(answered.get(node, 0) < promised for node in silent)
-        if script is not None and silent and not self.problems.is_fatal() and self.driver.now() < deadline:
-            if unasked or not script.healed_ns:
-                await probe_unrecovered_nodes()  # the script has ended, but the recovery is still undecided
-            else:
-                await self.driver.idle_until(deadline)
-        if left is None or self.problems.is_fatal():
-            return None
-        if (
-            unasked
-            and script is None
-            and not self.problems.has_kind("interrupted")
-            and self.driver.now() >= deadline
-        ):
-            # The workload may have spent all its operations on other nodes, which is no fault of this one.
-            expired, deadline = deadline, self.driver.now() + gen.nanoseconds(test.operation_timeout)
-            await probe_unrecovered_nodes()
-            deadline = expired
-        if not settling.done():  # the clients' generator is exhausted
-            await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
-        is_late = False
-        while (silent or not settling.done()) and self._should_extend_timeout(deadline):
-            is_late, deadline = True, self.driver.now() + gen.nanoseconds(bound)
-            if silent:
-                await probe_unrecovered_nodes()
-            await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
-        if is_late and ((not silent and settling.done()) or self._was_cpu_saturated_in_last_wait()):
-            self.problems.add("crowded", CROWDED)
-        elif not self.problems.has_kind("interrupted") and self.driver.now() >= deadline:
-            if silent:
-                what = f"no operation succeeded on {', '.join(sorted(silent))}"
-                if self.driver.last_success_ns < healed:
-                    what = f"all nodes stopped serving at {self.driver.last_success_ns / 1e9:.0f} s: {what}"
-                self._add_recovery_problem(what, healed)
-            elif not settling.done():
-                self._add_recovery_problem(f"{test.system.name} did not settle", healed)
-        return gen.clients(left)
 
-    def _should_extend_timeout(self, deadline: int) -> bool:
-        has_timed_out = self.driver.now() >= deadline and not self.problems.has_kind("interrupted")
-        if self.crowding is None or not has_timed_out:
-            return False
-        has_crashed = not all(map(self.cluster.is_process_running, set(self.test.nodes) - self.left_out))
-        return not has_crashed and self.crowding.should_extend_timeout()
-
-    def _was_cpu_saturated_in_last_wait(self) -> bool:
-        return self.crowding is not None and self.crowding.was_last_wait_saturated
-
-    def _add_recovery_problem(self, what: str, healed: int) -> None:
-        seconds = (self.driver.now() - healed) / 1e9
+    def _report(self, what: str, why: str, code: str, node: str | None) -> None:
+        seconds = (self.driver.now() - self._healed_ns) / 1e9
         without = f", without {', '.join(sorted(self.left_out))}" if self.left_out else ""
-        system, bound = self.test.system.name, self.test.system.get_max_recovery_seconds(self.test.options)
-        self.problems.add(
-            "recovery",
-            f"{what} in the {seconds:.1f} s after the last heal{without}; {system} promises {bound:g} s",
+        parts = (
+            f"{what} in the {seconds:.1f} s after the last heal{without}",
+            f"{self.test.system.name} promises {self._bound_seconds:g} s",
+            why,
         )
-
-    async def _await_system_settled(self) -> int:
-        """Wait until the adapter reports that the system has settled, and return the time."""
-        while not self.left_out:  # a system cannot settle while nodes are missing
-            try:
-                async with asyncio.timeout(2):
-                    if await has_settled(self.test.system, self.cluster, self.test.options):
-                        break
-            except (Refused, Indeterminate, OSError):  # includes TimeoutError
-                pass
-            except Exception as bug:  # a bug in the adapter
-                self.problems.add_harness_bug(
-                    f"asking whether {self.test.system.name} has settled: {describe_exception(bug)}"
-                )
-                break
-            await asyncio.sleep(_POLL_SECONDS)
-        return self.driver.now()
-
-    def _make_thread_filter(self, nodes: Set[str]) -> Callable[[Thread], bool]:
-        return lambda thread: isinstance(thread, int) and self.test.get_node_of_thread(thread) in nodes
+        self.problems.add("recovery", "; ".join(filter(None, parts)), code=code, node=node)

@@ -13,8 +13,8 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.harness import registry
+from splitbrain.harness.assembly import find_default_time_limit, new_test_record
 from splitbrain.harness.assembly import find_workload as workload_of
-from splitbrain.harness.assembly import new_test_record
 from splitbrain.harness.faults.timeline import hits, is_fault_start
 from splitbrain.harness.options import SIMULATED_WORLD, Options, list_command_options, resolve
 from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
@@ -71,7 +71,7 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
             if drawn.datacenters == fields["datacenters"] and name in system.promises(
                 drawn.build_system_options(drawn.nodes)
             ):
-                return drawn
+                return self._set_time_limit(drawn)
         return record
 
     def _build_record_with_fixed_topology(self, workload: str, seed: int) -> TestRecord:
@@ -88,7 +88,11 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
         }
         del fields["workloads"], fields["coverage"], fields["topologies"], fields["drawn_fields"]
         drawn = [name for name in knobs if name not in self.extra]
-        return msgspec.structs.replace(new_test_record(Spec(**fields)), drawn=drawn)
+        record = new_test_record(Spec(**fields))
+        return self._set_time_limit(msgspec.structs.replace(record, drawn=drawn))
+
+    def _set_time_limit(self, record: TestRecord) -> TestRecord:
+        return msgspec.structs.replace(record, time_limit=self.time_limit or find_default_time_limit(record))
 
 
 class SeedResult(msgspec.Struct, frozen=True):

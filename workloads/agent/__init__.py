@@ -17,11 +17,13 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from splitbrain.checkers._common.time_bounds import is_connection_error
 from splitbrain.checkers.agent.examples import Examples, compute_watch_deadline
 from splitbrain.checkers.agent.registrations import SYNC_INTERVAL, Registrations
 from splitbrain.checkers.agent.views import Views
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.harness import generator as gen
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
@@ -76,6 +78,9 @@ class AgentWorkload(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return AgentClient(test, cluster, node)
 
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [OperationsRecover(["register"])]
+
     def checkers(self, test: Test) -> Sequence[Checker]:
         settle = get_discovery_bound_seconds(test)
         only_passing = [node for node in test.nodes if has_only_passing(test.options, node)]
@@ -98,7 +103,7 @@ class _Stages(msgspec.Struct, frozen=True):
         return (step[0], _Stages(self.test, step[1])) if isinstance(step, tuple) else step
 
     def update(self, context: Context, event: Op) -> Generator:
-        if is_connection_error(event.error):
+        if event.error_code == ErrorCode.NO_CONNECTION:
             return _Stages(self.test, _build_stages(self.test, event.time / 1e9))
         return _Stages(self.test, self.rest.update(context, event))
 

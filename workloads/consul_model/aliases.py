@@ -16,6 +16,7 @@ from base64 import b64decode
 from typing import Any
 from uuid import NAMESPACE_OID, uuid5
 
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.systems.clients import NOT_SENT, Refused
 from splitbrain.workloads.consul_model.state import Row
 
@@ -50,7 +51,7 @@ class Aliases:
     def _get_id(self, alias: str) -> str:
         if alias not in self._ids:
             if not alias.startswith("#fixed-"):
-                raise Refused(f"{NOT_SENT}: no response has shown the ID of {alias}")
+                raise Refused(f"{NOT_SENT}: no response has shown the ID of {alias}", code=ErrorCode.NOT_SENT)
             self.record_creation(alias, {"ID": str(uuid5(NAMESPACE_OID, self.prefix + alias))})
         return self._ids[alias]
 

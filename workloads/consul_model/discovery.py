@@ -80,7 +80,7 @@ class Discovery(Catalog):
     def get_node(self, node: str, endpoint: str) -> Row:
         if node not in self.nodes or not self.may_read(node):
             return {}
-        name = "ID" if self.is_consul and endpoint == "node" else "Service"  # docs/found/consul-node-acl.md
+        name = "ID" if self.is_consul and endpoint == "node" else "Service"
         services = (row for (at, _), row in self.services.items() if at == node)
         return {
             "Node": self.nodes[node],

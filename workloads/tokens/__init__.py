@@ -15,6 +15,8 @@ from itertools import count
 from typing import Any
 
 from splitbrain.checkers.agent.tokens import Tokens, has_rights
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation, Source
 from splitbrain.harness.systems import Options, System
@@ -110,6 +112,9 @@ class TokensWorkload(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return TokensClient(lambda: ConsulApi(test, cluster, node))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [OperationsRecover(["create"])]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         options = test.options

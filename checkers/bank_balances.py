@@ -1,0 +1,91 @@
+"""Checks a bank's final balances against its transfers. A store that loses all data keeps its total.
+
+Verifies
+    that the balances on which all nodes finally agree are those of some moment of the run: they include the
+    transfers that were acknowledged by then, and none that began later. Otherwise a transfer was lost or
+    applied twice.
+
+Does not verify
+    that this moment is the end of the run, because snapshot isolation allows old snapshots. `is_up_to_date`
+    tells that. Each account is bounded separately, so transfers of unknown outcome can hide a small loss.
+
+Algorithm and source
+    The bounds of Jepsen's counter checker, for each account and after each event.
+
+Complexity
+    O(transfers x accounts).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from splitbrain.checkers._common.decimals import is_number
+from splitbrain.checkers.evidence.final_reads import find_last_reads
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.verdict import Evidence, Verdict
+
+_Bounds = Mapping[str, list[float]]
+"""The least and the greatest possible balance of each account."""
+
+
+@dataclass(frozen=True, slots=True)
+class FinalBalances:
+    """Checks that the transfers explain the last reads. Every account begins with `initial`."""
+
+    initial: float
+
+    @property
+    def name(self) -> str:
+        return "balances"
+
+    def check(self, history: History) -> Verdict:
+        reads = list(find_last_reads(history).values())
+        if not reads or any(read.value != reads[0].value for read in reads):
+            summary = "The nodes have no common final balances to compare with the transfers."
+            return Verdict(checker=self.name, valid="valid", summary=summary)
+        read = reads[0]
+        for bounds in self._iter_bounds(history):
+            if (account := _find_account_out_of_bounds(read, bounds)) is None:
+                return Verdict(
+                    checker=self.name, valid="valid", summary="The transfers explain the final balances."
+                )
+        assert account is not None
+        least, most = bounds[account]
+        summary = (
+            f"Transfers were lost or repeated: {account} ends with {read.value[account]}, but its "
+            f"transfers leave {least if least == most else f'{least} to {most}'}. No earlier moment had "
+            "these balances either."
+        )
+        evidence = Evidence(kind="lost", summary=summary, operations=[read.index], details={"kind": "lost"})
+        return Verdict(checker=self.name, valid="invalid", summary=summary, evidence=[evidence])
+
+    def is_up_to_date(self, history: History, read: Op) -> bool:
+        """Return whether the read can include every acknowledged transfer."""
+        (bounds,) = deque(self._iter_bounds(history), maxlen=1)
+        return _find_account_out_of_bounds(read, bounds) is None
+
+    def _iter_bounds(self, history: History) -> Iterator[_Bounds]:
+        """Yield the same mapping at the start, and after each event of a transfer that did not fail."""
+        events: dict[int, tuple[Op, bool]] = {}
+        for invoke, completion in history.pairs():
+            if invoke.f == "transfer" and (completion is None or completion.type != "fail"):
+                events[invoke.index] = invoke, False
+                if completion is not None and completion.type == "ok":
+                    events[completion.index] = invoke, True
+        bounds: _Bounds = defaultdict(lambda: [self.initial, self.initial])
+        yield bounds
+        for _, (invoke, is_certain) in sorted(events.items()):
+            # A transfer that may happen widens the bounds. Its acknowledgement narrows them again.
+            bounds[invoke.value["from"]][1 if is_certain else 0] -= invoke.value["amount"]
+            bounds[invoke.value["to"]][0 if is_certain else 1] += invoke.value["amount"]
+            yield bounds
+
+
+def _find_account_out_of_bounds(read: Op, bounds: _Bounds) -> str | None:
+    for account, balance in read.value.items():
+        if not is_number(balance) or not bounds[account][0] <= balance <= bounds[account][1]:
+            return str(account)
+    return None

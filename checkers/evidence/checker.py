@@ -1,0 +1,72 @@
+"""Checks that a run has the evidence that its workload requires for a pass.
+
+Verifies
+    each `Requirement`. Missing evidence makes the verdict `unknown`. An operation that has stopped working
+    makes it a failure of liveness. The details list what was tested, and what was not.
+
+Does not verify
+    any promise of safety, or that the faults took effect (`checkers.faults`).
+
+Complexity
+    O(n log n) for n operations. Most requirements stop reading once they are met.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
+from splitbrain.harness.history import History
+from splitbrain.harness.verdict import TESTED, UNTESTED, Evidence, Verdict
+
+
+@dataclass(frozen=True, slots=True)
+class EvidenceForPass:
+    """Checks that a violation could have been seen."""
+
+    requirements: Sequence[Requirement]
+    recovery_seconds: float
+    is_required: bool = True
+    """False for a run that could not collect evidence. What is missing is then only reported."""
+    safety_only: bool = False
+    """Whether the faults may rightly have stopped the system, and with it the evidence."""
+    time_limit_min: float = 0.0
+
+    @property
+    def name(self) -> str:
+        return "evidence"
+
+    def check(self, history: History) -> Verdict:
+        run = ObservedRun(history, self.recovery_seconds, self.time_limit_min)
+        findings = [finding for requirement in self.requirements for finding in requirement.check(run)]
+        tested = [finding.sentence for finding in findings if finding.status == "tested"]
+        untested = [finding.sentence for finding in findings if finding.status in ("untested", "missing")]
+        details: dict[str, Any] = {TESTED: tested} | ({UNTESTED: untested} if untested else {})
+        unrecovered = [finding for finding in findings if finding.status == "unrecovered"]
+        missing = [finding for finding in findings if finding.status == "missing" and self.is_required]
+        # The lack that no fault excuses comes first, so that a run that need not recover still reports it.
+        missing.sort(key=lambda finding: finding.needs_recovery)
+        is_inexcusable = bool(missing) and not missing[0].needs_recovery
+        lacks = missing if is_inexcusable and self.safety_only else unrecovered or missing
+        if not lacks:
+            summary = " ".join(tested or untested) or "The workload requires no evidence."
+            return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
+        return Verdict(
+            checker=self.name,
+            valid="invalid" if lacks[0].status == "unrecovered" else "unknown",
+            outcome="liveness" if lacks[0].needs_recovery else "safety" if self.safety_only else "test",
+            summary=lacks[0].sentence,
+            evidence=[_build_evidence(finding, history) for finding in lacks],
+            details=details,
+        )
+
+
+def _build_evidence(finding: Finding, history: History) -> Evidence:
+    evidence = Evidence(kind=finding.kind, summary=finding.sentence)
+    if (op := finding.example) is not None:
+        operations = history.operations
+        evidence.operations = [*operations.invoke[operations.complete == op.index].tolist(), op.index]
+        evidence.details = {"node": op.node}
+    return evidence

@@ -1,0 +1,113 @@
+"""`Requirement`, which says what a run must have observed in order to pass, and its simplest form."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Set
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Literal, Protocol
+
+import numpy as np
+
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns
+from splitbrain.harness.history import History, Op
+
+DRAWS_MAX = 100
+"""For how many operations the recovery waits for one that the workload may no longer generate."""
+
+RUN_LONGER = "Raise --time-limit or --rate if the run was too short for it."
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One statement on what a run has tested."""
+
+    status: Literal["tested", "untested", "missing", "unrecovered"]
+    """"untested" is only reported. "missing" makes the run `unknown`, and "unrecovered" `no liveness`."""
+    kind: str
+    """The subject, for programs: lower-case words joined by hyphens."""
+    sentence: str
+    needs_recovery: bool = False
+    """Whether only a system that has recovered can give this evidence."""
+    example: Op | None = None
+    """A completion that shows the lack."""
+
+
+@dataclass(frozen=True)
+class ObservedRun:
+    """The history of a finished run, and the system's time to recover."""
+
+    history: History
+    recovery_seconds: float
+    time_limit_min: float = 0.0
+    """The shortest main phase that has room for the workload's long faults."""
+
+    @cached_property
+    def heal_ns(self) -> int | None:
+        """When the last fault ended: 0 without faults, and None if a fault may have lasted."""
+        return find_last_heal_time_ns(self.history)
+
+    @property
+    def after_heal(self) -> str:
+        """The words " after the last heal", unless the run had no fault."""
+        return " after the last heal" if self.heal_ns else ""
+
+    def iter_completed(self, since_ns: int = 0) -> Iterator[tuple[int, Op]]:
+        """Yield the start time and completion of each operation begun since `since_ns`, as they completed."""
+        operations = self.history.operations
+        began = self.history.time[operations.invoke]
+        rows = np.flatnonzero((operations.complete >= 0) & (began >= since_ns))
+        for row in rows[np.argsort(operations.complete[rows])]:
+            yield int(began[row]), self.history.ops[int(operations.complete[row])]
+
+
+class Collector(Protocol):
+    """A requirement's view of the recovery phase, which keeps the clients running until it is complete."""
+
+    def record(self, completion: Op) -> None:
+        """Take the completion of an operation that began after the last heal."""
+        ...
+
+    def is_complete(self) -> bool: ...
+
+
+class Requirement(ABC):
+    """An observation without which a run does not pass. `Workload.list_requirements` returns these."""
+
+    grace_seconds: float = 0.0
+    """How long after the system's recovery a correct system may still withhold the evidence."""
+
+    @abstractmethod
+    def check(self, run: ObservedRun) -> Iterable[Finding]:
+        """Return what the run has and has not tested."""
+
+    def create_collector(self, functions: Set[str], nodes: Set[str]) -> Collector | None:
+        """Return a collector if the recovery should wait for the evidence.
+
+        `functions` have succeeded so far, and `nodes` have clients.
+        """
+        return None
+
+
+@dataclass(frozen=True)
+class Observed(Requirement):
+    """The requirement that some successful operation satisfies a predicate.
+
+    For example:
+
+        Observed("a read returned an order", lambda op: op.f == "read" and bool(op.value))
+    """
+
+    description: str
+    """The observation, as a clause in the past tense."""
+    predicate: Callable[[Op], bool]
+    """A test of an `ok` completion."""
+
+    def check(self, run: ObservedRun) -> Iterator[Finding]:
+        if any(op.type == "ok" and self.predicate(op) for _, op in run.iter_completed()):
+            yield Finding("tested", "observation", f"{self.description[:1].upper()}{self.description[1:]}.")
+        else:
+            yield Finding(
+                "missing", "observation", f"It never happened that {self.description}. {RUN_LONGER}"
+            )

@@ -1,0 +1,68 @@
+"""Makes a run produce the evidence that its workload requires. `checkers.evidence` judges the result."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from splitbrain.checkers.evidence.detection import FailureOutlastsBound
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.harness import generator as gen
+from splitbrain.harness.generator import Context, Generator, Operation, Source
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.test import Test
+
+
+def list_requirements(test: Test) -> list[Requirement]:
+    """Return the workload's requirements, and the one that all workloads share."""
+    # A workload of an earlier release need not inherit from `Workload`.
+    declared = [*test.workload.list_requirements(test)] if hasattr(test.workload, "list_requirements") else []
+    if any(isinstance(requirement, OperationsRecover) for requirement in declared):
+        return declared
+    return [OperationsRecover(), *declared]
+
+
+class EvidenceCollection:
+    """The requirements' collectors during a recovery. A replay has none, because its operations are fixed."""
+
+    def __init__(
+        self, test: Test, counts: Mapping[str, Mapping[str, int]], *, is_last_recovery: bool
+    ) -> None:
+        requirements = list_requirements(test) if is_last_recovery and test.script is None else ()
+        functions = {f for f, count in counts.items() if count["ok"]}
+        nodes = {test.get_node_of_thread(thread) for thread in range(test.concurrency)}
+        collectors = (requirement.create_collector(functions, nodes) for requirement in requirements)
+        self._collectors = [collector for collector in collectors if collector is not None]
+        self._processes: set[int | str] = set()
+        """The processes that have begun an operation. Another one may complete what it began in a fault."""
+        self.grace_ns = gen.nanoseconds(max((one.grace_seconds for one in requirements), default=0))
+
+    def watch(self, clients: Source) -> Source:
+        """Return the clients' generator, wrapped so that the collectors see its operations."""
+        return gen.on_update(self._record, clients) if self._collectors else clients
+
+    def is_complete(self) -> bool:
+        return all(collector.is_complete() for collector in self._collectors)
+
+    def _record(self, source: Generator, context: Context, event: Op) -> Source:
+        if event.type == "invoke":
+            self._processes.add(event.process)
+        elif event.process in self._processes:
+            for collector in self._collectors:
+                collector.record(event)
+        return source.update(context, event)
+
+
+def choose_long_fault(test: Test, faults: History) -> Operation | None:
+    """Return the start of a fault to repeat for `test.long_fault_seconds`, if the workload still needs one.
+
+    Overlapping faults of several kinds often leave no failure that is long enough to test its detection.
+    """
+    for requirement in list_requirements(test) if test.long_fault_seconds and test.script is None else ():
+        if isinstance(requirement, FailureOutlastsBound) and (
+            start := requirement.find_fault_to_prolong(faults)
+        ):
+            return Operation(
+                start.f, {name: start.value[name] for name in ("cut", "nodes") if name in start.value}
+            )
+    return None

@@ -1,0 +1,217 @@
+"""Every excuse for a system that missed a time bound. An excused run does not pass, but blames no promise.
+
+Rules
+-----
+1. A time bound holds in a healthy cluster. If a node had crashed or the system had not recovered, a verdict
+   that rests only on such a bound is `unknown`. A crash does not excuse a bound that was missed well before.
+2. Four things excuse every verdict on liveness too: a higher speed, a broken client program, saturated
+   processors, and a clock that the heal set back.
+3. If the processors were saturated during a wait for the system, the wait is repeated. A system that recovers
+   only then is excused. One that does not has failed, unless they were saturated during the last wait too:
+   one large cluster can saturate a small machine by itself.
+4. A checker's time bound cannot be extended. If one is missed on a saturated machine, the run has no verdict.
+   The exception is a verdict with a control (`harness.verdict.CONTROLLED`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from splitbrain.harness.history import History
+from splitbrain.harness.run.aftermath import ClockSetback
+from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
+from splitbrain.harness.run.problems import Problem, Problems
+from splitbrain.harness.store import ProblemRecord, Results
+from splitbrain.harness.verdict import CONTROLLED, EXCUSED_BY, LIVENESS_EXCUSES, Verdict
+
+if TYPE_CHECKING:
+    from splitbrain.harness.test import Checker
+
+_EXCUSE_REASONS = {
+    "crash": "a node had crashed",
+    "recovery": "the system had not recovered",
+    "crowded": "the processors were saturated",
+    "speed": "the cluster ran faster than normal",
+    "client": "the client program had broken",
+    "clock": "the heal had set a clock back",
+}
+
+PRECAUTIONS = ("speed", "clock")
+"""The problems that count only in a run that has missed a time bound."""
+
+_EXIT_SECONDS = 5.0
+"""How long a crashing process may have been out of service before it exits."""
+
+_TIMED = ("setup", "recovery", "no-success", "injection", "crowded")
+"""The problems that a lack of time can cause."""
+
+_UNTIMED_KINDS = frozenset(
+    {"unexpected", "phantom", "garbage-read", "duplicated", "duplicate", "lost-update"}
+)
+"""The kinds of evidence that a late write cannot explain."""
+
+
+class Overtime:
+    """The extra waits that one recovery gets on a saturated machine."""
+
+    def __init__(self, crowding: CpuLoadMonitor | None) -> None:
+        self._crowding = crowding
+        self._was_granted = False
+        if crowding is not None:
+            crowding.start_measuring_load()
+
+    def request(self, *, are_nodes_running: bool) -> bool:
+        """Return whether to repeat a wait that has timed out. No wait helps a node that has crashed."""
+        is_granted = (
+            are_nodes_running and self._crowding is not None and self._crowding.should_extend_timeout()
+        )
+        self._was_granted |= is_granted
+        return is_granted
+
+    def excuse(self, problems: Problems, *, has_recovered: bool) -> bool:
+        """Add a problem if the machine's load explains why the recovery was late. Return whether it does."""
+        is_still_saturated = self._crowding is not None and self._crowding.was_last_wait_saturated
+        is_excused = self._was_granted and (has_recovered or is_still_saturated)
+        if is_excused:
+            problems.add("crowded", CROWDED)
+        return is_excused
+
+
+class TimingSensitiveChecker:
+    """A wrapper for a checker whose violations may be caused by a slow machine instead of a bug.
+
+    With `--speed`, the machine seems slower to the cluster. The wrapper therefore adds "speed" to the
+    possible excuses of an invalid verdict, unless some of its evidence does not depend on timing.
+    """
+
+    def __init__(self, checker: Checker) -> None:
+        self._checker = checker
+        self.name = checker.name
+
+    def check(self, history: History) -> Verdict:
+        verdict = self._checker.check(history)
+        if verdict.valid != "invalid" or any(one.kind in _UNTIMED_KINDS for one in verdict.evidence):
+            return verdict
+        excuses = [*verdict.details.get(EXCUSED_BY, ()), "speed"]
+        return msgspec.structs.replace(verdict, details={**verdict.details, EXCUSED_BY: excuses})
+
+
+def note_clock_setback(
+    problems: Problems, setbacks: Sequence[ClockSetback], healed_ns: int, last_wait_ns: int
+) -> None:
+    """Add a problem if a clock was still behind its earlier readings after the heal, which can stall timers.
+
+    That is no excuse for a system that failed to recover in a whole wait, from `last_wait_ns` on, after the
+    clock had caught up.
+    """
+    setback = max(setbacks, default=None)
+    if setback is not None and setback.until_ns > (
+        last_wait_ns if problems.has_kind("recovery") else healed_ns
+    ):
+        message = f"A time bound was missed. This proves nothing, because {setback.describe()}"
+        problems.add("clock", message, code="clock-set-back", node=setback.node)
+
+
+def is_liveness_excused(problems: Sequence[Problem | ProblemRecord]) -> bool:
+    """Return whether a failure to recover says nothing about the system in a run with these problems."""
+    return any(problem.kind in LIVENESS_EXCUSES for problem in problems)
+
+
+def has_missed_time_bound(verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord]) -> bool:
+    """Return whether a lack of time can have caused any of the verdicts or problems."""
+    return any(problem.kind in _TIMED for problem in problems) or any(
+        map(_can_slowness_explain_verdict, verdicts)
+    )
+
+
+def drop_outdated_excuses(problems: Sequence[Problem]) -> Sequence[Problem]:
+    """Return the problems without the excuse of one recovery, if another one failed on idle processors."""
+    has_failed = any(problem.kind == "recovery" for problem in problems)
+    return [problem for problem in problems if not (has_failed and problem.kind == "crowded")]
+
+
+def excuse_saturation(results: Results, crowding: CpuLoadMonitor | None) -> bool:
+    """Withdraw the verdicts that saturated processors can explain. Return whether `results` has changed."""
+    has_waited_in_vain = any(problem.kind == "recovery" for problem in results.problems)
+    if has_waited_in_vain or crowding is None or not crowding.was_saturated():
+        return False
+    failed = [verdict for verdict in results.verdicts if verdict.valid == "invalid"]
+    if failed and all(verdict.details.get(CONTROLLED) for verdict in failed):
+        return False
+    crowded = ProblemRecord(kind="crowded", message=CROWDED)
+    verdicts = [downgrade_unreliable_verdict(verdict, [crowded]) for verdict in results.verdicts]
+    if results.outcome != "no liveness" and verdicts == results.verdicts:
+        return False
+    results.verdicts, results.problems = verdicts, [*results.problems, crowded]
+    return True
+
+
+def excuse_verdict(
+    verdict: Verdict, problems: Sequence[Problem | ProblemRecord], history: History
+) -> Verdict:
+    """Return the verdict, as `unknown` if a problem that arose early enough may have caused it."""
+    return downgrade_unreliable_verdict(verdict, _drop_crashes_after_evidence(problems, verdict, history))
+
+
+def downgrade_unreliable_verdict(verdict: Verdict, problems: Sequence[Problem | ProblemRecord]) -> Verdict:
+    """Change an `invalid` verdict to `unknown` if a problem of the run may have caused it.
+
+    Examples of such problems are a crashed node and an overloaded machine. The changed verdict keeps its
+    evidence. Any other verdict is returned unchanged.
+    """
+    excuses = _list_excusing_problem_kinds(verdict)
+    for kind, reason in _EXCUSE_REASONS.items():
+        if kind in excuses and any(problem.kind == kind for problem in problems):
+            summary = f"This proves nothing, because {reason}: {verdict.summary}"
+            return msgspec.structs.replace(verdict, valid="unknown", summary=summary)
+    return verdict
+
+
+def _drop_crashes_after_evidence(
+    problems: Sequence[Problem | ProblemRecord], verdict: Verdict, history: History
+) -> Sequence[Problem | ProblemRecord]:
+    """Return the problems, without node crashes that happened after the verdict's violations.
+
+    A crash well after the last operation in the evidence cannot have caused them, so it must not excuse the
+    verdict.
+    """
+    if "crash" not in _list_excusing_problem_kinds(verdict) or all(
+        problem.at is None for problem in problems
+    ):
+        return problems
+    if not verdict.evidence or not all(evidence.operations for evidence in verdict.evidence):
+        return problems
+    last = max(max(evidence.operations) for evidence in verdict.evidence)
+    if any(invocation.index <= last and completion is None for invocation, completion in history.pairs()):
+        return problems  # an operation that never completed may have become late at any time
+    latest = history.ops[last].time / 1e9 + _EXIT_SECONDS
+    return [problem for problem in problems if problem.at is None or problem.at <= latest]
+
+
+def _can_slowness_explain_verdict(verdict: Verdict) -> bool:
+    """Return whether a slow machine could have caused the verdict.
+
+    It could if the verdict reports a missed time bound, or nodes that did not serve requests.
+    """
+    if verdict.valid == "unknown":
+        kinds = {evidence.kind for evidence in verdict.evidence}
+        return verdict.outcome == "liveness" or "majority-unserved" in kinds
+    return "speed" in _list_excusing_problem_kinds(verdict)
+
+
+def _list_excusing_problem_kinds(verdict: Verdict) -> Sequence[str]:
+    """Return the kinds of problem, such as "crash", that could explain the verdict's violations.
+
+    If the run had such a problem, the verdict is not trusted, and becomes `unknown`.
+    """
+    if verdict.valid != "invalid":
+        return ()
+    excuses = verdict.details.get(EXCUSED_BY, ())
+    return (
+        [*excuses, "speed", "client", "clock"]
+        if "crowded" in excuses or verdict.outcome == "liveness"
+        else excuses
+    )
