@@ -25,7 +25,8 @@ _PAUSE = 0.2
 """The seconds between two comparisons."""
 
 _READ_TIMEOUT_SECONDS = 10.0
-"""The timeout for reading one node's copy, which may be large."""
+"""The first timeout for reading one node's copy. It doubles whenever it expires, because a copy may be
+large."""
 
 _MISSING = VersionedValue(None, 0)
 
@@ -42,23 +43,29 @@ async def compare_replicas(
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
+    timeout = convert_real_to_loop_seconds(_READ_TIMEOUT_SECONDS)
+    copies: dict[str, Copy] = {}
+    silent: dict[str, str] = {}
+    unfinished: set[str] = set()  # the silent nodes whose read the harness cancelled
+
+    async def read_replica(node: str) -> None:
+        try:
+            async with asyncio.timeout(timeout) as limit:
+                copies[node] = await system.read_local_replica(cluster, options, node)
+        except (Refused, Indeterminate, OSError) as error:  # includes TimeoutError
+            silent[node] = str(error) or type(error).__name__
+            if limit.expired():
+                silent[node] = f"`read_local_replica` did not return within {timeout:g} s"
+                unfinished.add(node)
+        except Exception as bug:  # a bug in the adapter
+            on_bug(f"asking {node} for its copy: {describe_exception(bug)}")
+            silent[node] = "the adapter failed"
+
     while True:
         waited = loop.time() - began
-        copies: dict[str, Copy] = {}
-        silent: dict[str, str] = {}
-
-        async def read_replica(
-            node: str, copies: dict[str, Copy] = copies, silent: dict[str, str] = silent
-        ) -> None:
-            try:
-                async with asyncio.timeout(convert_real_to_loop_seconds(_READ_TIMEOUT_SECONDS)):
-                    copies[node] = await system.read_local_replica(cluster, options, node)
-            except (Refused, Indeterminate, OSError) as error:  # includes TimeoutError
-                silent[node] = str(error) or type(error).__name__
-            except Exception as bug:  # a bug in the adapter
-                on_bug(f"asking {node} for its copy: {describe_exception(bug)}")
-                silent[node] = "the adapter failed"
-
+        copies.clear()
+        silent.clear()
+        unfinished.clear()
         homes = [
             system.list_replica_nodes(one) for one in options.split_by_datacenter()
         ]  # each datacenter has its own keys
@@ -78,6 +85,8 @@ async def compare_replicas(
                 **({"differing": len(differing)} if differing else {}),
                 "differences": _select_differences(differing),
             }
+        if unfinished:
+            timeout *= 2
         await asyncio.sleep(_PAUSE)
 
 

@@ -7,6 +7,7 @@ import json
 import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from functools import partial
 from itertools import permutations
 from types import MethodType
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -15,9 +16,11 @@ from splitbrain.harness.errors import Disconnected, Indeterminate, Refused
 from splitbrain.harness.faults.timeline import SCRIPT_CALL
 from splitbrain.harness.scripted.nemesis import ClusterAction, PendingOperation
 from splitbrain.harness.systems import System, has_settled, try_fetch_leader
+from splitbrain.harness.systems.declared import get_ports
 from splitbrain.harness.systems.http import HttpClient, HttpResponse
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.test import Environment
-from splitbrain.harness.worlds import CommandResult, Link
+from splitbrain.harness.worlds import Cluster, CommandResult, Link, SetupError
 from splitbrain.nemesis.kill import restart_nodes
 from splitbrain.workloads._idle import Idle
 
@@ -226,29 +229,39 @@ class ScriptedCluster:
         """Wait until the system has settled and every running node serves, within its recovery bound."""
         __tracebackhide__ = True
         test = self._session.test
+        bound = test.system.get_max_recovery_seconds(test.options)
+
+        async def probe_node(cluster: Cluster, node: str) -> str:
+            async with asyncio.timeout(test.operation_timeout):
+                for port in get_ports(test.system)[:1]:
+                    (await cluster.connect(asyncio.Protocol, node, port))[0].abort()
+                probe = await Idle().open(test, cluster, node)
+                try:
+                    await probe.invoke(Idle().make_probe_operation())
+                finally:
+                    await probe.close()
+            return ""
 
         async def has_recovered(environment: Environment) -> bool:
-            cluster = environment.cluster
+            cluster, seconds = environment.cluster, bound + test.operation_timeout
             try:
-                async with asyncio.timeout(test.operation_timeout):
-                    if not await has_settled(test.system, cluster, test.options):
-                        raise AssertionError(f"{test.system.name} has not settled")
-                    for node in filter(cluster.is_process_running, self.nodes):
-                        for port in getattr(test.system, "ports", ())[:1]:
-                            (await cluster.connect(asyncio.Protocol, node, port))[0].abort()
-                        probe = await Idle().open(test, cluster, node)
-                        try:
-                            await probe.invoke(Idle().make_probe_operation())
-                        finally:
-                            await probe.close()
+                async with asyncio.timeout(seconds) as limit:
+                    result = await has_settled(test.system, cluster, test.options)
             except OSError as error:  # includes TimeoutError
+                if limit.expired():
+                    raise SetupError(
+                        f"the system's `has_finished_recovering` did not return within {seconds:g} s; "
+                        "give its requests a timeout"
+                    ) from None
                 raise Indeterminate(str(error) or "a node does not answer") from None
+            running = list(filter(cluster.is_process_running, self.nodes))
+            result = result and await find_unsettled_node(running, partial(probe_node, cluster))
+            if not result:
+                reason = f": {result}" if isinstance(result, Unsettled) else ""
+                raise AssertionError(f"{test.system.name} has not settled{reason}")
             return True
 
-        self.wait_until(
-            lambda: self._session.query(has_recovered),
-            timeout=test.system.get_max_recovery_seconds(test.options),
-        )
+        self.wait_until(lambda: self._session.query(has_recovered), timeout=bound)
 
     def run(self, node: str, *argv: str, timeout: float = 10.0) -> CommandResult:
         """Run a command on the node, and return its exit code and output."""
@@ -293,7 +306,7 @@ class ScriptedCluster:
         __tracebackhide__ = True
         if self._session.record.compose is None:
             self._check_nodes([node])
-        usual = port or next(iter(getattr(self._session.test.system, "ports", ())), None)
+        usual = port or next(iter(get_ports(self._session.test.system)), None)
         if usual is None:
             raise TypeError("request() needs a `port`, because the system names none")
         is_json = body is not None and not isinstance(body, bytes)

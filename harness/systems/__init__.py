@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 
 from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
+from splitbrain.harness.systems.unsettled import Unsettled
 from splitbrain.harness.worlds import DEFAULT_PACKAGES, Cluster, Link, SetupError, Shape
 from splitbrain.harness.worlds.errors import SLOW_START
 
@@ -358,10 +359,14 @@ class System(Protocol, metaclass=KeepsOldNames):
         this with `await_nodes`. Either way, the harness then also waits until every node has served a client.
         """
 
-        async def explain_not_ready(node: str) -> str:
-            return "" if await has_settled(self, cluster, options) else f"{self.name} has not settled"
+        async def explain_not_ready(node: str) -> str | Unsettled:
+            result = await has_settled(self, cluster, options)
+            if isinstance(result, Unsettled):
+                return result
+            return "" if result else f"{self.name} has not settled"
 
-        await await_nodes(cluster, timeout, explain_not_ready)
+        unanswered = "the system's `has_finished_recovering` did not return"
+        await await_nodes(cluster, timeout, explain_not_ready, unanswered=unanswered)
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         """Return the version that the running system reports, or "" (the default) if it reports none.
@@ -407,12 +412,18 @@ class System(Protocol, metaclass=KeepsOldNames):
         """
         return 4.0
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether the system has finished recovering: for example, every deposed leader has stepped
         down.
 
         The harness polls it before the first operation, and between the last heal and the final reads. The
         default returns True, which is right if a node serves clients only after it has recovered.
+
+        Instead of False, return an `Unsettled`, so that a run that does not recover names the node and the
+        condition. `Refused`, `Indeterminate` and OSError also count as "not yet".
+
+        After faults, a call gets the remaining recovery time, and the run is `unknown` if it never returns.
+        Give each request a timeout, and report a node that does not respond as `Unsettled`.
         """
         return True
 
@@ -423,7 +434,7 @@ class System(Protocol, metaclass=KeepsOldNames):
         ...
 
 
-async def has_settled(system: System, cluster: Cluster, options: Options) -> bool:
+async def has_settled(system: System, cluster: Cluster, options: Options) -> bool | Unsettled:
     """Return the result of `system.has_finished_recovering`. Raises SetupError if that method is not
     `async def`."""
     accept_old_names(system, System)
@@ -541,7 +552,8 @@ class Replicated(Protocol, metaclass=KeepsOldNames):
     ) -> Mapping[str, VersionedValue]:
         """Return all of the node's keys with their values and versions, read without consulting another node.
 
-        Use version 0 if the system has no versions. Raises `Refused` or `Indeterminate`.
+        Use version 0 if the system has no versions. Raises `Refused` or `Indeterminate`. A call that takes 10
+        seconds is repeated with twice the time, and the run is `unknown` if no call returns.
         """
         ...
 
@@ -568,31 +580,41 @@ async def try_fetch_leader(system: System, cluster: Cluster, options: Options) -
 
 
 async def await_nodes(
-    cluster: Cluster, timeout: float, not_ready: Callable[[str], Awaitable[str]], *, poll: float = 0.05
+    cluster: Cluster,
+    timeout: float,
+    not_ready: Callable[[str], Awaitable[str | Unsettled]],
+    *,
+    poll: float = 0.05,
+    unanswered: str = "it does not answer",
 ) -> None:
     """Wait until every node is ready, polling `not_ready(node)` every `poll` seconds.
 
-    `not_ready` returns the reason why the node is not ready, or "" if it is. The node is also not ready if
-    the call raises `Refused`, `Indeterminate` or OSError, or takes longer than 2 seconds.
+    `not_ready` returns the reason why the node is not ready, or "" if it is. An `Unsettled` may name another
+    node as the cause. The node is also not ready if the call raises `Refused`, `Indeterminate` or OSError.
+    A call that takes 2 seconds is cancelled, with `unanswered` as the reason, and each such cancellation
+    doubles the time of the next call.
 
     Raises SetupError, with the end of its log, if a node exits or is not ready after `timeout` seconds.
     """
     import asyncio
 
     accept_old_names(cluster, Cluster)
-    waiting = dict.fromkeys(cluster.nodes, "it does not answer")
+    waiting: dict[str, str | Unsettled] = dict.fromkeys(cluster.nodes, unanswered)
 
     async def await_node(node: str) -> None:
+        seconds = 2.0  # a request that reached a starting node may hang, although a new one would succeed
         while True:
             if not cluster.is_process_running(node):
                 how = next((record.status for record in reversed(cluster.exits) if record.node == node), "")
                 raise SetupError(f"{node} ended by itself: {how}\n{format_log_tail(cluster, node)}")
             try:
-                async with asyncio.timeout(2):
+                async with asyncio.timeout(seconds) as limit:
                     waiting[node] = await not_ready(node)
             except (Refused, Indeterminate, OSError) as error:  # TimeoutError is an OSError
                 waiting[node] = str(error) or "it does not answer"
-            if not waiting[node]:
+                if limit.expired():
+                    waiting[node], seconds = unanswered, 2 * seconds
+            if not waiting[node] and not isinstance(waiting[node], Unsettled):
                 del waiting[node]
                 return
             await asyncio.sleep(poll)
@@ -605,6 +627,8 @@ async def await_nodes(
         if not waiting:  # the last node became ready just at the deadline
             return
         node, why = next(iter(waiting.items()))
+        if isinstance(why, Unsettled) and why.node is not None and why.node in cluster.nodes:
+            node = why.node
         raise SetupError(
             f"{node} did not become ready within {timeout:.0f} s: {why}\n{format_log_tail(cluster, node)}",
             code=SLOW_START,

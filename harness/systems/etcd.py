@@ -31,6 +31,7 @@ from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_options_before_and_after_upgrade
 from splitbrain.harness.systems.streams import open_stream
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes
 
 GUARANTEES = "etcd documentation, KV API guarantees"
@@ -227,20 +228,23 @@ class Etcd(System):
 
         await await_nodes(cluster, timeout, explain_not_ready)
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Try to promote the remaining learners, and return whether all members are now voters.
 
         If the run uses stale reads, every member must also serve a linearizable read. That proves that the
         member has caught up, which a successful stale (serializable) read does not.
         """
-        try:
-            if self._learners:
+
+        async def read_linearizably(node: str) -> str:
+            await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
+            return ""
+
+        if self._learners:
+            with suppress(*_FAILURES):
                 await self._promote_learners(cluster, options)
-            for node in options.nodes if options.reads == "stale" else ():
-                await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
-        except _FAILURES:
-            return False
-        return not self._learners
+        if self._learners:
+            return Unsettled("is still a learner", min(self._learners))
+        return await find_unsettled_node(options.nodes if options.reads == "stale" else (), read_linearizably)
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         client = HttpClient(cluster, options.nodes[0], CLIENT_PORT)

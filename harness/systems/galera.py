@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.logins import read_login
 from splitbrain.harness.systems.settings import (
@@ -22,6 +21,7 @@ from splitbrain.harness.systems.settings import (
     collect_setting_values,
     find_setting_value_error,
 )
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.endpoints import Endpoints, get_endpoints
 
@@ -140,16 +140,23 @@ class Galera(System):
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return (await _run_query(cluster, options.nodes[0], "SELECT VERSION()"))[0]
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether every node sees the full cluster and is synced."""
         query = (
             "SELECT variable_value FROM information_schema.global_status WHERE variable_name IN "
             "('wsrep_cluster_size', 'wsrep_local_state_comment') ORDER BY variable_name"
         )
-        wanted = [str(len(options.nodes)), "Synced"]
-        with suppress(Refused, Indeterminate, TimeoutError):
-            return all([await _run_query(cluster, node, query) == wanted for node in options.nodes])
-        return False
+
+        async def explain(node: str) -> str:
+            match await _run_query(cluster, node, query):
+                case [size, "Synced"]:
+                    count = len(options.nodes)
+                    return "" if size == str(count) else f"sees {size} of {count} nodes"
+                case [_, state]:
+                    return f"is in the state {state}, not Synced"
+            return "reports no Galera status"
+
+        return await find_unsettled_node(options.nodes, explain)
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
         from splitbrain.harness.systems.galera_client import MariaClient  # its library may be missing

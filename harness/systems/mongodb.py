@@ -24,6 +24,7 @@ from splitbrain.harness.systems.known import KnownResult, describe_missing_depen
 from splitbrain.harness.systems.mongodb_login import build_uri
 from splitbrain.harness.systems.mongodb_settings import get_setting
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_options_before_and_after_upgrade
+from splitbrain.harness.systems.unsettled import Unsettled
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.endpoints import get_endpoints
 
@@ -178,20 +179,25 @@ class MongoDB(System):
         """Return the primary of the first shard, or of the only replica set."""
         return await _find_primary(cluster, options, _list_replica_sets(options)[0])
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether each replica set has one primary, and all its other members are secondaries that
         have caught up."""
-        try:
-            for one in _list_replica_sets(options):
-                states = [
-                    status["myState"]
-                    for status in (await _fetch_member_statuses(cluster, options, one)).values()
-                ]
-                if sorted(states) != [_PRIMARY, *[_SECONDARY] * (len(options.nodes) - 1)]:
-                    return False
+        for one in _list_replica_sets(options):
+            statuses = await _fetch_member_statuses(cluster, options, one)
+            for node in options.nodes:
+                if node not in statuses:
+                    return Unsettled(f"reports no status for the replica set {one.name}", node)
+                if (state := statuses[node]["myState"]) not in (_PRIMARY, _SECONDARY):
+                    return Unsettled(f"is neither primary nor secondary of {one.name} (state {state})", node)
+            primaries = [node for node in options.nodes if statuses[node]["myState"] == _PRIMARY]
+            if not primaries:
+                return Unsettled(f"the replica set {one.name} has no primary")
+            if len(primaries) > 1:
+                return Unsettled(f"the replica set {one.name} has several primaries: {', '.join(primaries)}")
+            try:
                 await _await_replication(cluster, options, one, len(options.nodes))
-        except _FAILURES:
-            return False
+            except _FAILURES:
+                return Unsettled(f"cannot replicate a write to all members of {one.name}", primaries[0])
         return True
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
@@ -264,7 +270,7 @@ class MongoDB(System):
         await cluster.wipe(node)
 
     async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
-        return await self.has_finished_recovering(cluster, options)
+        return bool(await self.has_finished_recovering(cluster, options))
 
     async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
         await _run_command(cluster, node, _list_replica_sets(options)[0].port, {"replSetStepUp": 1})

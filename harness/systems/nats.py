@@ -16,6 +16,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.nats_admin import MOVES, OPERATIONS, NatsAdmin, fetch_monitoring_data
 from splitbrain.harness.systems.nats_client import connect
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, SetupError
 
 if TYPE_CHECKING:
@@ -154,9 +155,18 @@ class Nats(System):
         finally:
             await client.close()
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether each server has caught up with all of its streams."""
-        return await NatsAdmin(cluster, options).are_nodes_healthy(options.nodes)
+
+        async def explain(node: str) -> str:
+            health = await fetch_monitoring_data(cluster, node, "/healthz")
+            return (
+                ""
+                if health["status"] == "ok"
+                else f"is not healthy ({health.get('error', health['status'])})"
+            )
+
+        return await find_unsettled_node(options.nodes, explain)
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return str((await fetch_monitoring_data(cluster, options.nodes[0], "/varz"))["version"])

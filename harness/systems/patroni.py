@@ -34,6 +34,7 @@ from splitbrain.harness.systems.patroni_settings import RETRY as RETRY
 from splitbrain.harness.systems.patroni_settings import TTL as TTL
 from splitbrain.harness.systems.patroni_settings import list_database_nodes
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS
+from splitbrain.harness.systems.unsettled import Unsettled
 from splitbrain.harness.worlds import Cluster, SetupError
 
 MODES = "Patroni documentation, Replication modes"
@@ -180,14 +181,14 @@ class Patroni(postgres.Postgres):
         )
         return next((name for name, count in Counter(votes).items() if 2 * count > len(votes)), None)
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         primary = await self.fetch_leader_node(cluster, options)
         if primary is None:
-            return False
+            return Unsettled("no leader is named by a majority of the responding nodes")
         # Until Patroni has chosen a synchronous standby, it would promote none.
         is_awaited = patroni_settings.is_synchronous(options) and len(list_database_nodes(options)) > 1
         if is_awaited and not await postgres.query_first_row(cluster, primary, _SYNCHRONOUS_STANDBYS):
-            return False
+            return Unsettled("reports no synchronous standby", primary)
         return await postgres.have_standbys_caught_up(
             cluster, replace(options, nodes=list_database_nodes(options)), primary
         )

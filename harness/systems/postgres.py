@@ -32,6 +32,7 @@ from splitbrain.harness.systems.postgres_settings import SCHEMA as SCHEMA
 from splitbrain.harness.systems.postgres_settings import SETTINGS as SETTINGS
 from splitbrain.harness.systems.postgres_settings import get_setting
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_options_before_and_after_upgrade
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, SetupError
 
 ISOLATION = "PostgreSQL documentation, 13.2 Transaction Isolation"
@@ -180,7 +181,7 @@ class Postgres(System):
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         return options.nodes[0]
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         return await have_standbys_caught_up(cluster, options, options.nodes[0])
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
@@ -302,7 +303,7 @@ async def open_client(cluster: Cluster, options: Options, node: str, primary: st
     )
 
 
-async def have_standbys_caught_up(cluster: Cluster, options: Options, primary: str) -> bool:
+async def have_standbys_caught_up(cluster: Cluster, options: Options, primary: str) -> bool | Unsettled:
     """Return whether all other nodes stream from the primary, and have replayed its log up to the current
     position.
 
@@ -311,16 +312,22 @@ async def have_standbys_caught_up(cluster: Cluster, options: Options, primary: s
     """
     count = "SELECT count(*), pg_current_wal_flush_lsn() FROM pg_stat_replication WHERE state = 'streaming'"
     streaming, _, position = (await query_first_row(cluster, primary, count)).partition("|")
-    if not streaming or int(streaming) < len(options.nodes) - 1:
-        return False
-    replayed = f"SELECT (pg_last_wal_replay_lsn() >= '{position}')::text"
-    return all(
-        [
-            await query_first_row(cluster, node, replayed) == "true"
-            for node in options.nodes
-            if node != primary
-        ]
-    )
+    if not streaming:
+        return Unsettled("does not respond as the primary", primary)
+    standbys = [node for node in options.nodes if node != primary]
+    is_one_missing = int(streaming) < len(options.nodes) - 1
+
+    async def explain(node: str) -> str:
+        if is_one_missing:
+            receivers = await run_query(cluster, node, "SELECT pid FROM pg_stat_wal_receiver")
+            return "" if receivers else f"does not stream from the primary {primary}"
+        rows = await run_query(cluster, node, f"SELECT (pg_last_wal_replay_lsn() >= '{position}')::text")
+        return "" if rows[0][0] == "true" else f"has not replayed the log of the primary {primary}"
+
+    result = await find_unsettled_node(standbys, explain)
+    if result and is_one_missing:
+        return Unsettled(f"streams to {streaming} of {len(standbys)} standbys", primary)
+    return result
 
 
 async def run_query(

@@ -26,6 +26,7 @@ from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, list_options_before_and_after_upgrade
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster
 
 PORT = 8080
@@ -118,13 +119,19 @@ class PySyncObj(System):
         votes = Counter(status["leader"] for status in statuses)
         return next((one for one in options.nodes if 2 * votes[cluster.address(one)] > len(statuses)), None)
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether the cluster has recovered enough for the final reads.
 
         With stale reads, every node must be able to commit, and must see all members. In the other read
         modes, the result is always True.
         """
-        return options.reads != "stale" or await self.are_all_servers_members(cluster, options)
+
+        async def explain(node: str) -> str:
+            await _call_node(cluster, node, "commit", timeout=1.5)
+            members = (await _call_node(cluster, node, "status", timeout=1.5))["members"]
+            return "" if members == len(options.nodes) else f"sees {members} of {len(options.nodes)} members"
+
+        return options.reads != "stale" or await find_unsettled_node(options.nodes, explain)
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> PySyncObjClient:
         return PySyncObjClient(HttpClient(cluster, node, PORT), is_stale=options.reads == "stale")

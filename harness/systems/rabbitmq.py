@@ -15,6 +15,7 @@ import asyncio
 import itertools
 import re
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes, rabbitmq_settings
@@ -28,6 +29,7 @@ from splitbrain.harness.systems.rabbitmq_settings import (
     parse_major_minor_version,
     uses_khepri,
 )
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, SetupError
 
 if TYPE_CHECKING:
@@ -225,15 +227,15 @@ class RabbitMQ(System):
         if get_setting(options, "setup_files") == "protected":
             await asyncio.gather(*(_sync_queue_metadata_to_disk(cluster, node) for node in options.nodes))
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether every node sees all others, no partition is left, and each queue has a leader."""
-        if not all(
-            await asyncio.gather(
-                *(_has_node_finished_recovering(cluster, options, node) for node in options.nodes)
-            )
+        if not (
+            result := await find_unsettled_node(options.nodes, partial(_explain_unsettled, cluster, options))
         ):
-            return False
-        return await _evaluate_erlang(cluster, options.nodes[0], LEADERLESS) == "{ok, false}"
+            return result
+        if await _evaluate_erlang(cluster, options.nodes[0], LEADERLESS) != "{ok, false}":
+            return Unsettled("does not find a leader for every quorum queue", options.nodes[0])
+        return True
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the leader (or master) of the workload's queue: the node that most brokers name.
@@ -287,7 +289,17 @@ class RabbitMQ(System):
 
 
 async def _has_node_finished_recovering(cluster: Cluster, options: Options, node: str) -> bool:
-    return await _evaluate_erlang(cluster, node, SETTLED) == f"{{ok, {{{len(options.nodes)}, []}}}}"
+    return bool(await find_unsettled_node([node], partial(_explain_unsettled, cluster, options)))
+
+
+async def _explain_unsettled(cluster: Cluster, options: Options, node: str) -> str:
+    """Return what the node is waiting for, or "". Raises Indeterminate if it reports no status."""
+    status = await _evaluate_erlang(cluster, node, SETTLED)
+    if (found := re.fullmatch(r"\{ok, \{(\d+), \[(.*)\]\}\}", status)) is None:
+        raise Indeterminate(status)
+    if int(found[1]) != len(options.nodes):
+        return f"sees {found[1]} of {len(options.nodes)} nodes running"
+    return f"is partitioned from {found[2]}" if found[2] else ""
 
 
 async def _sync_queue_metadata_to_disk(cluster: Cluster, node: str) -> None:

@@ -34,6 +34,7 @@ from splitbrain.harness.systems.settings import (
     find_forbidden_upgrade_change,
     list_options_before_and_after_upgrade,
 )
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.endpoints import get_endpoints
 
@@ -155,22 +156,38 @@ class Redis(System):
         versions = dict(re.findall(r"^(redis|valkey)_version:(\S+)", info, re.MULTILINE))
         return f"{versions['valkey']}-valkey" if "valkey" in versions else str(versions.get("redis", ""))
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether all sentinels see the same healthy master, and all other nodes replicate from it."""
-        if not self._has_sentinels:
-            roles = [await send_command(cluster, node, "ROLE") for node in options.nodes]
-            return [role[0] for role in roles if role[0] == "master" or role[3] != "connected"] == ["master"]
-        masters = set()
-        for node in options.nodes:
+        masters: list[str] = []
+        addresses: dict[str, set[str]] = {}  # of the master, according to each node's server and sentinel
+
+        async def explain(node: str) -> str:
+            role = await send_command(cluster, node, "ROLE")
+            if role[0] == "master":
+                masters.append(node)
+            elif role[3] != "connected":
+                return "is not connected to its master"
+            if not self._has_sentinels:
+                return ""
             info = await send_command(cluster, node, "INFO", "sentinel", port=SENTINEL_PORT)
             found = re.search(r"status=ok,address=([\d.]+):\d+,slaves=(\d+),sentinels=(\d+)", info)
-            if found is None or min(int(found[2]) + 1, int(found[3])) < len(options.nodes):
-                return False
-            role = await send_command(cluster, node, "ROLE")
-            if role[0] != "master" and role[3] != "connected":
-                return False
-            masters |= {found[1], cluster.address(node) if role[0] == "master" else role[1]}
-        return len(masters) == 1
+            if found is None:
+                return "has a sentinel that sees no healthy master"
+            if (known := min(int(found[2]) + 1, int(found[3]))) < len(options.nodes):
+                return f"has a sentinel that knows {known} of {len(options.nodes)} nodes"
+            addresses[node] = {found[1], cluster.address(node) if role[0] == "master" else role[1]}
+            return ""
+
+        if not (result := await find_unsettled_node(options.nodes, explain)):
+            return result
+        if not masters:
+            return Unsettled("no node is the master")
+        if len(masters) > 1:
+            return Unsettled(f"there are several masters: {', '.join(sorted(masters))}")
+        for node, named in sorted(addresses.items()):
+            if named != {cluster.address(masters[0])}:
+                return Unsettled(f"or its sentinel follows a master other than {masters[0]}", node)
+        return True
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the master that a majority of the sentinels names."""

@@ -37,6 +37,7 @@ from splitbrain.harness.systems.redis_topology import (
     fetch_cluster_views,
     find_member_node_name,
 )
+from splitbrain.harness.systems.unsettled import NO_RESPONSE, Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints, get_endpoints
 
@@ -141,7 +142,7 @@ class RedisCluster(Redis):
         if options.adopted:
             await _verify_existing_cluster(cluster, options)
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether every node sees all nodes as healthy, and every replica is connected to its master.
 
         As a side effect, this method continues any node replacement that a fault has interrupted, as an
@@ -149,16 +150,25 @@ class RedisCluster(Redis):
         """
         views = await fetch_cluster_views(cluster, options.nodes)
         await self._continue_node_replacements(cluster, views)
-        if len(views) < len(options.nodes) or self._joining:
-            return False
+        if silent := [node for node in options.nodes if node not in views]:
+            return Unsettled(NO_RESPONSE, silent[0])
+        if self._joining:
+            return Unsettled("has not rejoined its shard", min(self._joining))
         self._migrations.update_confirmed_migrations(list(views.values()))
-        for node, view in views.items():
-            if len(view.members) != len(views) or not all(member.is_healthy for member in view.members):
-                return False
+
+        async def explain(node: str) -> str:
+            members = views[node].members
+            if len(members) != len(views):
+                return f"knows {len(members)} nodes instead of {len(views)}"
+            for member in members:
+                if not member.is_healthy:
+                    return f"does not see {find_member_node_name(cluster, member) or member.id} as healthy"
             info, role = await redis_admin.send_commands(cluster, node, [("CLUSTER", "INFO"), ("ROLE",)])
-            if "cluster_state:ok" not in info or (role[0] != "master" and role[3] != "connected"):
-                return False
-        return True
+            if "cluster_state:ok" not in info:
+                return "reports that the cluster is down"
+            return "" if role[0] == "master" or role[3] == "connected" else "is not connected to its master"
+
+        return await find_unsettled_node(options.nodes, explain)
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the node that a majority sees as the healthy master of the workload's keys."""

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster
 
 PROBE_INTERVAL = 1.0
@@ -78,13 +79,20 @@ class Serf(System):
         ]
         await cluster.start(node, agent, {})
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether every agent sees all agents as alive.
 
         Whether they converged quickly enough is not tested here, but by the workload's checker.
         """
-        views = [await self.read_member_statuses(cluster, options, node) for node in options.nodes]
-        return all(view == dict.fromkeys(options.nodes, "alive") for view in views)
+
+        async def explain(node: str) -> str:
+            view = await self.read_member_statuses(cluster, options, node)
+            for other in options.nodes:
+                if view.get(other) != "alive":
+                    return f"sees {other} as {view[other]}" if other in view else f"does not know {other}"
+            return next((f"knows the extra member {one}" for one in view if one not in options.nodes), "")
+
+        return await find_unsettled_node(options.nodes, explain)
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         output = (await cluster.run(options.nodes[0], ["serf", "version"])).stdout.decode()

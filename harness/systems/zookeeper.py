@@ -19,6 +19,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.settings import list_options_before_and_after_upgrade
 from splitbrain.harness.systems.streams import open_stream
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.systems.zookeeper_client import ANSWER_SECONDS as ANSWER_SECONDS
 from splitbrain.harness.systems.zookeeper_client import CLIENT_PORT, ZooKeeperAdmin
 from splitbrain.harness.systems.zookeeper_client import SESSION_SECONDS as SESSION_SECONDS
@@ -149,10 +150,15 @@ class ZooKeeper(System):
         found = re.search(r"version: ([\d.]+)", await _fetch_status(cluster, options.nodes[0]))
         return found[1] if found else ""
 
-    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool:
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether every server is up and has a role in the ensemble: leader, follower or observer."""
-        statuses = await asyncio.gather(*(_fetch_status(cluster, node) for node in options.nodes))
-        return all(re.search(r"Mode: (?!read-only)", status) for status in statuses)
+
+        async def explain(node: str) -> str:
+            if not (status := await _fetch_status(cluster, node)):
+                raise TimeoutError
+            return "" if re.search(r"Mode: (?!read-only)", status) else "is not part of a quorum"
+
+        return await find_unsettled_node(options.nodes, explain)
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the server that reports being the leader, or None if none does.
