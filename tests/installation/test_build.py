@@ -46,6 +46,7 @@ def test_a_wheel_from_a_zip_has_exactly_the_sources(unpacked, sources):
     build("wheel", unpacked)
     expected = {"splitbrain/" + name.removeprefix("splitbrain/") for name in sources}
     assert read_wheel(unpacked) == expected | {STARTUP_FILE, "splitbrain/harness/new/only_data/table.txt"}
+    assert "splitbrain/py.typed" in expected, "without it, type checkers ignore an installed copy"
 
 
 def test_a_source_distribution_has_each_source_once(clone, sources):
