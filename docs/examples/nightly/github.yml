@@ -16,6 +16,7 @@ jobs:
           python-version: "3.12"
       - name: Install
         run: |
+          sudo apt-get update
           sudo apt-get install --yes libnftables1
           sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
           pip install ./vendor/splitbrain-*.whl # or from a repository: git+URL@COMMIT
