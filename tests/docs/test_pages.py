@@ -78,6 +78,15 @@ def test_each_finding_has_the_status_that_the_list_gives_it():
         assert f"/{page.name}) | {' | '.join(cells).lower()} |" in listing
 
 
+@pytest.mark.parametrize(("page", "example"), [("simulation.md", "counter"), ("challenges.md", "glomers")])
+def test_a_tutorial_shows_the_code_of_its_example(page, example):
+    source = "".join(file.read_text() for file in (DOCS / "examples" / example).glob("*.py"))
+    blocks = re.findall(r"^```python\n(.*?)^```$", (DOCS / "tutorials" / page).read_text(), re.M | re.S)
+    assert blocks
+    for block in blocks:
+        assert " ".join(block.split()) in " ".join(source.split())
+
+
 @pytest.mark.parametrize("script", [generate_api, generate_cli], ids=["api", "cli"])
 def test_a_generated_page_is_current(script):
     is_current = script.PAGE.read_text() == script.render()
