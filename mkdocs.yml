@@ -1,0 +1,93 @@
+site_name: splitbrain
+site_description: Test a distributed system under faults, and check its recorded histories
+site_dir: build/site
+use_directory_urls: false # the pages also open from a disk
+strict: true
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+hooks: [tests/docs/site_hooks.py]
+watch: [README.md, CHANGELOG.md, CONTRIBUTING.md, SECURITY.md]
+exclude_docs: |
+  /requirements.txt
+  __pycache__/
+# reference/known-bugs.md lists these, with their statuses.
+not_in_nav: /found/
+
+theme:
+  name: material
+  font: false
+  features: [content.code.copy, navigation.footer]
+  palette:
+    - { media: "(prefers-color-scheme: light)", scheme: default }
+    - { media: "(prefers-color-scheme: dark)", scheme: slate }
+
+markdown_extensions:
+  - toc:
+      permalink: true
+      slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } } # GitHub's anchors
+  - pymdownx.superfences:
+      custom_fences:
+        - name: mermaid
+          class: mermaid
+          format: !!python/name:pymdownx.superfences.fence_code_format
+
+nav:
+  - Home: index.md
+  - Tutorials:
+      - tutorials/first-run.md
+      - tutorials/compose.md
+      - tutorials/adapter.md
+      - tutorials/simulation.md
+      - tutorials/raft.md
+      - tutorials/challenges.md
+  - How to:
+      - how-to/choose.md
+      - how-to/hunt.md
+      - how-to/shrink.md
+      - how-to/docker.md
+      - how-to/ssh.md
+      - how-to/pytest.md
+      - how-to/nightly.md
+      - how-to/model.md
+      - how-to/extend.md
+      - how-to/troubleshooting.md
+  - Running:
+      - reference/cli.md
+      - reference/api.md
+      - reference/systems.md
+      - reference/system-file.md
+      - reference/client-protocol.md
+      - reference/workloads.md
+      - reference/faults.md
+      - reference/disks.md
+      - reference/clocks.md
+      - reference/simulator.md
+  - Checking:
+      - reference/results.md
+      - reference/checkers.md
+      - reference/transactions.md
+      - reference/data-types.md
+      - reference/histories.md
+  - Evidence:
+      - validation.md
+      - performance.md
+      - reference/known-bugs.md
+  - proconsul:
+      - proconsul/configuration.md
+      - proconsul/operations.md
+      - proconsul/services.md
+      - proconsul/datacenters.md
+      - proconsul/security.md
+      - proconsul/consul.md
+  - Project:
+      - glossary.md
+      - limits.md
+      - security.md
+      - security-policy.md
+      - compatibility.md
+      - architecture.md
+      - contributing.md
+      - changelog.md
