@@ -97,6 +97,7 @@ class CrashPointNemesis:
             cluster = environment.cluster
             if plan.get("heirless") and node != plan.get("leader"):
                 for one in await _find_possible_record_holders(environment, plan):
+                    self._restarts[task] = True
                     await cluster.kill(one)
             if cluster.is_process_running(node) or node in environment.taken:
                 return
@@ -124,15 +125,20 @@ class CrashPointNemesis:
         Return the fields for the history: the restarted nodes (`nodes`), and those that reached a crash point
         (`fell`). Raises InjectionError if an earlier restart failed.
         """
-        for task, starting in list(self._restarts.items()):
-            if starting:  # a cancelled start would obstruct the next one
-                await asyncio.wait([task])
-            else:
-                task.cancel()
-        if self._failed is not None:
-            raise InjectionError(f"a node did not restart after its crash point: {self._failed}")
-        for node in environment.cluster.nodes:
-            await environment.cluster.clear_crash_points(node)
+        while True:
+            for task in list(self._restarts):
+                # A cancelled start would obstruct the next one, and a cancelled kill could follow the heal.
+                if self._restarts.get(task):
+                    await asyncio.wait([task])
+                else:
+                    self._restarts.pop(task, None)
+                    task.cancel()
+            if self._failed is not None:
+                raise InjectionError(f"a node did not restart after its crash point: {self._failed}")
+            for node in environment.cluster.nodes:
+                await environment.cluster.clear_crash_points(node)
+            if not self._restarts:  # a crash point may have triggered meanwhile
+                break
         fell, self._crashed = self._crashed, set()
         started = await restart_nodes(environment)
         return {

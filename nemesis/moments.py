@@ -195,9 +195,9 @@ class EventTriggeredNemesis:
         environment = targets.pin_datacenter(environment)
         logged, self._logged = self._logged, None
         try:
-            async with asyncio.timeout(MOMENT_TIMEOUT_SECONDS):
+            async with asyncio.timeout(MOMENT_TIMEOUT_SECONDS) as limit:
                 if self._moment == ELECTION:
-                    await _cause_election(environment, note)
+                    await _cause_election(environment, note, limit)
                 else:
                     logged = logged or await _LogFollower(environment.cluster).await_line(
                         self._awaited_log_text
@@ -235,7 +235,7 @@ class EventTriggeredNemesis:
         return {"awaited": self._moment, "node": self._logged}
 
 
-async def _cause_election(environment: Environment, note: dict[str, Any]) -> None:
+async def _cause_election(environment: Environment, note: dict[str, Any], limit: asyncio.Timeout) -> None:
     """Depose the leader, and return as soon as another node leads.
 
     The details are stored in `note["deposed"]`, so that a replay can repeat the election.
@@ -255,7 +255,7 @@ async def _cause_election(environment: Environment, note: dict[str, Any]) -> Non
         note["deposed"] = {"leader": before, "heir": heir, "after": round(loop.time() - began, 9)}
         no_fault = {"nodes": [], "moment": ELECTION, "waited": note["deposed"]["after"], **note}
         environment.plans.append((began, KILL.start_operation_name, no_fault))
-        await _depose_leader(environment, before, heir)
+        await _depose_leader(environment, before, heir, limit)
     while True:
         if await targets.fetch_current_leader(environment) not in (None, before):
             return
@@ -267,17 +267,21 @@ async def _replay_election(environment: Environment, recorded: Mapping[str, Any]
     loop = asyncio.get_running_loop()
     deposed, due = recorded["deposed"], loop.time() + recorded["waited"]
     with suppress(TimeoutError):
-        async with asyncio.timeout(MOMENT_TIMEOUT_SECONDS):
+        async with asyncio.timeout(MOMENT_TIMEOUT_SECONDS) as limit:
             await asyncio.sleep(deposed["after"])
             await await_idle()
-            await _depose_leader(environment, deposed["leader"], deposed["heir"])
+            await _depose_leader(environment, deposed["leader"], deposed["heir"], limit)
     await asyncio.sleep(due - loop.time())
     await await_idle()
 
 
-async def _depose_leader(environment: Environment, leader: str, successor: str | None) -> None:
-    """Cause an election: hand the leadership to `successor` if possible, or else kill and restart
-    `leader`."""
+async def _depose_leader(
+    environment: Environment, leader: str, successor: str | None, limit: asyncio.Timeout
+) -> None:
+    """Cause an election: hand the leadership to `successor` if possible, or else kill and restart `leader`.
+
+    `limit` is the caller's timeout. It stands still from the kill to the end of the restart.
+    """
     system, cluster = environment.system, environment.cluster
     if isinstance(system, Reconfigurable) and successor is not None:
         try:
@@ -287,13 +291,20 @@ async def _depose_leader(environment: Environment, leader: str, successor: str |
                 return
         except (Refused, Indeterminate, OSError):
             pass  # the leader is unreachable, or cannot reach its successor
-    await cluster.kill(leader)
+    if limit.expired():  # the adapter has swallowed the cancellation
+        raise TimeoutError
+    loop = asyncio.get_running_loop()
+    deadline, began = limit.when(), loop.time()
+    assert deadline is not None
+    limit.reschedule(None)
     try:
+        await cluster.kill(leader)
         await environment.start(leader)
-    except SetupError as error:
+    except (SetupError, TimeoutError) as error:
         raise InjectionError(
             f"{leader} was killed to cause an election, and did not restart: {error}"
         ) from error
+    limit.reschedule(deadline + (loop.time() - began))
 
 
 class _LogFollower:
