@@ -18,7 +18,7 @@ from splitbrain.nemesis.schedule import (
     schedule_faults,
     schedule_faults_on_new_leaders,
 )
-from splitbrain.nemesis.sequences import POSITION, is_fault_sequence_selected, schedule_fault_sequence
+from splitbrain.nemesis.sequences import is_fault_sequence_selected, schedule_fault_sequence
 
 SUCCESSION = "succession"
 
@@ -125,7 +125,7 @@ async def _draw_grudge(
             sides = grudges.split_one(nodes, node)
         case "one":
             sides = grudges.split_one(nodes, targets.choose_node_preferring_running(environment))
-        case str() if target.startswith(POSITION):
+        case str() if targets.is_numbered_server_target(environment, target):
             sides = grudges.split_one(nodes, targets.resolve_numbered_server_target(environment, target))
         case "halves":
             sides = grudges.bisect(nodes)

@@ -26,7 +26,8 @@ STRAGGLER = "straggler"
 """A schedule that is useful only beside another fault, so it is not drawn among `SEQUENCES`."""
 
 POSITION = "node-"
-"""The prefix of a target that gives a node's position among the servers, counted from 1."""
+"""The prefix of a target that gives a node's position among the servers, counted from 1. A node's own name
+takes precedence, so `node-#2` means the same, and cannot be a name."""
 SUCCESSOR = "successor"
 """A target of `pause`: the present leader, in addition to the paused nodes."""
 LATEST = "latest"
@@ -89,7 +90,8 @@ class _FaultSequencePlanner:
     def __init__(self, kind: str, nodes: int, timing: FaultTiming, random: Random) -> None:
         self._kind = kind
         self._random = random
-        self._positions = [f"{POSITION}{number}" for number in range(1, nodes + 1)]
+        prefix = POSITION + "#" * any(name.startswith(POSITION) for name in timing.nodes)
+        self._positions = [f"{prefix}{number}" for number in range(1, nodes + 1)]
         interval = timing.interval or 2 * (timing.duration or timing.fault_seconds) or timing.period
         self._duration = timing.duration or interval / 2
         self._quiet = interval - self._duration

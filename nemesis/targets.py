@@ -11,6 +11,7 @@ If there is no leader, or the target's nodes are dead, another node is hit, and 
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -88,6 +89,11 @@ def choose_node_preferring_running(environment: Environment) -> str:
     return node if node in running or not running else random.choice(running)
 
 
+def is_numbered_server_target(environment: Environment, target: str) -> bool:
+    """Return whether the target is a position, such as `node-2`, and not the name of a node."""
+    return target not in environment.cluster.nodes and re.fullmatch(rf"{POSITION}#?\d+", target) is not None
+
+
 def resolve_numbered_server_target(environment: Environment, target: str) -> str:
     """Return the server for a target of the form `node-N`. For example, `node-2` is the second server.
 
@@ -95,7 +101,10 @@ def resolve_numbered_server_target(environment: Environment, target: str) -> str
     (`environment.one`), return that node instead.
     """
     possible = list_target_servers(environment)
-    return environment.one or possible[(int(target.removeprefix(POSITION)) - 1) % len(possible)]
+    return (
+        environment.one
+        or possible[(int(target.removeprefix(POSITION).removeprefix("#")) - 1) % len(possible)]
+    )
 
 
 def choose_datacenter_nodes(environment: Environment) -> Sequence[str]:
@@ -197,7 +206,7 @@ async def choose_nodes(
         chosen = [node]
     elif target == "one":
         chosen = [environment.one or random.choice(cluster.nodes)]
-    elif str(target).startswith(POSITION):
+    elif is_numbered_server_target(environment, str(target)):
         chosen = [resolve_numbered_server_target(environment, target)]
     elif target == "minority":
         chosen = random.sample(possible, len(possible) - compute_majority_size(len(possible)))
