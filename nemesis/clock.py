@@ -4,11 +4,16 @@ In the simulator, a node's wall clock jumps and its monotonic clock runs fast or
 fault is a jump, a drift, or a strobe (rapid jumps back and forth). The offset is measured once a second from
 outside, in an operation called `check-offsets` as in Jepsen.
 
-`clock:constant` sets all clocks apart for the main phase, as in a cluster without time synchronization.
+`clock:constant` sets all clocks apart until the run ends, as in a cluster without time synchronization. Its
+start records `"constant": true`, and no stop undoes it, because that would be a jump back.
+
+The heal of any other clock that is ahead is such a jump. On real nodes the stop records it as `set_back`, in
+seconds by node, so that the system is not blamed for waiting it out (`harness.run.aftermath`).
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict
@@ -20,6 +25,7 @@ from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, FaultChartStyle, Package
 from splitbrain.harness.worlds import NO_SKEW, InjectionError, Skew
+from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import CONSTANT, FaultTiming, UnknownTarget, schedule_faults
 
@@ -48,37 +54,59 @@ class ClockNemesis:
     """The nemesis for clock faults. Each run needs its own instance.
 
     `start-clock` skews the target's clocks. Its value is a target, or [target, one of `KINDS`]. `stop-clock`
-    resets all clocks. `check-offsets` measures every clock that was skewed during the run.
+    undoes all skews but the constant ones. `check-offsets` measures every clock that was ever skewed.
     """
 
     fs = frozenset({"start-clock", "stop-clock", CHECK_OFFSETS})
 
     def __init__(self) -> None:
         self._skewed: set[str] = set()
+        self._constant: dict[str, Skew] = {}
+        self._active: dict[str, tuple[Skew, float]] = {}
+        """The skews that the next stop undoes, each with the event loop's time at which it began."""
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
         if operation.f == CHECK_OFFSETS:
             return {"offsets": await self._measure_clock_offsets(environment)}
         if operation.f == "stop-clock":
-            for node in cluster.nodes:
-                await cluster.set_clock(node, NO_SKEW)
-            return {}
+            return await self._heal_clocks(environment)
         note: dict[str, Any] = {}
         if isinstance(operation.value, Mapping):
             skews = {node: Skew(**clock) for node, clock in operation.value["clocks"].items()}
+            note = {CONSTANT: True} if operation.value.get(CONSTANT) else {}
         elif operation.value == CONSTANT:
             # No clock is behind, because a program that waits until a time of day would then spin.
             order = environment.random.sample(cluster.nodes, max(1, len(cluster.nodes) - 1))
             skews = {node: Skew(rank * SPACING_SECONDS) for rank, node in enumerate(order, 1)}
+            note = {CONSTANT: True}
         else:
             target, kind = (operation.value, None) if isinstance(operation.value, str) else operation.value
             nodes, note = await targets.choose_nodes(environment, target)
             skews = {node: _draw_skew(environment.random, kind, cluster.capabilities) for node in nodes}
         self._skewed.update(skews)
         for node, skew in skews.items():
+            if CONSTANT in note:
+                self._constant[node] = skew
+            else:
+                self._active[node] = skew, asyncio.get_running_loop().time()
             await cluster.set_clock(node, skew)
         return {"clocks": {node: _convert_skew_to_dict(skew) for node, skew in skews.items()}, **note}
+
+    async def _heal_clocks(self, environment: Environment) -> dict[str, Any]:
+        cluster, loop = environment.cluster, asyncio.get_running_loop()
+        set_back = {}
+        for node in cluster.nodes:
+            if node in self._constant and node not in self._active:
+                continue
+            healed = self._constant.get(node, NO_SKEW)
+            await cluster.set_clock(node, healed)
+            skew, since = self._active.pop(node, (NO_SKEW, 0.0))
+            ahead = skew.offset + max(0.0, skew.strobe) + skew.drift * (loop.time() - since) - healed.offset
+            if ahead > 0:
+                set_back[node] = round(ahead, 3)
+        # Simulated programs have only monotonic timers.
+        return {"set_back": set_back} if set_back and not isinstance(loop, VirtualTimeLoop) else {}
 
     async def _measure_clock_offsets(self, environment: Environment) -> dict[str, float]:
         """Return the offset in seconds of each clock that was skewed, except on dead and paused nodes."""

@@ -73,7 +73,11 @@ class Disturbances:
                 stops = (Call(*pair) for pair in operations[number:] if pair[0].f == kind.stop_operation_name)
                 end = inf if kind.safety_only else next((get_span(stop).end for stop in stops), inf)
                 self.faults.append(Disturbance(Span(own.begin, end), kind, value))
-        self.clock_faults = [one.span for one in self.faults if one.kind is kinds.CLOCK]
+        self.clock_faults = [
+            Span(one.span.begin, inf) if one.value.get("constant") else one.span
+            for one in self.faults
+            if one.kind is kinds.CLOCK
+        ]
 
     def find_settling_time(self, before: float) -> float:
         """Return when the cluster has recovered from its start and the faults that began by `before`."""

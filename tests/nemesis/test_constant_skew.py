@@ -17,7 +17,7 @@ from tests.nemesis.probe_system import ProbeSystem
 NODES = ("n1", "n2", "n3")
 
 
-def test_clocks_stay_a_minute_apart_across_restarts_until_the_heal(tmp_path):
+def test_clocks_stay_a_minute_apart_across_restarts_and_heals(tmp_path):
     if why := Netns().find_setup_problem():
         pytest.skip(why)
 
@@ -32,13 +32,20 @@ def test_clocks_stay_a_minute_apart_across_restarts_until_the_heal(tmp_path):
             probes, nemesis = ProbeClient(cluster), ClockNemesis()
             await asyncio.gather(*map(probes.start, NODES))
             environment = Environment(cluster, ProbeSystem(), Options(NODES, servers=3), Random(1))
-            await nemesis.invoke(environment, Operation("start-clock", "constant"))
+            recorded = await nemesis.invoke(environment, Operation("start-clock", "constant"))
             assert await read_minutes_ahead(probes) == [0, 1, 2]
             await asyncio.gather(*map(cluster.kill, NODES))
             await asyncio.gather(*map(probes.start, NODES))
             assert await read_minutes_ahead(probes) == [0, 1, 2]
-            await nemesis.invoke(environment, Operation("stop-clock"))
-            assert await read_minutes_ahead(probes) == [0, 0, 0]
+            assert await nemesis.invoke(environment, Operation("stop-clock")) == {}
+            assert await read_minutes_ahead(probes) == [0, 1, 2]
+            # A replay keeps them too, unless an earlier release recorded it.
+            for value, minutes in ((recorded, [0, 1, 2]), ({"clocks": recorded["clocks"]}, [0, 0, 0])):
+                nemesis = ClockNemesis()
+                assert await nemesis.invoke(environment, Operation("start-clock", value)) == value
+                stop = await nemesis.invoke(environment, Operation("stop-clock"))
+                assert await read_minutes_ahead(probes) == minutes
+            assert sorted(stop["set_back"].values()) == [60, 120]
         finally:
             await cluster.close()
 
