@@ -20,6 +20,7 @@ Each message is one JSON object in one SEQPACKET datagram:
     {"op": "kill", "id": 7}           SIGKILL to that process and its process group
     {"op": "kill"}                    SIGKILL to all
     {"op": "pause"} {"op": "resume"}  SIGSTOP and SIGCONT to all
+    {"op": "halt"}                    pause all, or send SIGKILL if one does not stop soon; "kill" must follow
     {"op": "starve", "scarcity": {...}}    apply resource limits (fields of `worlds.ResourceLimits`)
     {"op": "clock", "skew": {...}}    skew the wall clock (fields of `worlds.Skew`)
     {"op": "speed", "speed": {...}}   run all future processes faster (fields of `skew.ClusterTimeScale`)
@@ -75,6 +76,8 @@ MESSAGE_BYTES_MAX = 1 << 20
 
 STOP_TIMEOUT_SECONDS = 5.0
 """How long to wait for all threads of a node to stop or continue. It normally takes milliseconds."""
+
+_HALT_SECONDS = 0.5
 
 _Result = TypeVar("_Result")
 
@@ -207,7 +210,7 @@ class _InitProcess:
 
     def handle_request(self, request: dict[str, Any], fds: list[int]) -> object:
         """Execute a request, and return its result, if it has one."""
-        if self._syscalls is not None and request["op"] in ("pause", "clock"):
+        if self._syscalls is not None and request["op"] in ("pause", "halt", "clock"):
             with self._syscalls.suspend_holds():
                 return self._execute_request(request, fds)
         return self._execute_request(request, fds)
@@ -231,14 +234,12 @@ class _InitProcess:
             case "kill":
                 self._kill_all_processes()
             case "pause":
-                self._limiter.paused = True
-                self._signal_all_processes(signal.SIGSTOP)
-                # State D is an uninterruptible wait (a slow disk, or vfork waiting for a stopped child). With
-                # the signal pending, such a thread stops before it returns to user space.
-                self._await_thread_states("stopped", lambda state: state in "TtZXD")
+                self._pause_all_processes(STOP_TIMEOUT_SECONDS)
+            case "halt":
+                self._halt_all_processes()
             case "resume":
                 self._signal_all_processes(signal.SIGCONT)
-                self._await_thread_states("running", lambda state: state not in "T")
+                self._await_thread_states("running", lambda state: state not in "T", STOP_TIMEOUT_SECONDS)
                 self._limiter.paused = False
             case "starve":
                 with self._suspend_opens():  # an open in progress relies on the old limit
@@ -288,6 +289,22 @@ class _InitProcess:
             case op:
                 raise RequestRejected(f"unknown request {op!r}")
         return None
+
+    def _pause_all_processes(self, seconds: float) -> None:
+        self._limiter.paused = True
+        self._signal_all_processes(signal.SIGSTOP)
+        # State D is an uninterruptible wait (a slow disk, or vfork waiting for a stopped child). With the
+        # signal pending, such a thread stops before it returns to user space.
+        self._await_thread_states("stopped", lambda state: state in "TtZXD", seconds)
+
+    def _halt_all_processes(self) -> None:
+        try:
+            self._pause_all_processes(_HALT_SECONDS)
+        except RequestRejected:
+            # One thread receives SIGSTOP for its whole process, and may be unable to act on it. The exits are
+            # not awaited, because a thread may be waiting for the disk, which the caller aborts next.
+            self._expected_exits.update(self._ids)
+            self._signal_all_processes(signal.SIGKILL)
 
     def _spawn_process(self, request: dict[str, Any], fds: list[int]) -> None:
         if request["alone"]:
@@ -368,18 +385,20 @@ class _InitProcess:
             is_paused = int(thread.partition(" ")[0]) in self._fast_clock.paused_threads
             yield process, thread, "T" if is_paused else "R" if state == "t" else state
 
-    def _await_thread_states(self, what: str, done: Callable[[str], bool]) -> None:
+    def _await_thread_states(self, what: str, done: Callable[[str], bool], seconds: float) -> None:
         """Wait until the predicate `done` is true for the state of every thread on the node.
 
         The init's own threads are ignored. A state is a letter from proc(5), such as "T" for stopped. Raises
         RequestRejected on a timeout. `what` names the awaited state in that error's message.
         """
-        deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
+        deadline = time.monotonic() + seconds
         while waiting := [(name, state) for _, name, state in self._list_thread_states() if not done(state)]:
             if time.monotonic() > deadline:
                 names = ", ".join(f"{thread} (state {state})" for thread, state in waiting)
-                raise RequestRejected(f"not {what} after {STOP_TIMEOUT_SECONDS:g} s: {names}")
+                raise RequestRejected(f"not {what} after {seconds:g} s: {names}")
             time.sleep(0.0002)
+            if self._clock is not None:
+                self.reap_children()  # a traced thread may have the signal for its whole process
 
     def _set_clock_speed(self, speed: ClusterTimeScale) -> None:
         from splitbrain.harness.worlds.clocks import faster  # imported late: few nodes need it

@@ -3,7 +3,7 @@
 It adds requests to those of `node.init`. A power cut consists of these, in this order:
 
     {"op": "unplug"}    disconnect the node from the network
-    {"op": "pause"}     (`node.init`) stop the processes, so that they do not notice the next step
+    {"op": "halt"}      (`node.init`) stop the processes, so that they do not notice the next step
     {"op": "abort"}     abort disk operations that are in progress
     {"op": "kill"}      (`node.init`)
     {"op": "lose"}      discard or tear unsynced writes
@@ -31,7 +31,7 @@ from typing import Any
 from splitbrain.harness.worlds.disk.mount import Disk
 from splitbrain.harness.worlds.node.init import RequestRejected
 
-POWER_CUT_STEPS = ("unplug", "pause", "abort", "kill", "lose")
+POWER_CUT_STEPS = ("unplug", "halt", "abort", "kill", "lose")
 
 _INTERFACE = b"eth0"
 _GET_FLAGS, _SET_FLAGS, _UP = 0x8913, 0x8914, 0x1
