@@ -12,6 +12,9 @@ Rules
 3. If the init's attempt fails, the thread makes the call itself, and gets the kernel's own error.
 4. The init must not serve the directory through FUSE. If it were killed while it waited for its own response,
    it would never exit.
+5. Installing the descriptor and responding are two steps. After the first, only SIGKILL ends the thread's
+   wait. With SECCOMP_ADDFD_FLAG_SEND, a kernel without commit cce436aafc2a could restart the call after the
+   init has created the file, and an exclusive create would fail.
 """
 
 from __future__ import annotations

@@ -20,6 +20,8 @@ _EMPTY_NOTIFICATION = bytes(_NOTIFICATION.size)
 _ID, _CALL_SITE = slice(0, 8), slice(8, 36)
 _PROCEED_AFTER_ID = _RESPONSE.pack(0, 0, 0, _CONTINUE)[_ID.stop :]
 
+_ADD_DESCRIPTOR, _SET_NUMBER, _IMPOSSIBLE_NUMBER = 0x40182103, 1, 2**31 - 1
+
 _BLOCKING_RECEIVE_KERNEL = (6, 11)
 """Before this version of Linux, a receive blocks forever once the filter's last process has exited."""
 
@@ -101,7 +103,22 @@ class Listener:
 
     def respond(self, call: Notification, error: int = 0, result: int | None = None) -> None:
         """Make `call` fail with the errno `error`, or return `result`, or else proceed."""
+        if error:
+            self._make_wait_uninterruptible(call)
         self._send(_RESPONSE.pack(call.id, result or 0, -error, _CONTINUE * (not error and result is None)))
+
+    def _make_wait_uninterruptible(self, call: Notification) -> None:
+        """Keep a signal from discarding the response to `call`, as it could before Linux's cce436aafc2a.
+
+        The caller's first wait is interruptible, and only a later one is not. A request to install a
+        descriptor wakes it, and makes it wait again. This one fails with EBADF, and has no other effect.
+        """
+        request = struct.pack("QIIII", call.id, _SET_NUMBER, self.fd, _IMPOSSIBLE_NUMBER, 0)
+        with suppress(OSError):
+            while True:
+                with suppress(InterruptedError):
+                    fcntl.ioctl(self.fd, _ADD_DESCRIPTOR, request)
+                    return
 
     def _send(self, response: bytes) -> None:
         while True:

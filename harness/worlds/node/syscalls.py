@@ -12,7 +12,8 @@ Looking up a file costs more than the trap itself. The result is cached for high
 init sees. Calls of the armed fault's kind bypass the cache, so it affects only the counts.
 
 Until the init has received a call, which takes microseconds, a signal whose handler lacks SA_RESTART makes
-the call fail with EINTR. After that, only SIGKILL ends the wait.
+the call fail with EINTR. After that, only SIGKILL ends the wait. Before kernel commit cce436aafc2a (6.18), a
+signal may also discard a response that lets the call proceed. The call is then restarted, and counted twice.
 """
 
 from __future__ import annotations
