@@ -25,6 +25,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.timeline import is_fault_start
 from splitbrain.harness.generator import Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import GeneratorWrapper
@@ -40,6 +41,9 @@ SEVERAL_DATACENTERS = "datacenters"
 
 BETWEEN = frozenset({"datacenter", "datacenter-one-way", "between"})
 """The targets that need several datacenters."""
+
+_NOT_ISOLATING = ("majorities-ring", "bridge", "one-way", "datacenter-one-way", "succession", "all")
+"""The targets under which no running node need find another one unreachable for the whole fault."""
 
 LEAD_IN = 2.0
 """Seconds before the first fault, if the run is not too short for it."""
@@ -213,6 +217,8 @@ def schedule_faults(
     brief = min(period, timing.period) if timing.long_fault_seconds else period
     schedule: list[Operation] = []
     drawn = _draw_targets(targets, len(turns), random, always)
+    if timing.long_fault_seconds and not timing.duration and get_fault_kind(name).isolates_nodes:
+        _isolate_node_in_long_turn(drawn, targets, always)
     for own, (turn, target) in enumerate(zip(turns, drawn, strict=True)):
         latest_stop = lead_in + (turn + _LATEST_STOP) * period
         if timing.duration:
@@ -226,6 +232,21 @@ def schedule_faults(
         schedule.append(Operation(f"start-{name}", target, time=nanoseconds(start)))
         schedule.append(Operation(f"stop-{name}", time=nanoseconds(stop)))
     return schedule
+
+
+def _isolate_node_in_long_turn(drawn: list[Any], targets: Sequence[Any], always: Any) -> None:
+    """Change `drawn` so that a long fault tests failure detection, if `targets` allow that.
+
+    The long turns are the last but one, and every second one before it.
+    """
+    isolating = [target for target in targets if target not in _NOT_ISOLATING]
+    if len(drawn) < 2 or not isolating or any(target in isolating for target in drawn[-2::-2]):
+        return
+    turn = next((turn for turn, target in enumerate(drawn) if target in isolating), None)
+    if turn is None:
+        turn = drawn.index(always) if always in drawn else -2
+        drawn[turn] = isolating[0]
+    drawn[-2], drawn[turn] = drawn[turn], drawn[-2]
 
 
 def select_targets(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any]:
