@@ -8,6 +8,7 @@ from splitbrain import History, Op
 from splitbrain.checkers.assertions import Assertions
 from splitbrain.harness.run.assertions import collect_assertions
 from splitbrain.harness.store import read_results
+from splitbrain.harness.worlds.node.assertion_files import POSSIBLE_LOSS
 from tests.support.commands import PYTEST, ROOT, SPLITBRAIN, run
 
 TEST = """
@@ -97,3 +98,46 @@ def test_each_kind_of_assertion_has_its_meaning(contents, valid, never_held):
 
 def test_a_run_that_ended_early_is_unknown():
     assert Assertions().check(History([])).valid == "unknown"
+
+
+def test_a_failure_without_a_line_feed_counts():
+    assert check(HELD, line("always", False).strip()).valid == "invalid"
+    assert check(HELD, line("always", False)[:-5]).valid == "unknown"
+
+
+def test_a_possible_loss_prevents_a_pass_and_hides_no_failure():
+    assert check(HELD, POSSIBLE_LOSS.decode()).valid == "unknown"
+    assert check(line("always", False), POSSIBLE_LOSS.decode()).valid == "invalid"
+
+
+NODE = f"""
+printf %s '{line("always", False, message="script").strip()}' >> "$ANTITHESIS_OUTPUT_DIR/sdk.jsonl"
+: > "$ANTITHESIS_SDK_LOCAL_OUTPUT"
+exec {sys.executable} {ROOT}/tests/support/asserting_node.py
+"""
+CLIENT = """
+import json, sys
+from antithesis.assertions import always
+
+always(False, "client", {})
+print('{"functions": ["read", "write"]}', flush=True)
+data = {}
+for request in map(json.loads, sys.stdin):
+    if request["f"] == "write":
+        data[request["key"]] = request["value"]
+    print(json.dumps({"id": request["id"], "type": "ok", "value": data.get(request.get("key"))}), flush=True)
+"""
+
+
+def test_failures_of_scripts_and_of_the_client_program_are_reported(tmp_path):
+    (tmp_path / "node.sh").write_text(NODE)
+    (tmp_path / "client.py").write_text(CLIENT)
+    (tmp_path / "node.toml").write_text(
+        f'command = "sh node.sh"\nclient = "{sys.executable} client.py"\n'
+        'nodes = 1\nport = 8080\npromises = ["register"]\nassertions = true'
+    )
+    done = run([*SPLITBRAIN, "test", "--system=node.toml", "--time-limit=0.5"], tmp_path)
+    assert done.returncode == 1, done.stdout
+    verdicts = {one.checker: one for one in read_results(tmp_path / "store/latest").verdicts}
+    found = {one.details["kind"]: one.details["nodes"] for one in verdicts["assertions"].evidence}
+    assert found == {"script": ["n1"], "client": ["the client"]}
