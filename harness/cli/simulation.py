@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
+from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR, print_error
 from splitbrain.harness.cli._trust import Command, add_trust_option
 from splitbrain.harness.options import (
     SIMULATED_WORLD,
@@ -133,7 +133,10 @@ def add_simulation_commands(commands: Any) -> None:
     of_real = shrink.add_argument_group("only for real processes")
     of_real.add_argument("--budget", metavar="TIME", help="how long to search (default: 10min)")
     of_real.add_argument(
-        "--jobs", type=parse_count, metavar="N", help="trials at a time (default: two per core)"
+        "--jobs",
+        type=parse_count,
+        metavar="N",
+        help="trials at a time (default: as many as the load allows, up to two per core)",
     )
     of_real.add_argument(
         "--symptom",
@@ -433,7 +436,10 @@ def _run_shrink(options: argparse.Namespace) -> int:
     try:
         is_seed = options.scenario.isdecimal()
         if not is_seed and (given := [*options.given, *list_non_default_arguments(options, "shrink")]):
-            raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
+            for word in dict.fromkeys(given):
+                print_error(
+                    f"warning: ignoring {word}: it applies only to a seed; to change a scenario, edit {path}"
+                )
         source = None if is_seed or options.operations else scripts.find_script_search_input(path)
         if source is None:
             for name in ("budget", "jobs", "symptom"):

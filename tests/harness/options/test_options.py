@@ -183,9 +183,11 @@ def test_the_simulator_refuses_an_option_that_cannot_apply(command, words, capsy
 
 
 @pytest.mark.parametrize("word", ["--nodes=3", "--nemesis=swarm", "--setting=a=1"])
-def test_shrinking_a_file_refuses_the_options_of_a_seed(word, capsys) -> None:
-    assert main(["shrink", "scenario.json", word]) == 64
-    assert f"{word}: it applies only to a seed" in capsys.readouterr().err
+def test_shrinking_a_file_warns_of_the_options_of_a_seed(word, capsys) -> None:
+    main(["shrink", "missing.json", word])
+    warning, error = capsys.readouterr().err.splitlines()
+    assert f"warning: ignoring {word}: it applies only to a seed" in warning
+    assert "missing.json" in error
 
 
 @pytest.mark.parametrize(

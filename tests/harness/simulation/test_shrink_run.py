@@ -131,7 +131,6 @@ def test_the_generated_test_fails_with_the_bug(tmp_path: Path) -> None:
         ("--symptom=crash", f"has only: {LOST}"),
         ("--budget=soon", "--budget: must be a time"),
         ("--out=nowhere/small.json", "there is no directory nowhere"),
-        ("--nodes=3", "applies only to a seed"),
     ],
 )
 def test_a_wrong_option_is_refused_before_the_search(
