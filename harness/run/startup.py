@@ -15,6 +15,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.systems import MayRejectReadinessProbes, Options, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.declared import get_ports
 from splitbrain.harness.systems.described import round_trip
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Environment, Package, Test
@@ -73,7 +74,7 @@ async def _inject_startup_faults(test: Test, faults: Package, cluster: Cluster) 
 async def _await_client_ports(system: System, cluster: ClusterOfContainers, options: Options) -> None:
     """Wait until every container listens on the system's port. Raises SetupError, which says where it
     does."""
-    for port in getattr(system, "ports", ())[:1]:
+    for port in get_ports(system)[:1]:
         waits = (cluster.await_port(node, port, READY_TIMEOUT) for node in options.nodes)
         for why in filter(None, await asyncio.gather(*waits)):
             remedy = (

@@ -46,6 +46,10 @@ WAN_LATENCIES_MS = (5.0, 20.0, 40.0)
 def list_topologies(system: str) -> list[Topology]:
     """Return the shapes that sweeps try: the adapter's `topologies`, as (datacenters, servers, clients)."""
     declared = getattr(registry.create_system(system), "topologies", _BUILT_IN.get(system, ()))
+    if not isinstance(declared, list | tuple | set | frozenset) or any(
+        isinstance(one, str) for one in declared
+    ):
+        return []  # an older adapter's own data
     try:
         return msgspec.convert(declared, list[Topology])
     except msgspec.ValidationError as error:

@@ -10,6 +10,7 @@ from random import Random
 import msgspec
 
 from splitbrain.harness.systems import System
+from splitbrain.harness.systems.declared import get_choices
 
 _NAME = re.compile(r"[A-Za-z][\w.-]{0,99}", re.ASCII)
 _WORD = re.compile(r"\w[\w-]{0,99}", re.ASCII)
@@ -32,7 +33,7 @@ def is_harmless_setting(system: System, name: str, value: str) -> bool:
       allowed.
     """
     drawn = getattr(getattr(system, "search_space", None), "settings", ())
-    if value in getattr(system, "choices", {}).get(name, ()) or any(
+    if value in get_choices(system, name) or any(
         name in (one.name, *one.aliases) and value in one.values for one in drawn
     ):
         return True
