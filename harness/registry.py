@@ -48,7 +48,10 @@ SYSTEMS: Mapping[str, str] = {
     "memory": "splitbrain.harness.systems.memory:Memory",
 }
 
-_OPTIONAL = frozenset({"packages"})
+DEFAULT_NODES: Mapping[str, int] = {"redis-cluster": 6}
+"""The default of `--nodes` for the built-in systems that cannot run with the general one."""
+
+_OPTIONAL = frozenset({"list_requirements", "packages"})
 """Members that a class written for an earlier release lacks, if it does not inherit from the protocol."""
 
 _also_searched: Sequence[Path] = ()

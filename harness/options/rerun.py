@@ -35,18 +35,19 @@ def build_rerun_command(spec: Spec, prefix: Sequence[str] | None = None) -> list
 def spec_to_arguments(spec: Spec) -> list[str]:
     """Return the command-line options that reproduce the run: `--workload`, `--nemesis`, and all non-default
     values."""
-    from splitbrain.harness.assembly import find_workload
+    from splitbrain.harness.assembly import find_default_time_limit, find_workload
+    from splitbrain.harness.registry import DEFAULT_NODES
     from splitbrain.harness.systems.described import is_system_file
 
     nodes, defaults = len(spec.nodes) // spec.datacenters, find_workload(spec.workload)
     # With --hosts or --containers, the default is one node for each of them.
     placed = any(getattr(spec, option.field) for option in TABLE if option.world and option.field)
-    placed |= is_system_file(spec.system)
+    placed |= is_system_file(spec.system) or spec.system in DEFAULT_NODES
     implied = {
         "nodes": nodes if spec.compose else None if placed else get_default_node_count(spec.datacenters),
         "servers": get_default_server_count(nodes),
         "rate": defaults.rate,
-        "time_limit": defaults.time_limit,
+        "time_limit": find_default_time_limit(spec),
     }
     found = [f"--workload={spec.workload}", f"--nemesis={spec.nemesis}"]
     for option in TABLE:
