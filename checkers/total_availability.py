@@ -26,7 +26,7 @@ from splitbrain.harness.verdict import Evidence, Verdict
 
 
 class TotalAvailability:
-    """Checks that every operation succeeds. Errors that start with a prefix in `excused` do not count."""
+    """Checks that every operation succeeds. Errors whose code or prefix is in `excused` do not count."""
 
     name = "total-availability"
 
@@ -43,7 +43,7 @@ class TotalAvailability:
         unserved = [
             row
             for row in np.flatnonzero(judged & (operations.outcome != OK)).tolist()
-            if not (history.ops[int(operations.complete[row])].error or "").startswith(self._excused)
+            if not history.ops[int(operations.complete[row])].has_error(self._excused)
         ]
         if not count:
             return Verdict(checker=self.name, valid="unknown", summary=f"No operation ended{scope}.")

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.old_messages import derive_error_code
 from splitbrain.harness.verdict import EXCUSED_BY, Evidence
 
 NEEDS_RUNNING_NODES = ("crash", "crowded")
@@ -33,5 +35,5 @@ def build_lateness_excuse_details(
 
 
 def is_connection_error(error: object) -> bool:
-    """Return whether an operation's error message says that no connection to the node could be made."""
-    return any(part in str(error) for part in ("no client", "nothing listens on port"))
+    """Return whether an old error message means a failed connection. `Op.error_code` replaces this."""
+    return derive_error_code(str(error)) == ErrorCode.NO_CONNECTION

@@ -55,7 +55,7 @@ class MatchesModel:
     steps_max: int = 200_000
     """The limit of the search for one key. It counts steps, so that a verdict is the same on any machine."""
     excused: tuple[str, ...] = ()
-    """The prefixes of errors that are normal without faults, as when a client does not know an ID yet."""
+    """The codes or prefixes of errors that are normal without faults, as when an ID is not known yet."""
 
     @property
     def name(self) -> str:
@@ -129,7 +129,7 @@ class MatchesModel:
             if write := next((f for f in unanswered if not rules[f].read_only), None):
                 summary += f" The error of {write}: {_find_error(events, write)}"
         elif not _has_faults(history) and (broken := _find_broken_rule(events, unanswered, self.excused)):
-            error = _find_error([op for op in events if not _is_excused(op, self.excused)], broken)
+            error = _find_error([op for op in events if not op.has_error(self.excused)], broken)
             summary = f"No call of {broken} got a response, even without faults: {error}"
         else:
             valid = "valid"
@@ -153,12 +153,8 @@ def _find_broken_rule(
     events: Iterable[Op], unanswered: Iterable[str], excused: tuple[str, ...]
 ) -> str | None:
     """Return one of the `unanswered` rules that often failed with an error that is not excused."""
-    ended = Counter(op.f for op in events if op.type != "invoke" and not _is_excused(op, excused))
+    ended = Counter(op.f for op in events if op.type != "invoke" and not op.has_error(excused))
     return next((f for f in unanswered if ended[f] > UNANSWERED_CALLS_MAX), None)
-
-
-def _is_excused(event: Op, excused: tuple[str, ...]) -> bool:
-    return (event.error or "").startswith(excused)
 
 
 def _find_error(events: Sequence[Op], f: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import shlex
 from collections.abc import Callable, Sequence
-from contextlib import closing, nullcontext
+from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from typing import TextIO
 
@@ -138,8 +138,13 @@ def execute_run(
         if record.world == "sim" or (record.world == "netns" and has_anomaly):
             try:
                 _write_scenario(record, test, world, directory, history, phases, results)
-            except OSError:
-                pass  # the store is full, which the results say already
+            except OSError as error:
+                with suppress(OSError):
+                    (directory / "scenario.json").unlink()  # it may be half written
+                terminal.write(
+                    f"warning: cannot write {directory / 'scenario.json'}: {error.strerror or error}. "
+                    "The run cannot be replayed; repeat it with another --store.\n"
+                )
     if not is_trial:
         index.update_or_print_error(directory.parents[1], terminal)
     if not needs_rerun_at_normal_speed(results):

@@ -101,11 +101,9 @@ def _upgrade_legacy_test_record(record: TestRecord, results: Results | None, unt
         if verdicts.get("faults", "valid") == "valid":
             judging.asked = []  # no requested fault was missing
         # A scenario sets `safety_only` itself. The stored outcome shows whether it mattered.
+        agreement = {}
         for safety_only in (judging.safety_only, not judging.safety_only):
-            if decide_outcome(results.verdicts, results.problems, safety_only) == (
-                results.outcome,
-                results.summary,
-            ):
-                judging.safety_only = safety_only
-                break
+            outcome, summary = decide_outcome(results.verdicts, results.problems, safety_only)
+            agreement[safety_only] = outcome == results.outcome, summary == results.summary
+        judging.safety_only = max(agreement, key=agreement.__getitem__)
     return msgspec.structs.replace(record, said=said, judging=judging)

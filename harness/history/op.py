@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.old_messages import derive_error_code
 
 if TYPE_CHECKING:
@@ -67,7 +68,7 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True):
     ModifyIndex, etcd's mod_revision). Every write increases it, and 0 means that the object was never
     written."""
     code: _Code = None
-    """The `ErrorCode` that was recorded with `error`. Decide by `error_code`, which old histories have too."""
+    """The recorded `ErrorCode`. Decide by `error_code`, which old histories have too."""
     status: _Status = None
     """The system's own name for the error, such as an HTTP status."""
 
@@ -77,6 +78,12 @@ class Op(msgspec.Struct, gc=False, omit_defaults=True):
         if isinstance(self.code, str):
             return self.code
         return None if self.error is None else derive_error_code(str(self.error))
+
+    def has_error(self, errors: tuple[str, ...]) -> bool:
+        """Return whether one of `errors` is the code of this event's error, or a prefix of its message."""
+        if self.error_code is not None and self.error_code in (*errors, *map(derive_error_code, errors)):
+            return True
+        return (self.error or "").startswith(tuple(one for one in errors if one not in _CODES))
 
 
 class VersionedValue(NamedTuple):
@@ -98,6 +105,8 @@ INVOKE, OK, FAIL, INFO, OPEN = range(5)
 """The codes in `History.type` and `Operations.outcome`. OPEN means that no completion was recorded."""
 
 TYPE_CODES: dict[str, int] = {"invoke": INVOKE, "ok": OK, "fail": FAIL, "info": INFO}
+
+_CODES = frozenset(code for name, code in vars(ErrorCode).items() if name.isupper())
 
 _encoder = msgspec.json.Encoder()
 _decoder = msgspec.json.Decoder(Op)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import shlex
 
 from splitbrain.harness.store.night import EntryRecord, NightRecord
+from splitbrain.harness.worlds.errors import SLOW_START
 
 IN_A_ROW_MAX = 4
 """Trials that may fail to start one after the other. A single one may have been unlucky."""
-_SLOW_START = "did not become ready within"
 
 
 class HuntAborted(Exception):
@@ -40,7 +40,8 @@ class StartFailureDetector:
             what = f"{ended.system} does not start" if is_systems_fault else "the first trial could not run"
             raise HuntAborted(_describe_start_failure(what, ended))
         # A system rejects a setting by exiting. A start that is only slow may be due to a busy machine.
-        is_rejected = is_systems_fault and _SLOW_START not in (why or "")
+        is_slow = any(run.trial is not None and SLOW_START in run.trial.problems for run in ended.runs)
+        is_rejected = is_systems_fault and not is_slow
         if (is_rejected or ended.state == "skipped") and ended is entries[1]:
             self._suspects_settings = bool(
                 _get_arguments_for_option(ended, "setting") - _get_arguments_for_option(entries[0], "setting")

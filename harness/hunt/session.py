@@ -18,7 +18,7 @@ from splitbrain.harness.index import hunt as result
 from splitbrain.harness.night.admission import AdaptiveLocalPool
 from splitbrain.harness.night.process import FixedLocalPool, WorkerPool
 from splitbrain.harness.night.scheduler import Scheduler
-from splitbrain.harness.store.night import HuntRecord, NightRecord, NightRecordWriter, PlanRecord
+from splitbrain.harness.store.night import OUT_OF_TIME, HuntRecord, NightRecord, NightRecordWriter, PlanRecord
 
 _INDEX_SECONDS = 30.0
 """How old the index page may get while no trial has a new symptom."""
@@ -69,7 +69,7 @@ def run_hunt(
             print_line(f"No trial can have {', '.join(missing)}. The result says why.")
         obstacles, indexed = StartFailureDetector(record), time.monotonic()
         for entry in stack.enter_context(closing(scheduler.run_entries())):
-            if scheduler.compute_remaining_seconds() > 0 and entry.reason != scheduler.OUT_OF_TIME:
+            if scheduler.compute_remaining_seconds() > 0 and entry.reason_code != OUT_OF_TIME:
                 obstacles.record_trial_or_abort(entry)
             if len(entry.trial_runs) > 1 or time.monotonic() - indexed > _INDEX_SECONDS:
                 index.update_or_print_error(root, sys.stdout)

@@ -26,7 +26,7 @@ from splitbrain.harness.options import (
     validate,
 )
 from splitbrain.harness.store.night import EntryRecord
-from splitbrain.harness.systems import Operated, System, get_unknown_setting_error
+from splitbrain.harness.systems import Operated, Promise, System, get_unknown_setting_error
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.test import Test
 from splitbrain.nemesis import NemesisError, list_unsurvivable_fault_factories
@@ -104,7 +104,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     promises = _find_promises_by_workload(
         largest, names, is_named=get_option_value(given, "workload") not in (None, "all")
     )
-    promised, sentences = [*promises], [*promises.values()]
+    promised, guarantees = [*promises], [*promises.values()]
     test, world = _build_test(largest, promised[0]), resolve.build_world(largest)
     tests = {}
     for count, options in widest.items():
@@ -136,7 +136,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     return TrialSpace(
         fixed=fixed,
         workloads=promised,
-        shares={name: 1 / sentences.count(sentence) for name, sentence in promises.items()},
+        shares={name: 1 / guarantees.count(promise) for name, promise in promises.items()},
         kinds={count: sorted(frozenset[str]().union(*one.nemesis.asked)) for count, one in tests.items()},
         nodes=[count for count in nodes if count in tests],
         settings=settings,
@@ -238,8 +238,10 @@ def _build_test(options: Options, workload: str) -> Test:
         raise PlanError(str(error)) from error
 
 
-def _find_promises_by_workload(options: Options, names: Sequence[str], *, is_named: bool) -> dict[str, str]:
-    """Return the system's promise, as text, for each workload in `names` that the hunt can usefully test.
+def _find_promises_by_workload(
+    options: Options, names: Sequence[str], *, is_named: bool
+) -> dict[str, Promise]:
+    """Return the system's promise for each workload in `names` that the hunt can usefully test.
 
     `is_named` says that the user chose the workloads. Raises PlanError if the system has no promise for a
     workload that the user chose, or none for any workload.
@@ -251,11 +253,11 @@ def _find_promises_by_workload(options: Options, names: Sequence[str], *, is_nam
     promises = {name: test.promise for name, test in tests.items() if test.promise is not None}
     # A workload whose violations are all `allowed` can find no bug.
     useful = [name for name, promise in promises.items() if promise.given or is_named] or [*promises]
-    return {name: promises[name].sentence for name in useful}
+    return {name: promises[name] for name in useful}
 
 
 def _find_read_modes(
-    fixed: Sequence[str], modes: Sequence[str], promises: Mapping[str, str]
+    fixed: Sequence[str], modes: Sequence[str], promises: Mapping[str, Promise]
 ) -> dict[str, list[str]]:
     """Return for each workload the `modes` under which the system promises something else than `promises`."""
     found: dict[str, list[str]] = {}
@@ -263,9 +265,13 @@ def _find_read_modes(
         options = parse_options([f"--reads={mode}", *fixed])  # the user's `--reads` overrides the mode
         for name, usual in promises.items():
             promise = assembly.build_test(resolve.build_test_record(options, name, "none")).promise
-            if promise is not None and promise.given and promise.sentence != usual:
+            if promise is not None and promise.given and _strip_wording(promise) != _strip_wording(usual):
                 found.setdefault(name, []).append(mode)
     return found
+
+
+def _strip_wording(promise: Promise) -> Promise:
+    return replace(promise, sentence="", source="")
 
 
 def _select_settings_to_vary(

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from splitbrain.harness.store import KEPT
-from splitbrain.harness.store.night import NOT_VALID_BEFORE, EntryRecord, NightRecord
+from splitbrain.harness.store.night import FAILED_BEFORE, NOT_VALID_BEFORE, EntryRecord, NightRecord
 
 _HARDEST = ("all", "swarm")
 
@@ -52,7 +52,7 @@ def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]
     for entry in entries:
         known = last.get(entry.key)
         if known is not None and known.failed:
-            entry.because = NOT_VALID_BEFORE
+            entry.because, entry.priority = NOT_VALID_BEFORE, FAILED_BEFORE
             entry.seed = known.seed
         elif known is None and last:
             entry.because = "never done before"

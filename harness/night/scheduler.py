@@ -36,7 +36,13 @@ from splitbrain.harness.night.process import Worker, WorkerPool, mark_interrupte
 from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import IN_MEMORY, SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
-from splitbrain.harness.store.night import EntryRecord, NightRecordWriter
+from splitbrain.harness.store.night import (
+    FAILED_FOR_REAL,
+    OUT_OF_TIME,
+    STOPPED,
+    EntryRecord,
+    NightRecordWriter,
+)
 
 _OVERHEAD_SECONDS = 20.0
 """The estimated time of a run besides its main phase: set-up, recovery and checking."""
@@ -55,8 +61,6 @@ _POLL_SECONDS = 0.25
 """How often a hunt asks whether its machines have room for another trial."""
 _SAVE_SPACING = 100
 """The time between two saves of a hunt's record, in units of the processor time that the last one took."""
-
-_FAILED_ON_REAL_PROCESSES = "failed on real processes"
 
 
 class Scheduler:
@@ -112,13 +116,14 @@ class Scheduler:
             if entry.state in ("running", "interrupted"):  # the night is being resumed
                 # A trial's first verdict is final, even if the hunt was killed before its reruns.
                 entry.state, entry.reason, entry.tried = "done" if entry.trial_runs else "planned", "", 0
+                entry.reason_code = ""
         terminal: TextIO = sys.stdout
         try:
             while self._start_entries():
                 yield from self._process_updates()
             for entry in self.record.entries:
                 if entry.state == "planned":
-                    entry.state, entry.reason = "skipped", self.OUT_OF_TIME
+                    entry.state, entry.reason, entry.reason_code = "skipped", self.OUT_OF_TIME, OUT_OF_TIME
                     yield entry
             self.record.finished = store.format_current_time()
             self._save_record()
@@ -247,7 +252,7 @@ class Scheduler:
 
         def compute_priority(entry_index: int) -> tuple[bool, bool]:
             entry = self.record.entries[entry_index]
-            return entry.because != _FAILED_ON_REAL_PROCESSES, (entry.world == SIMULATED_WORLD) in simulated
+            return entry.priority != FAILED_FOR_REAL, (entry.world == SIMULATED_WORLD) in simulated
 
         return min(possible, key=compute_priority, default=None)
 
@@ -263,7 +268,7 @@ class Scheduler:
         for entry in self.record.entries:
             same = (entry.system, entry.workload) == (finished.system, finished.workload)
             if same and entry.world == SIMULATED_WORLD and entry.state == "planned":
-                entry.because = _FAILED_ON_REAL_PROCESSES
+                entry.because, entry.priority = "failed on real processes", FAILED_FOR_REAL
 
     # --- Receiving updates
 
@@ -281,7 +286,7 @@ class Scheduler:
         if not self._is_saved and time.monotonic() >= self._next_save:
             self._save_record()
 
-    def _receive_updates(self) -> Iterator[tuple[int, Worker | None]]:
+    def _receive_updates(self, *, is_stopping: bool = False) -> Iterator[tuple[int, Worker | None]]:
         """Wait for messages from the workers, and update their entries in memory.
 
         Yield (entry index, worker) for each message, or (entry index, None) if the worker has exited.
@@ -300,6 +305,8 @@ class Scheduler:
                 continue
             self._selector.unregister(worker.stdout)
             del self._workers[number]
+            if is_stopping and self.record.entries[number].state == "running":
+                self.record.entries[number].reason_code = STOPPED
             self.record.entries[number] = mark_interrupted_if_running(
                 self.record.entries[number], worker.wait_for_exit()
             )
@@ -315,7 +322,7 @@ class Scheduler:
                 give_up = math.inf
                 for worker in self._workers.values():
                     worker.interrupt()
-            for _, sender in self._receive_updates():
+            for _, sender in self._receive_updates(is_stopping=True):
                 self._try_to_save_record()
                 if sender is not None:
                     sender.confirm_update_saved()

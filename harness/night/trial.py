@@ -37,7 +37,11 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
             text = log.read_bytes()
             happened.update(name for name, line in events.items() if line.encode() in text)
     return TrialRecord(
-        symptoms=list_failure_signatures(results), faults=dict(faults), aimed=aimed, events=sorted(happened)
+        symptoms=list_failure_signatures(results),
+        faults=dict(faults),
+        aimed=aimed,
+        events=sorted(happened),
+        problems=sorted({one.code for one in results.problems if one.code}),
     )
 
 

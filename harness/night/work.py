@@ -43,7 +43,7 @@ from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.simulation import formatting, scenario, shrink, sweep
 from splitbrain.harness.simulation.stored_run import store_run
-from splitbrain.harness.store import Results, TestRecord, night
+from splitbrain.harness.store import ProblemRecord, Results, TestRecord, night
 from splitbrain.harness.store.night import RERUNS, EntryRecord, RunRecord
 
 SHRINK_SECONDS = 300.0
@@ -107,19 +107,19 @@ class EntryRunner:
         except (store.StoreError, UnwritableHistory) as error:
             self._mark_interrupted(str(error))
         except KeyboardInterrupt:
-            self._mark_interrupted("stopped by Ctrl-C")
+            self._mark_interrupted("stopped by Ctrl-C", night.STOPPED)
         if entry.state == "running":
             entry.state = "done"
         self._send_update(entry)
 
-    def _mark_interrupted(self, reason: str) -> None:
+    def _mark_interrupted(self, reason: str, code: str = "") -> None:
         """Mark the entry as interrupted, so that `--resume` runs it again. Do nothing if it already has an
         outcome."""
         if self.entry.outcome is None:
-            self.entry.state, self.entry.reason = "interrupted", reason
+            self.entry.state, self.entry.reason, self.entry.reason_code = "interrupted", reason, code
 
     def _needs_rerun(self) -> bool:
-        return bool(self.entry.failures) or self.entry.because == night.NOT_VALID_BEFORE
+        return bool(self.entry.failures) or self.entry.priority == night.FAILED_BEFORE
 
     def _has_time_left(self) -> bool:
         return time.monotonic() < self._deadline
@@ -166,8 +166,8 @@ class EntryRunner:
             done.seconds = round(time.monotonic() - began, 3)
             if any(problem.kind == "interrupted" for problem in results.problems):
                 self._deadline = began  # the run has absorbed the Ctrl-C, and no rerun may follow
-            if (why := _explain_aborted_run(results)) is not None:
-                self._mark_interrupted(why)
+            if (why := _find_aborting_problem(results)) is not None:
+                self._mark_interrupted(why.message, night.STOPPED if why.kind == "interrupted" else "")
             else:
                 if failed is not None and failed.result.outcome != results.outcome:
                     self._store_unreproduced_failure(test_record, failed)
@@ -309,9 +309,9 @@ class EntryRunner:
         (folder / night.TEST).write_text(formatting.format_as_pytest_test(smallest))
 
 
-def _explain_aborted_run(results: Results) -> str | None:
-    """Return the reason if Ctrl-C or a full disk ended the run before it showed a failure, or else None."""
-    whys = [problem.message for problem in results.problems if problem.kind in ("interrupted", "store")]
+def _find_aborting_problem(results: Results) -> ProblemRecord | None:
+    """Return the problem if Ctrl-C or a full disk ended the run before it showed a failure, or else None."""
+    whys = [problem for problem in results.problems if problem.kind in ("interrupted", "store")]
     return whys[0] if whys and results.outcome in ("unknown", *store.KEPT) else None
 
 

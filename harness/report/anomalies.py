@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from splitbrain.harness.old_messages import STALE_UPDATE
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -13,10 +13,6 @@ _LOST = "Acknowledged writes were lost"
 _DIVERGED = "Replicas have diverged"
 _UNLISTED = "*"
 _INVARIANT_NAME_MAX = 40
-_STALE_UPDATE = re.compile(
-    r"Stale read(?=(?: on key (?:(?!: process ).)*)?: process \S+(?: on \S+)? replaced )"
-)
-"""The start of evidence whose kind is "stale-read", but whose operation is a compare-and-set."""
 
 _HEADLINES: Mapping[str, str] = {
     "stream/vanished": "The stream has vanished",
@@ -114,11 +110,16 @@ def _classify_anomaly(verdict: Verdict, evidence: Evidence | None) -> Classified
     # Verdicts of version 0.1 have the kind only in their details.
     given = "" if evidence is None else evidence.kind or str(evidence.details.get("kind", ""))
     kind = "-".join(given.lower().split())
-    if evidence is not None and kind == "stale-read" and _STALE_UPDATE.match(evidence.summary):
+    if evidence is not None and kind == "stale-read" and _is_about_compare_and_set(evidence):
         kind = "stale-update"
     entry = next((one for one in (f"{verdict.checker}/{kind}", verdict.checker) if one in _RANKS), _UNLISTED)
     by_kind = kind and f"{kind.replace('-', ' ').capitalize()} ({verdict.checker})"
     return ClassifiedAnomaly(verdict, evidence, kind, _HEADLINES[entry] or by_kind, _RANKS[entry])
+
+
+def _is_about_compare_and_set(evidence: Evidence) -> bool:
+    function = evidence.details.get("function")
+    return bool(STALE_UPDATE.match(evidence.summary) if function is None else function == "cas")
 
 
 def relabel_stale_compare_and_set(summary: str) -> str:
@@ -126,11 +127,10 @@ def relabel_stale_compare_and_set(summary: str) -> str:
 
     The label becomes "Stale compare-and-set". Other summaries are returned unchanged.
     """
-    return _STALE_UPDATE.sub("Stale compare-and-set", summary)
+    return STALE_UPDATE.sub("Stale compare-and-set", summary)
 
 
 def format_broken_invariant_headline(problem: ProblemRecord) -> str:
     """Return the headline for a violation that the simulator saw in a node, or "" for any other problem."""
-    is_invariant = problem.kind == "violation" and " (seen on " in problem.message
-    name = problem.message.partition(":")[0] if is_invariant else ""
+    name = problem.detail or "" if problem.code == "invariant" else ""
     return f"Broken invariant: {name}" if 0 < len(name) <= _INVARIANT_NAME_MAX else ""

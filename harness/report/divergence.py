@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.report.anomalies import classify_anomalies
 from splitbrain.harness.report.formatting import format_nodes, format_value
 from splitbrain.harness.store import Results
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -79,15 +80,17 @@ def relabel_reads_of_diverged_replicas(history: History, results: Results) -> Re
         for key, copies in parse_replica_differences(verdict).items()
     }
     lasting = {
-        one.summary
+        one.evidence.summary
         for verdict in results.verdicts
-        for one in verdict.evidence
-        if one.summary.startswith(_STALE_READ) and _shows_final_copy(history, one, differences)
+        for one in classify_anomalies(verdict)
+        if one.evidence is not None
+        and one.kind in ("stale-read", "stale")
+        and _shows_final_copy(history, one.evidence, differences)
     }
 
     def relabel(text: str) -> str:
         for summary in lasting:
-            text = text.replace(summary, _DIVERGED_READ + summary.removeprefix(_STALE_READ))
+            text = text.replace(summary, summary.replace(_STALE_READ, _DIVERGED_READ, 1))
         return text
 
     verdicts = [

@@ -337,11 +337,11 @@ def _build_findings_from_problem(problem: ProblemRecord, end: float) -> Iterator
 
     A broken invariant stops a simulated run, so its time is `end`, the time at which the run ended.
     """
+    if (node := problem.node) is None:
+        return
     if problem.kind == "crash" and problem.at is not None:
-        node = problem.message.partition(" ")[0]
         text = f"At {format_seconds(problem.at)}, {node} exited by itself."
         yield Finding(_CRASH, problem.at, (node,), text)
-    elif problem.kind == "violation" and (seen := re.search(r" \(seen on (\S+)\)", problem.message)):
-        node = (re.findall(r"\bn\d+\b", problem.message) or [seen[1]])[0]  # the message's subject
+    elif problem.code == "invariant":
         text = f"At {format_seconds(end)}, an invariant about {node} was found broken."
         yield Finding(format_broken_invariant_headline(problem) or "A broken invariant", end, (node,), text)

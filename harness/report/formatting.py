@@ -62,7 +62,9 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
         why = why.removeprefix(f"{verdict.checker}: ")
         if why == f"{verdict.checker}.":  # the summary consisted only of the evidence
             why = ""
-    starts_with_node = any(map(str.isdigit, why.partition(" ")[0]))
+    starts_with_node = any(map(str.isdigit, why.partition(" ")[0])) or any(
+        one.node and why.startswith(one.node) for one in results.problems
+    )
     return words, tone, why if starts_with_node else why[:1].upper() + why[1:]
 
 

@@ -64,8 +64,7 @@ def _explain_violation(results: Results | None) -> str:
         return ""
     for problem in results.problems:
         if problem.kind == "violation":
-            what = problem.message.partition(" (seen on ")[0]
-            return f"{what}. {RULES.get(what.partition(':')[0], '')}".strip()
+            return f"{problem.message.removesuffix('.')}. {RULES.get(problem.detail or '', '')}".strip()
     evidence = _find_first_evidence(results)
     return "" if evidence is None else evidence.summary
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from splitbrain.harness.run.problems import Problems
+from splitbrain.harness.store.signatures import strip_run_specific_details
 from splitbrain.harness.systems import format_log_tail
 from splitbrain.harness.worlds import Cluster, Exit
 
@@ -47,5 +48,5 @@ class CrashTracker:
                 code="exited",
                 node=node,
                 status=status,
-                detail=line.partition("|")[2].strip(),
+                detail=strip_run_specific_details(line.partition("|")[2], cluster.nodes),
             )

@@ -43,10 +43,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
-from splitbrain._compat.renamed import accept_old_names
+from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness import store
-from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.history import UNSUPPORTED, Op
+from splitbrain.harness.errors import ErrorCode, describe_exception
+from splitbrain.harness.history import Op
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.exits import CrashTracker
@@ -73,6 +73,7 @@ from splitbrain.harness.worlds import (
     WorldWithLazyFaultSetup,
     WorldWithSystemOptions,
 )
+from splitbrain.harness.worlds.errors import InvariantReport
 from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 
@@ -87,7 +88,7 @@ class RunLoopResult:
     """The time from the first operation to the last."""
 
 
-class Observer(Protocol):
+class Observer(Protocol, metaclass=KeepsOldNames):
     """A receiver of a run's phases and events. It is called on the event loop, so it must not block."""
 
     def on_phase(self, name: str) -> None:
@@ -165,6 +166,7 @@ class _TestRunner:
         self.test = test
         self.world = world
         self.directory = directory
+        accept_old_names(observer, Observer)
         self.observer = observer
         self.followers = followers
         self.inspect = inspect
@@ -174,6 +176,7 @@ class _TestRunner:
         self.phase = ""
         self.errors: dict[str, str] = {}
         """The last error of each function's operations."""
+        self._error_codes: dict[str, str | None] = {}
         self.starting: asyncio.Task[None] | None = None
         self.phases: PhaseRunner | None = None
         self._reached_speed = 1
@@ -188,7 +191,9 @@ class _TestRunner:
         finally:
             recorder.close()
         if self.test.has_load and not getattr(self.test.workload, "has_rare_functions", False):
-            self.problems.report_operations_that_never_succeeded(recorder.counts, self.errors)
+            self.problems.report_operations_that_never_succeeded(
+                recorder.counts, self.errors, self._error_codes
+            )
         problems = (*self.problems, *list_speed_problems(self._reached_speed))
         return RunLoopResult(recorder.counts, problems, recorder.now() / 1e9)
 
@@ -219,7 +224,8 @@ class _TestRunner:
             await self._pause_for_inspection(cluster)
         # after the set-up, the interpreter handles InjectionError
         except (SetupError, InjectionError) as error:
-            self.problems.add("setup", str(error))
+            code = error.code if isinstance(error, SetupError) and isinstance(error.code, str) else None
+            self.problems.add("setup", str(error), code=code)
         finally:
             self._begin_phase("close")
             if cluster is not None:
@@ -313,17 +319,25 @@ class _TestRunner:
         self.observer.on_event(event)
         if event.type != "invoke" and self.phases is not None:
             self.phases.on_event(event)
-        if event.error is not None and self.errors.get(event.f) != UNSUPPORTED:
-            self.errors[event.f] = event.error
+        if event.error is not None and self._error_codes.get(event.f) != ErrorCode.UNSUPPORTED:
+            self.errors[event.f], self._error_codes[event.f] = event.error, event.code
         for follower in self.followers:
             violation = follower.check_event(event)
             if violation is not None:
                 self.followers = ()
-                self._on_violation(f"event {violation.event}: {violation.summary}")
+                message, name = f"event {violation.event}: {violation.summary}", violation.kind.capitalize()
+                self.problems.add("violation", message, code="anomaly", node=event.node, detail=name)
+                self._stop_at_violation()
                 return
 
     def _on_violation(self, what: str) -> None:
-        self.problems.add("violation", what)
+        if isinstance(what, InvariantReport):
+            self.problems.add("violation", str(what), code="invariant", node=what.node, detail=what.invariant)
+        else:
+            self.problems.add("violation", what)
+        self._stop_at_violation()
+
+    def _stop_at_violation(self) -> None:
         if self.phases is not None:
             self.phases.driver.interpreter.abort_with_error(StoppedAtViolation())
         elif self.starting is not None:
@@ -351,7 +365,7 @@ class _TestRunner:
                 task.cancel()
                 return
             self.observer.on_phase("stopping")
-            self.problems.add("interrupted", "stopped by Ctrl-C before its time was over")
+            self.problems.add("interrupted", "stopped by Ctrl-C before its time was over", code="stopped")
             self.phases.stop()
 
         try:

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-from splitbrain.harness.history import UNSUPPORTED
+from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.old_messages import derive_error_code, derive_problem_fields
 from splitbrain.harness.store.records import ProblemRecord
 
 ProblemKind = Literal[
@@ -62,6 +63,11 @@ class Problem:
     """What tells problems of one code apart: a crashed node's last log line, the name of a violated property,
     or the function that never succeeded."""
 
+    def __post_init__(self) -> None:
+        if self.code is None:
+            for name, value in derive_problem_fields(self.kind, self.message).items():
+                object.__setattr__(self, name, getattr(self, name) or value)
+
 
 def to_problem_record(problem: Problem | ProblemRecord) -> ProblemRecord:
     """Return the problem in the form that verdicts.json stores."""
@@ -102,19 +108,25 @@ class Problems:
             self.add("harness", message)
 
     def report_operations_that_never_succeeded(
-        self, counts: Mapping[str, Mapping[str, int]], errors: Mapping[str, str]
+        self,
+        counts: Mapping[str, Mapping[str, int]],
+        errors: Mapping[str, str],
+        codes: Mapping[str, str | None] | None = None,
     ) -> None:
         """Add a problem for each type of operation, such as "read", that never succeeded during the run.
 
         `counts` maps each type to its numbers of "invoke", "ok" and other events. `errors` maps each type to
-        its last error.
+        its last error, and `codes` to the code of that error.
         """
+        if codes is None:
+            codes = {f: derive_error_code(error) for f, error in errors.items()}
         if not counts and not self.has_kind("setup"):
-            self.add("no-success", "no operation was attempted")
+            self.add("no-success", "no operation was attempted", code="no-operations")
         for f, count in counts.items():
-            if not count["ok"] and errors.get(f) != UNSUPPORTED:
+            if not count["ok"] and codes.get(f) != ErrorCode.UNSUPPORTED:
                 last = f"; the last: {errors[f]}" if f in errors else ""
-                self.add("no-success", f"none of {count['invoke']} {f} operations succeeded{last}")
+                message = f"none of {count['invoke']} {f} operations succeeded{last}"
+                self.add("no-success", message, code="never-succeeded", detail=f)
 
     def has_kind(self, *kinds: ProblemKind) -> bool:
         return any(problem.kind in kinds for problem in self._problems)

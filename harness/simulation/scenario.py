@@ -580,7 +580,7 @@ def _simulate_test(
         **vars(played),
         trace=world.loop.trace,
         seconds=world.loop.now_ns / 1e9,
-        traps_sprung=sum(exit_.status.startswith("power cut when") for exit_ in world.cluster.exits),
+        traps_sprung=world.cluster.traps_sprung,
     )
 
 
@@ -597,7 +597,14 @@ def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
         # `History.read` is lazy, and the file is about to be deleted.
         history = History(decode_lines((directory / "history.jsonl").read_bytes()))
     # The directory is gone, and its random name would make two runs of one seed differ.
-    problems = [replace(one, message=one.message.replace(f"{scratch}/", "")) for one in problems]
+    problems = [
+        replace(
+            one,
+            message=one.message.replace(f"{scratch}/", ""),
+            detail=one.detail and one.detail.replace(f"{scratch}/", ""),
+        )
+        for one in problems
+    ]
     results = check_history_and_decide_outcome(
         history, build_in_process_checkers(test), problems, test.nemesis.safety_only
     )
@@ -618,7 +625,7 @@ def compute_failure_signature(results: Results, safety_only: bool = False) -> st
     if results.outcome == "invalid":
         for problem in results.problems:
             if problem.kind == "violation":
-                return f"invalid: {problem.message.partition(':')[0]}"
+                return f"invalid: {problem.detail}"
         for verdict in results.verdicts:
             if verdict.valid == "invalid" and verdict.outcome == "safety":
                 return f"invalid: {verdict.checker}"

@@ -14,17 +14,19 @@ import msgspec
 from splitbrain.harness.store import paths
 from splitbrain.harness.store.errors import NewerFormat, StoreError
 
-TEST = 2
-"""test.json. Format 1 has no `judging`; `harness.execution.recheck` completes it."""
-VERDICTS = 1
-HISTORY = 1
-"""history.jsonl. Each of its lines is an event, so test.json holds its version."""
+TEST = 3
+"""test.json. Format 1 has no `judging`; `harness.execution.recheck` completes it. Format 2 has no
+`judging.evidence` and no `share`."""
+VERDICTS = 2
+"""verdicts.json. Format 1 has no `tested` or `untested`, and `harness.old_messages` derives its codes."""
+HISTORY = 2
+"""history.jsonl. Each of its lines is an event, so test.json holds its version. Format 1 has no codes."""
 TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
 DIGEST = 1
 """A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated."""
-NIGHT = 2
-"""night.json. Format 1 has no hunts."""
+NIGHT = 3
+"""night.json. Format 1 has no hunts, and format 2 no codes."""
 EMBEDDED_RUN = 1
 """The archive in report.html. Its first member, format.json, holds the version."""
 

@@ -29,7 +29,7 @@ from typing import Literal
 
 import msgspec
 
-from splitbrain.harness import store
+from splitbrain.harness import old_messages, store
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
 from splitbrain.harness.systems.known import KnownResult
 
@@ -45,6 +45,11 @@ TEST = "test_regression.py"
 
 NOT_VALID_BEFORE = "not valid when it was last done"
 """The value of `EntryRecord.because` for an entry that failed in its last night."""
+
+OUT_OF_TIME, STOPPED = "out-of-time", "stopped"
+"""The values of `EntryRecord.reason_code` for the end of the budget, and for Ctrl-C."""
+FAILED_BEFORE, FAILED_FOR_REAL = "failed-before", "failed-for-real"
+"""The values of `EntryRecord.priority` after a failure in the last night, and on real processes."""
 
 State = Literal["planned", "running", "done", "skipped", "interrupted"]
 
@@ -69,6 +74,8 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """How many of them came at their `--moment`."""
     events: list[str]
     """Those of `HuntRecord.events` that a node logged."""
+    problems: list[str] = []
+    """The codes of the run's problems."""
 
     @property
     def first_symptom(self) -> str:
@@ -111,8 +118,12 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     state: State = "planned"
     reason: str = ""
     """Why it was skipped, or what interrupted it."""
+    reason_code: str = ""
+    """`OUT_OF_TIME` or `STOPPED`, which say nothing about the test, or "" for any other reason."""
     because: str = ""
     """Why the entry was moved forward in the order, such as `NOT_VALID_BEFORE`."""
+    priority: str = ""
+    """The code of `because`: `FAILED_BEFORE`, `FAILED_FOR_REAL`, or "" for any other reason."""
     outcome: Outcome | None = None
     """The outcome of the first run that did not pass, or else of the last run."""
     summary: str = ""
@@ -124,6 +135,10 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     runs: list[RunRecord] = []
     """The first run and its reruns. A rerun shows whether a failure is flaky, or whether an earlier one is
     fixed."""
+
+    def __post_init__(self) -> None:
+        self.reason_code = self.reason_code or old_messages.derive_reason_code(self.reason)
+        self.priority = self.priority or old_messages.derive_priority(self.because)
 
     @property
     def redacted_options(self) -> list[str]:

@@ -7,6 +7,7 @@ from typing import Literal
 
 import msgspec
 
+from splitbrain.harness.old_messages import derive_problem_fields
 from splitbrain.harness.store import formats
 from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.systems import MembershipBounds, Promise
@@ -129,6 +130,11 @@ class ProblemRecord(msgspec.Struct, kw_only=True):
     node: str | None = None
     status: str | None = None
     detail: str | None = None
+
+    def __post_init__(self) -> None:
+        if self.code is None:
+            for name, value in derive_problem_fields(self.kind, self.message).items():
+                setattr(self, name, getattr(self, name) or value)
 
 
 class Results(msgspec.Struct, kw_only=True):

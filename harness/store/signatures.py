@@ -8,6 +8,8 @@ Rules
    can explain a later one: a lost write also causes stale reads, but not the reverse. The first symptom is
    the run's cause.
 3. A name has no numbers, nodes or paths, because these differ from run to run.
+4. A name comes from codes and kinds, so it survives the rewording of a message. Only a reason for an
+   inconclusive run that has neither, such as an exception in an adapter, is named by its text.
 
 The index matches old runs by these names, so changing a name makes a known bug look new.
 """
@@ -15,8 +17,9 @@ The index matches old runs by these names, so changing a name makes a known bug 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
+from splitbrain.harness.old_messages import UNCLASSIFIED
 from splitbrain.harness.store import KEPT, ProblemRecord, Results
 from splitbrain.harness.verdict import Verdict
 
@@ -51,6 +54,17 @@ _ORDER = {name: place for place, name in reversed(list(enumerate(dict.fromkeys(B
 NOT_RECOVERED = "Did not recover"
 CRASHED = "An agent crashed"
 NOT_SET_UP = "The cluster did not come up"
+LACKS_EVIDENCE = "Too little evidence for a pass"
+
+_INCONCLUSIVE = {
+    "crowded": "A time bound was missed on saturated processors",
+    "speed": "A time bound was missed at a higher speed",
+    "client": "The client program broke",
+    "store": "The store could not be written",
+    "interrupted": "The run was interrupted",
+    "recovery": "The system did not recover in time",
+}
+"""The names of the kinds of problem whose cases need not be told apart."""
 
 _NAME_MAX = 120
 
@@ -83,9 +97,18 @@ def list_verdict_anomaly_names(verdict: Verdict) -> list[str]:
     return [name for name in names if name != BROKEN.get(verdict.checker)] or names
 
 
-def strip_run_specific_details(text: str) -> str:
-    """Return the first line of a text, without the numbers, nodes and paths that differ from run to run."""
+def strip_run_specific_details(text: str, nodes: Collection[str] = ()) -> str:
+    """Return the first line of a text, without the numbers, nodes and paths that differ from run to run.
+
+    `nodes` has the names of nodes that are not called n1, n2 and so on.
+    """
     line = text.strip().partition("\n")[0]
+    # Names such as api-1 and api-2 become equal when numbers are removed, and then keep their stem.
+    stems = {re.sub(r"(?<![A-Za-z\d])\d+$", "", node) for node in nodes}
+    if len(stems) > 1 or not stems.isdisjoint(nodes):
+        longest_first = sorted(nodes, key=len, reverse=True)
+        names = (re.sub(r"(?<=\D)\d+$", r"\\d+", re.escape(node)) for node in longest_first)
+        line = re.sub(rf"\b(?:a node|{'|'.join(names)})\b", "n0", line)
     line = re.sub(r"(?<![\w.])/[\w./-]+/", "", line)  # keeps only the last part of a path
     line = re.sub(r"\b0x[0-9a-fA-F]+\b|\b[0-9a-f]{8,}\b", "…", line)
     line = re.sub(r"\bn\d+\b(?:, n\d+\b)*", "a node", line)
@@ -103,14 +126,9 @@ def _list_safety_failures(results: Results) -> list[str]:
 
 
 def _get_violation_name(problem: ProblemRecord) -> str:
-    """Return a short name, such as "Leader completeness", for a violation that was detected during the run.
-
-    The name is taken from the start of the problem's message. An online checker writes messages like "event
-    12: Stale read on key r3, ...", and the simulator writes ones like "Leader completeness: ...".
-    """
-    match = re.match(r"(?:event \d+: )?(.*?)(?: on key |, |:|$)", problem.message)
-    assert match is not None  # it matches everything
-    return _BY_KIND.get(match[1].lower(), _capitalize(match[1]))
+    """Return a short name, such as "Leader completeness", for a violation that was seen during the run."""
+    name = (problem.detail or "a broken invariant").partition(", ")[0]
+    return _BY_KIND.get(name.lower(), _capitalize(name))
 
 
 def _list_crash_and_recovery_failures(results: Results) -> Iterator[str]:
@@ -132,21 +150,29 @@ def _list_crash_and_recovery_failures(results: Results) -> Iterator[str]:
 
 def _describe_exit(problem: ProblemRecord) -> str:
     """Return a crashed agent's exit status and last log line: "exit status 1, panic: index out of range"."""
-    how = re.sub(r"^\S+ ended on its own(?: \d+ times)?: ", "", problem.message)
-    status, _, last_line = how.partition(" (log: ")
-    last_line = last_line.partition("|")[2].strip()
-    return strip_run_specific_details(f"{status}, {last_line}" if last_line else status)
+    text = ", ".join(filter(None, (problem.status, problem.detail)))
+    return strip_run_specific_details(text, [problem.node] if problem.node else [])
 
 
 def _list_inconclusive_reasons(results: Results) -> Iterator[str]:
     if results.outcome == "setup failed":  # its reasons vary too much; the summary has this one
         yield NOT_SET_UP
         return
-    for problem in results.problems:
-        yield strip_run_specific_details(problem.message)
-    for verdict in results.verdicts:
-        if verdict.valid == "unknown":
-            yield f"{verdict.checker}: {strip_run_specific_details(verdict.summary)}"
+    yield from map(_get_inconclusive_problem_name, results.problems)
+    unknown = [verdict for verdict in results.verdicts if verdict.valid == "unknown"]
+    for verdict in sorted(unknown, key=lambda one: one.checker != "evidence"):
+        if verdict.checker == "evidence":
+            yield LACKS_EVIDENCE
+        else:
+            kind = next((one.kind.replace("-", " ") for one in verdict.evidence if one.kind), None)
+            yield f"{verdict.checker}: {kind or strip_run_specific_details(verdict.summary)}"
+
+
+def _get_inconclusive_problem_name(problem: ProblemRecord) -> str:
+    if problem.kind in _INCONCLUSIVE:
+        return _INCONCLUSIVE[problem.kind]
+    case = "" if problem.code == UNCLASSIFIED else _capitalize(str(problem.code).replace("-", " "))
+    return strip_run_specific_details(": ".join(filter(None, (case, problem.detail))))
 
 
 def _capitalize(text: str) -> str:

@@ -23,7 +23,7 @@ import msgspec
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import VersionedValue
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient, HttpResponse
 from splitbrain.harness.worlds.attempts import exclude_from_current_attempt
 
@@ -136,7 +136,7 @@ class ConsulKV(metaclass=KeepsOldNames):
                 return int(entry["LockIndex"])
             raise Indeterminate("locked, and lost at once")
         await self._destroy_lock_session(key)
-        raise Refused("another one has it")
+        raise Refused("another one has it", code=ErrorCode.CONFLICT)
 
     async def write_under_lock(self, key: str, token: int) -> None:
         guard = {"Verb": "check-session", "Key": key, "Session": self._sessions.get(key, "")}
@@ -145,7 +145,7 @@ class ConsulKV(metaclass=KeepsOldNames):
             [guard, {"Verb": "set", "Key": f"{key}/used", "Value": value}], ""
         )
         if answer.status == 409:
-            raise Refused("the lock is lost")
+            raise Refused("the lock is lost", code=ErrorCode.CONFLICT)
         check_response(answer)
 
     async def release(self, key: str) -> None:
@@ -165,7 +165,7 @@ class ConsulKV(metaclass=KeepsOldNames):
         session = await self._create_election_session(seconds)
         if not await self._put_json(f"/v1/kv/{quote(name)}?acquire={session}", None):
             await self._try_destroy_session(session)
-            raise Refused("another one leads")
+            raise Refused("another one leads", code=ErrorCode.CONFLICT)
         self._leases[name] = session, 0  # keep the session even if the next read fails
         try:
             entry = await self._fetch_entry(name, "?consistent")
@@ -216,7 +216,7 @@ class ConsulKV(metaclass=KeepsOldNames):
                     self._leases[name] = session, 0
                     return
         await self._try_destroy_session(session)
-        raise Refused("all places are taken")
+        raise Refused("all places are taken", code=ErrorCode.CONFLICT)
 
     async def release_semaphore_slot(self, name: str) -> None:
         if name in self._leases:
@@ -403,7 +403,7 @@ class ConsulKV(metaclass=KeepsOldNames):
 
     async def put_leased(self, key: str, value: Any, lease: str) -> None:
         if not await self._put_json(f"/v1/kv/{quote(key)}?acquire={lease}", value):
-            raise Refused("another session holds the key")
+            raise Refused("another session holds the key", code=ErrorCode.CONFLICT)
 
     async def renew_lease(self, lease: str) -> None:
         response = await self._client.request("PUT", f"/v1/session/renew/{lease}")
@@ -475,7 +475,9 @@ def check_response(answer: HttpResponse, *, resent: bool = False) -> HttpRespons
         or (answer.status == 500 and text.endswith(tuple(_DEFINITE_ERRORS)))
         or (answer.status == 503 and text.endswith(_RATE_LIMITED))
     )
-    raise (Refused if proven and not resent else Indeterminate)(f"{answer.status} {text}")
+    raise (Refused if proven and not resent else Indeterminate)(
+        f"{answer.status} {text}", status=answer.status
+    )
 
 
 # The name in earlier releases.

@@ -11,7 +11,7 @@ import msgspec
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import VersionedValue
-from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
+from splitbrain.harness.systems.clients import NOT_SENT, ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.etcd_auth import EtcdPermissions
 from splitbrain.harness.systems.etcd_gateway import (
     GatewayConnection,
@@ -162,7 +162,7 @@ class EtcdKV(EtcdPermissions, metaclass=KeepsOldNames):
 
     def _require_watch_stream(self) -> WatchStream:
         if self._watch is None:
-            raise Refused(f"{NOT_SENT}: this client has no watch")
+            raise Refused(f"{NOT_SENT}: this client has no watch", code=ErrorCode.NOT_SENT)
         return self._watch
 
     def _close_watch_stream(self) -> None:
@@ -217,7 +217,7 @@ class EtcdKV(EtcdPermissions, metaclass=KeepsOldNames):
         put = {"requestPut": {"key": encode_base64(key), "value": encode_value(lease), "lease": lease}}
         answer = await self._call("kv/txn", {"compare": [free], "success": [put]})
         if not answer.get("succeeded", False):
-            raise Refused("another client holds the lock")
+            raise Refused("another client holds the lock", code=ErrorCode.CONFLICT)
         return int(answer["header"]["revision"])
 
     async def write_under_lock(self, key: str, token: int) -> None:
@@ -230,7 +230,7 @@ class EtcdKV(EtcdPermissions, metaclass=KeepsOldNames):
         put = {"requestPut": {"key": encode_base64(f"{key}/used"), "value": encode_value(token)}}
         answer = await self._call("kv/txn", {"compare": [guard], "success": [put]})
         if not answer.get("succeeded", False):
-            raise Refused("the lock is lost")
+            raise Refused("the lock is lost", code=ErrorCode.CONFLICT)
 
     async def release(self, key: str) -> None:
         lease = self._leases.pop(key, None)

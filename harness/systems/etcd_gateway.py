@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient, HttpResponse
 
 ROOT = "root"
@@ -97,13 +97,13 @@ def _get_body_or_raise(response: HttpResponse) -> bytes:
         return response.body
     text = response.text()
     if response.status == 404:
-        raise LeaseExpired(text)
+        raise LeaseExpired(text, code=ErrorCode.CONFLICT, status=response.status)
     if any(error in text for error in _DENIED):
-        raise AccessDenied(text)
+        raise AccessDenied(text, status=response.status)
     if response.status == 400 and _NO_SUCH_REVISION in text:
-        raise Refused(text)
+        raise Refused(text, code=ErrorCode.CONFLICT, status=response.status)
     # "request timed out", "leader changed" and the like do not prove that the request had no effect.
-    raise Indeterminate(f"{response.status} {text}")
+    raise Indeterminate(f"{response.status} {text}", status=response.status)
 
 
 def build_prefix_range(prefix: str) -> dict[str, Any]:

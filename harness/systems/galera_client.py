@@ -8,7 +8,7 @@ from typing import Any
 import pymysql
 from pymysql.constants import CLIENT, ER
 
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints
 
 TIMEOUT_SECONDS = 10
@@ -74,7 +74,8 @@ class MariaClient:
         except pymysql.Error as error:
             number = error.args[0] if error.args else None
             if number in UNDONE and (number != ER.LOCK_DEADLOCK or self._is_in_primary_component()):
-                raise Refused(str(error)) from error
+                code = None if number == NOT_READY else ErrorCode.CONFLICT
+                raise Refused(str(error), code=code, status=number) from error
             raise Indeterminate(str(error)) from error
 
     def _is_in_primary_component(self) -> bool:

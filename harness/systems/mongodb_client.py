@@ -21,7 +21,7 @@ from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
 from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 
 DATABASE, COLLECTION = "splitbrain", "kv"
 COMMIT_SECONDS = 5.0
@@ -110,7 +110,7 @@ class MongoKV(metaclass=KeepsOldNames):
                         continue
                 # The driver runs the whole transaction again after this label, so it must have aborted.
                 elif error.has_error_label("TransientTransactionError"):
-                    raise Refused(_describe_error(error)) from error
+                    raise _build_refusal(error) from error
                 raise Indeterminate(_describe_error(error)) from error
 
     def rollback(self) -> None:
@@ -163,6 +163,13 @@ def _describe_error(error: PyMongoError) -> str:
     return f"{type(error).__name__}: {text}"
 
 
+def _build_refusal(error: PyMongoError) -> Refused:
+    details = getattr(error, "details", None)
+    name = details.get("codeName") if isinstance(details, dict) else None
+    code = ErrorCode.CONFLICT if name == "WriteConflict" else None
+    return Refused(_describe_error(error), code=code, status=name)
+
+
 @contextmanager
 def _convert_errors_to_refused() -> Iterator[None]:
     """Raise Refused for any driver error in the block.
@@ -173,7 +180,7 @@ def _convert_errors_to_refused() -> Iterator[None]:
     try:
         yield
     except PyMongoError as error:
-        raise Refused(_describe_error(error)) from error
+        raise _build_refusal(error) from error
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.systems.clients import Disconnected, ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.nats_log import LOG, REQUEST_SECONDS, LogStreamClient
 from splitbrain.harness.systems.publishing import Record
 
@@ -155,7 +155,7 @@ class NatsClient:
                 return None
             raise
         if consumer.num_pending or consumer.num_ack_pending:
-            raise Refused("other clients hold unacknowledged messages")
+            raise Refused("other clients hold unacknowledged messages", code=ErrorCode.CONFLICT)
         return None
 
     async def _is_queue_lost(self, queue: str) -> bool:

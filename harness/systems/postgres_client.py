@@ -11,7 +11,7 @@ from psycopg.conninfo import conninfo_to_dict
 from psycopg.types.json import Jsonb
 
 from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 
 CONNECT_SECONDS = 2
 """The shortest connection timeout that libpq accepts."""
@@ -178,5 +178,9 @@ def _execute(
         return connection.execute(statement, arguments or None)
     except psycopg.Error as error:
         if error.diag.severity_nonlocalized == "ERROR":  # the server aborted the transaction, and still runs
-            raise Refused(str(error)) from error
+            is_conflict = isinstance(
+                error, psycopg.errors.SerializationFailure | psycopg.errors.DeadlockDetected
+            )
+            code = ErrorCode.CONFLICT if is_conflict else None
+            raise Refused(str(error), code=code, status=error.sqlstate) from error
         raise Indeterminate(str(error)) from error

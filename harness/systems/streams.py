@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from splitbrain.harness.systems.clients import Refused
+from splitbrain.harness.systems.clients import ErrorCode, Refused
 from splitbrain.harness.worlds import Cluster
 
 
@@ -21,7 +21,7 @@ async def open_stream(
     try:
         transport, _ = await cluster.connect(lambda: protocol, node, port)
     except ConnectionRefusedError as error:
-        raise Refused(f"{node}: nothing listens on port {port}") from error
+        raise Refused(f"{node}: nothing listens on port {port}", code=ErrorCode.NO_CONNECTION) from error
     except OSError as error:
-        raise Refused(f"{node}: {error}") from error
+        raise Refused(f"{node}: {error}", code=ErrorCode.NO_CONNECTION) from error
     return reader, asyncio.StreamWriter(transport, protocol, reader, loop)

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from splitbrain._compat.renamed import KeepsOldNames
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
@@ -97,7 +97,7 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
             self._request("set", _to_znode_path(key), _encode_json_value(value))
         except NoNodeError:
             if not self.cas(key, None, value):
-                raise Refused("another client created the key") from None
+                raise Refused("another client created the key", code=ErrorCode.CONFLICT) from None
 
     def cas(self, key: str, old: Any, new: Any) -> bool:
         try:
@@ -129,7 +129,7 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
 
         found = {key: VersionedValue(*self._read_versioned(key)) for key in keys}
         if not self.write_all({}, {key: one.version for key, one in found.items()}):
-            raise Refused("a key changed during the read")
+            raise Refused("a key changed during the read", code=ErrorCode.CONFLICT)
         return found
 
     def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
@@ -178,7 +178,7 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
         if waiting[:1] != [_parse_sequence_number(znode)]:
             with suppress(NoNodeError):  # the session has expired, which deleted the znode
                 self._request("delete", znode)
-            raise Refused("another client holds the lock")
+            raise Refused("another client holds the lock", code=ErrorCode.CONFLICT)
         self._locks[key] = znode
         return int(stat.czxid)
 
@@ -187,13 +187,13 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
         try:
             last, stat = self._request("get", used)
             if json.loads(last) > token:
-                raise Refused("a later holder has written")
+                raise Refused("a later holder has written", code=ErrorCode.CONFLICT)
             self._request("set", used, _encode_json_value(token), version=stat.version)
         except NoNodeError:
             if not self.cas(f"{key}.used", None, token):
-                raise Refused("another holder has written") from None
+                raise Refused("another holder has written", code=ErrorCode.CONFLICT) from None
         except BadVersionError as error:
-            raise Refused("another holder has written") from error
+            raise Refused("another holder has written", code=ErrorCode.CONFLICT) from error
 
     def release(self, key: str) -> None:
         if znode := self._locks.pop(key, None):
@@ -221,7 +221,7 @@ class ZooKeeperAdmin(_Session):
                     f"{path}/{name}" for path, pending in parents for name in self._await_response(pending)
                 ]
         except NoNodeError as error:
-            raise Refused("a znode was deleted during the read") from error
+            raise Refused("a znode was deleted during the read", code=ErrorCode.CONFLICT) from error
         return found
 
     def read_members(self) -> tuple[dict[int, str], int]:

@@ -2,12 +2,37 @@
 
 from __future__ import annotations
 
+SLOW_START = "slow-start"
+"""The code of a `SetupError` for a node that runs, but did not become ready in time."""
+
 
 class SetupError(Exception):
     """An error that prevents a run from starting, such as a missing program or a system that did not come up.
 
-    The message includes the remedy.
+    The message includes the remedy. `code` becomes the code of the run's problem.
     """
+
+    code: str | None = None
+
+    def __init__(self, *args: object, code: str | None = None) -> None:
+        super().__init__(*args)
+        if code is not None:
+            self.code = code
+
+
+class InvariantReport(str):
+    """The description of a broken invariant, with the invariant's name and the node that it is about.
+
+    It is a string because the callbacks of `Cluster.on_violation` take one.
+    """
+
+    invariant: str
+    node: str | None
+
+    def __new__(cls, text: str, invariant: str = "", node: str | None = None) -> InvariantReport:
+        report = super().__new__(cls, text)
+        report.invariant, report.node = invariant, node
+        return report
 
 
 class InjectionError(Exception):

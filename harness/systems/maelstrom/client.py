@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import UNSUPPORTED
-from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
+from splitbrain.harness.systems.clients import NOT_SENT, ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.maelstrom.hub import RelayHub
 from splitbrain.harness.systems.maelstrom.relay import summarize_body
 from splitbrain.harness.systems.maelstrom.services import DefiniteErrorCode
@@ -87,19 +87,19 @@ class MaelstromClient(metaclass=KeepsOldNames):
         try:
             return await self._request("read", ("value", Any), key=_parse_key_number(key))
         except _DefiniteError as error:
-            if error.code == DefiniteErrorCode.KEY_DOES_NOT_EXIST:
+            if error.status == DefiniteErrorCode.KEY_DOES_NOT_EXIST:
                 return None
             raise
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
         if old is None:
-            raise Refused(f"{NOT_SENT}: Maelstrom's cas needs a key that exists")
+            raise Refused(f"{NOT_SENT}: Maelstrom's cas needs a key that exists", code=ErrorCode.NOT_SENT)
         try:
             await self._request("cas", key=_parse_key_number(key), **{"from": old, "to": new})
         except _DefiniteError as error:
-            if error.code == DefiniteErrorCode.NOT_SUPPORTED:
-                raise Refused(UNSUPPORTED) from error
-            if error.code in (DefiniteErrorCode.KEY_DOES_NOT_EXIST, DefiniteErrorCode.PRECONDITION_FAILED):
+            if error.status == DefiniteErrorCode.NOT_SUPPORTED:
+                raise Refused(UNSUPPORTED, code=ErrorCode.UNSUPPORTED) from error
+            if error.status in (DefiniteErrorCode.KEY_DOES_NOT_EXIST, DefiniteErrorCode.PRECONDITION_FAILED):
                 return False
             raise
         return True
@@ -145,8 +145,8 @@ class MaelstromClient(metaclass=KeepsOldNames):
 
 class _DefiniteError(Refused):
     def __init__(self, text: str, code: DefiniteErrorCode) -> None:
-        super().__init__(text)
-        self.code = code
+        is_conflict = code == DefiniteErrorCode.TXN_CONFLICT
+        super().__init__(text, code=ErrorCode.CONFLICT if is_conflict else None, status=code.value)
 
 
 def _parse_key_number(key: str) -> int:

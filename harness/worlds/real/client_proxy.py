@@ -25,7 +25,7 @@ from splitbrain.harness.worlds.skew import ClusterTimeScale
 MODULE = "splitbrain.harness.worlds.node.client_host"
 """The module that is run inside the network, with a socket's descriptor as its argument."""
 
-_OUTCOMES = {
+_OUTCOMES: dict[str, Callable[..., Exception]] = {
     "refused": Refused,
     "disconnected": Disconnected,
     "failed": ClientError,
@@ -141,19 +141,21 @@ class ClientHostConnection:
                 response = self._calls.get(int.from_bytes(message[:CALL_BYTES]))
                 if response is None or response.done():
                     continue  # the call was cancelled
+                labels: list[Any] = []
                 try:
-                    outcome, value = pickle.loads(message[CALL_BYTES:])
+                    outcome, value, *labels = pickle.loads(message[CALL_BYTES:])
                 except Exception as error:
                     outcome, value = (
                         "failed",
                         f"the harness cannot unpickle the result: {describe_exception(error)}",
                     )
+                keywords = dict(zip(("code", "status"), labels, strict=False))
                 if outcome == "ok":
                     response.set_result(value)
                 elif outcome == "indeterminate":
-                    response.set_exception(Indeterminate(value[0], received=value[1]))
+                    response.set_exception(Indeterminate(value[0], received=value[1], **keywords))
                 else:
-                    response.set_exception(_OUTCOMES[outcome](value))
+                    response.set_exception(_OUTCOMES[outcome](value, **keywords))
         except (asyncio.IncompleteReadError, ConnectionResetError):
             self._fail_pending_calls(ClientError(f"the client process has exited (log: {self._log})"))
             self._writer.transport.abort()

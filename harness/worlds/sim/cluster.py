@@ -40,6 +40,7 @@ from splitbrain.harness.worlds import (
     Skew,
     make_unsupported_error,
 )
+from splitbrain.harness.worlds.errors import InvariantReport
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES, ResourceLimits
 from splitbrain.harness.worlds.sim.clock import EPOCH_NS, Clock
@@ -114,6 +115,8 @@ class SimCluster(metaclass=KeepsOldNames):
         self.nodes = tuple(nodes)
         self.capabilities = SIM_CAPABILITIES
         self.exits: list[Exit] = []
+        self.traps_sprung = 0
+        """The number of processes that a crash point has ended."""
         self.violation: str | None = None
         self.departures = departures
         self._loop = loop
@@ -451,6 +454,7 @@ class SimCluster(metaclass=KeepsOldNames):
 
     def _trigger_crash_points(self, node_state: _Node, crash_points: Sequence[_CrashPoint]) -> None:
         if crash_points:
+            self.traps_sprung += node_state.process is not None
             self._power_off(node_state, f"power cut when {crash_points[0][1]} was {crash_points[0][0]}")
         for _, _, sprung in crash_points:
             if sprung is not None:
@@ -520,7 +524,10 @@ class SimCluster(metaclass=KeepsOldNames):
             try:
                 observe(node)
             except Exception as error:
-                self._report_violation(f"{error} (seen on {node})")
+                text = f"{error} (seen on {node})"
+                if name := getattr(error, "invariant", None):
+                    text = InvariantReport(text, str(name), str(getattr(error, "node", None) or node))
+                self._report_violation(text)
 
         return check_invariants
 

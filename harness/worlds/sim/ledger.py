@@ -28,6 +28,7 @@ import msgspec
 
 from splitbrain.harness.history import Op
 from splitbrain.harness.worlds.attempts import ATTEMPT, OperationAttempt
+from splitbrain.harness.worlds.errors import InvariantReport
 
 INVARIANT = "Failed Operations Have No Effect"
 
@@ -105,7 +106,8 @@ class WriteTracker:
             *others, last = failed
             alike = f" (or one of {len(others)} other failed operations with an equal request)" * bool(others)
             *_, effect = tracked_write.effects.values()
-            self._on_violation(f"{INVARIANT}: {_describe_failed_operation(last)}{alike}, but {effect}")
+            text = f"{INVARIANT}: {_describe_failed_operation(last)}{alike}, but {effect}"
+            self._on_violation(InvariantReport(text, INVARIANT))
 
 
 def _describe_failed_operation(op: Op) -> str:
