@@ -32,7 +32,13 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.report import embedded_run, formatting, pages
-from splitbrain.harness.report.run_files import StoredRun, load, read_source_and_config_files
+from splitbrain.harness.report.run_files import (
+    StoredRun,
+    load,
+    read_isolation_notes,
+    read_source_and_config_files,
+)
+from splitbrain.harness.store.coverage import list_untested
 
 if TYPE_CHECKING:
     import numpy as np
@@ -75,6 +81,8 @@ def render_page(run: StoredRun) -> str:
         word=word,
         tone=tone,
         why=why,
+        untested=list_untested(run.results) if run.results is not None else [],
+        isolation=read_isolation_notes(run),
         faults=formatting.get_fault_statistics(run.results),
         models=list(formatting.describe_consistency_models(run.results)),
         command=shlex.join(run.test.command) if run.test is not None else "",

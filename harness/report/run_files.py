@@ -122,6 +122,18 @@ def load(directory: Path) -> StoredRun:
     )
 
 
+def read_isolation_notes(run: StoredRun) -> list[str]:
+    """Return the sentences that say which of a Compose project's mounts were copied, emptied or shared."""
+    path = run.directory / "nodes" / "isolation.txt"
+    try:
+        if not (path.is_file() and paths.may_open_path(path, run.directory)):
+            return []
+        with path.open(encoding="utf-8", errors="replace") as file:
+            return file.read(_TEXT_MAX).splitlines()
+    except OSError as error:
+        return [f"{path.name} cannot be read: {error.strerror}."]
+
+
 def read_source_and_config_files(run: StoredRun) -> Sequence[tuple[str, str]]:
     """Return (name, text) for the files that show how the system was tested.
 

@@ -108,6 +108,7 @@ def record_outcome(
     notes: Sequence[str] = (),
 ) -> None:
     """Add a run's outcome to the test's user properties, from which the terminal summary is printed."""
+    from splitbrain.harness.store.coverage import format_coverage_lines
     from splitbrain.harness.worlds import node_logs
 
     totals = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_find_report_path(directory)}"
@@ -125,6 +126,7 @@ def record_outcome(
                     *notes,
                     *_format_speed_factor_lines(directory),
                     *allowed,
+                    *format_coverage_lines(results),
                     *_format_warnings(results),
                     *_format_fault_lines(results),
                     *_format_disk_usage_warning(directory),
@@ -218,7 +220,7 @@ def _format_warnings(results: Results) -> list[str]:
         lines += [str(verdict.details[name]) for name in ("moment", "untested") if name in verdict.details]
         if idle := verdict.details.get("faults without effect"):
             lines.append(f"{idle} of the faults had no effect")
-    return lines
+    return [line for line in lines if line not in results.untested]
 
 
 def _format_disk_usage_warning(directory: Path) -> list[str]:
