@@ -78,7 +78,13 @@ def add_stored_run(document: Document, directory: Path) -> None:
 
 def add_night(document: Document, record: NightRecord, root: Path) -> None:
     """Add the runs of a night or a hunt, and its entries that did not run."""
+    from splitbrain.harness.index.hunt import summarize
+
     document["index"] = str(root / "index.html")
+    if record.hunt is not None:
+        summary = summarize(record)
+        names = ("outcome", "headline", "untried_promises", "untried_faults", "left_out")
+        document.setdefault("hunts", []).append({name: getattr(summary, name) for name in names})
     document.setdefault("runs", [])
     for entry in record.entries:
         for run in entry.runs:

@@ -16,6 +16,7 @@ Rules
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from random import Random
@@ -32,7 +33,8 @@ from splitbrain.harness.night import plan
 from splitbrain.harness.options import Options, get_option_value, parse_options, resolve
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 from splitbrain.harness.systems import Promise
-from splitbrain.harness.test import Workload
+from splitbrain.harness.test import Test, Workload
+from splitbrain.nemesis.schedule import LEAD_IN, compute_min_seconds_per_fault
 
 Settings = Literal["none", "all", "some"]
 
@@ -62,6 +64,7 @@ _SETTING_CHANCES = (0.25, 0.5, 0.75, 1.0)
 """A trial draws one of them for all its settings, because some work needs several small thresholds."""
 _CRASH_SETTINGS_CHANCE = 3 / 4
 """How often a trial that aims at lost writes has all `Setting.crash_values`, and few other settings."""
+_LONG_FAULT_CHANCE = 1 / 2
 _READ_MODE_CHANCE = 1 / 2
 _EXPERIENCE_TRIALS = 1000
 """How many of the latest trials influence a draw."""
@@ -88,6 +91,7 @@ _PROMISES_TESTED = {"revisions": 3}
 writes, the history of revisions, and watches."""
 _STYLE_STEP = (5**0.5 - 1) / 2
 """The multiples of the golden ratio, modulo 1, spread evenly however many there are."""
+_OF_TIMING = ("--interval=", "--fault-duration=", "--time-limit=")
 _OF_MODEL = ("--concurrency=", "--rate=", "--setting=")
 
 
@@ -152,7 +156,10 @@ def draw_trial(
         entry = plan.build_entry(options, name, seed)
         if entry.state != "planned":
             continue
-        promise = assembly.build_test(resolve.build_test_record(options, name, entry.nemesis)).promise
+        test = assembly.build_test(resolve.build_test_record(options, name, entry.nemesis))
+        promise = test.promise
+        if (longer := _make_room_for_long_fault(words, given, test, faults, seed)) is not None:
+            entry = plan.build_entry(parse_options([*longer, *space.fixed]), name, seed)
         if not get_option_value(given, "nemesis") and _has_unsupported_power_cuts(entry, promise):
             # A kill must take the power cut's place, or the system would get far fewer crashes than others.
             space = space.copy_without_power_cuts()
@@ -165,6 +172,28 @@ def draw_trial(
     if unpromised:
         return unpromised[0]
     raise plan.PlanError(entry.reason)
+
+
+def _make_room_for_long_fault(
+    words: Sequence[str], given: Options, test: Test, faults: TrialFaults, seed: int
+) -> list[str] | None:
+    """Return the drawn options `words` with a timing under which a fault outlasts the workload's bound.
+
+    Return None if the drawn timing stays. A workload that needs more than the usual time tests little without
+    such a fault, and always gets one. Any other also finds bugs under brief faults.
+    """
+    workload = test.workload
+    bound = workload.long_fault_seconds(test.system, test.options)
+    is_fixed = get_option_value(given, "interval") or get_option_value(given, "fault-duration")
+    if not bound or is_fixed or faults.nemesis == "none":
+        return None
+    usual = workload.time_limit
+    is_brief = faults.anomaly is not None or Random(f"{seed}/long").random() >= _LONG_FAULT_CHANCE
+    if is_brief and workload.time_limit <= Workload.time_limit:
+        return None
+    # Without an interval and a duration, the nemesis makes every second fault long enough.
+    seconds = max(usual, math.ceil(LEAD_IN + 2 * compute_min_seconds_per_fault(bound)), test.time_limit)
+    return [*(word for word in words if not word.startswith(_OF_TIMING)), f"--time-limit={seconds:g}"]
 
 
 def _has_unsupported_power_cuts(entry: EntryRecord, promise: Promise | None) -> bool:

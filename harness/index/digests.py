@@ -19,7 +19,7 @@ from typing import IO, Any
 
 import msgspec
 
-from splitbrain.harness import store
+from splitbrain.harness import old_messages, store
 from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks, formats, paths
 from splitbrain.harness.store.signatures import list_failure_signatures
 from splitbrain.harness.store.spec import IDLE
@@ -102,11 +102,18 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
         options=format_distinguishing_options(_list_non_default_options(test)),
         outcome=results.outcome,
         symptoms=tuple(list_failure_signatures(results)),
-        said="" if results.outcome == "valid" else results.summary[:_SUMMARY_LENGTH_MAX],
+        said="" if results.outcome == "valid" else _shorten(results.summary),
         seconds=round(results.seconds, 3),
         operations=results.operations,
         figures=_extract_metrics_or_empty(results),
     )
+
+
+def _shorten(text: str) -> str:
+    """Cut a long text between two words."""
+    if len(text) <= _SUMMARY_LENGTH_MAX:
+        return text
+    return text[: _SUMMARY_LENGTH_MAX - 2].rsplit(" ", 1)[0] + " …"
 
 
 def _was_wrongly_stored_as_invalid(test: TestRecord, results: Results) -> bool:
@@ -118,7 +125,7 @@ def _was_wrongly_stored_as_invalid(test: TestRecord, results: Results) -> bool:
     failed = {verdict.checker for verdict in results.verdicts if verdict.valid != "valid"}
     return (
         test.said is None
-        and test.promise.startswith("Nothing about freshness")
+        and old_messages.is_promise_of_stale_reads(test.promise)
         and results.outcome == "invalid"
         and failed == {"linearizable"}
         and not results.problems

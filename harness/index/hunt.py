@@ -6,17 +6,17 @@ import re
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
 from splitbrain.harness.options import SIMULATED_WORLD
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
-from splitbrain.harness.store.night import RERUNS, EntryRecord, NightRecord, TrialRecord
+from splitbrain.harness.store.night import OUT_OF_TIME, RERUNS, STOPPED, EntryRecord, NightRecord, TrialRecord
 
-_NOT_COUNTED = ("stopped by Ctrl-C", "the night's time budget ran out")
-"""The reasons for which a trial without a verdict is not counted, because they say nothing of the test."""
+_NAMES_SHOWN = 4
+"""How many untried promises, and how many untried faults, a headline names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +79,37 @@ class HuntSummary:
     """How many faults of each kind took effect."""
     gaps: Mapping[str, Sequence[str]]
     """What the hunt did not test, under a heading each."""
+    promises: Mapping[str, bool] = field(default_factory=dict)
+    """For each workload that could be drawn, whether a trial of it passed or failed."""
+    fault_kinds: Mapping[str, bool] = field(default_factory=dict)
+    """For each fault that could be drawn, whether it took effect in a trial that passed or failed."""
+    left_out: Mapping[str, str] = field(default_factory=dict)
+    """The faults and settings that no trial could have, each with the reason."""
+
+    @property
+    def untried_promises(self) -> list[str]:
+        return [name for name, is_tried in self.promises.items() if not is_tried]
+
+    @property
+    def untried_faults(self) -> list[str]:
+        return [name for name, is_tried in self.fault_kinds.items() if not is_tried]
+
+    def describe_untried(self, *, with_names: bool) -> str:
+        """Return a phrase such as "1 of 2 promises and 3 of 4 faults", or "" if all were tried."""
+        parts = []
+        for names, total in (
+            (self.untried_promises, _pluralize(len(self.promises), "promise")),
+            (self.untried_faults, _pluralize(len(self.fault_kinds), "fault")),
+        ):
+            if names:
+                shown = ", ".join(names[:_NAMES_SHOWN]) + ", …" * (len(names) > _NAMES_SHOWN)
+                parts.append(f"{len(names)} of {total}" + f" ({shown})" * with_names)
+        return " and ".join(parts)
+
+    @property
+    def left_out_rows(self) -> list[tuple[str, str]]:
+        """The (names, reason) pairs of `left_out`, one for each reason."""
+        return _group_names_by_reason(self.left_out) if self.outcomes else []
 
     @property
     def conclusive_trial_count(self) -> int:
@@ -107,7 +138,9 @@ class HuntSummary:
             *([f"{self.outcomes['allowed']} allowed"] if self.outcomes["allowed"] else []),
             f"{total - self.conclusive_trial_count} without a verdict",
         ]
-        return f"{_pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
+        counts = f"{_pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
+        untried = self.describe_untried(with_names=True)
+        return f"{counts} Not tried: {untried}." if untried else counts
 
     @property
     def coverage_sections(self) -> Iterator[tuple[str, str]]:
@@ -126,8 +159,12 @@ class HuntSummary:
 
 def format_names_grouped_by_reason(reasons: Mapping[str, str]) -> list[str]:
     """Return "names (reason)" for each distinct reason in `reasons`, which maps names to reasons."""
+    return [f"{names} ({why})" for names, why in _group_names_by_reason(reasons)]
+
+
+def _group_names_by_reason(reasons: Mapping[str, str]) -> list[tuple[str, str]]:
     return [
-        f"{', '.join(name for name in reasons if reasons[name] == why)} ({why})"
+        (", ".join(name for name in reasons if reasons[name] == why), why)
         for why in dict.fromkeys(reasons.values())
     ]
 
@@ -142,9 +179,11 @@ def summarize(record: NightRecord) -> HuntSummary:
     tried: dict[str, Counter[str]] = {group: Counter() for group in _GROUPS}
     faults: Counter[str] = Counter()
     happened: set[str] = set()
+    judged_workloads: set[str] = set()
+    judged_faults: set[str] = set()
     for entry in record.entries:
         if not entry.trial_runs:
-            if entry.state in ("skipped", "interrupted") and not entry.reason.startswith(_NOT_COUNTED):
+            if entry.state in ("skipped", "interrupted") and entry.reason_code not in (OUT_OF_TIME, STOPPED):
                 outcomes["unknown"] += 1
                 doubts[entry.reason].append(entry)
             continue
@@ -157,15 +196,24 @@ def summarize(record: NightRecord) -> HuntSummary:
                 tried[group][name] += 1
         for run in entry.trial_runs:
             faults.update(run.trial.faults if run.trial is not None else {})
-        happened.update(trial.events, trial.faults, (name.partition(":")[0] for name in trial.faults))
+        effective = {*trial.faults, *(name.partition(":")[0] for name in trial.faults)}
+        happened.update(trial.events, effective)
+        if outcome in KEPT | FAILED:
+            judged_workloads.add(entry.workload)
+            judged_faults |= effective
         happened.update(_list_fault_triggers(entry) if trial.aimed else ())
     drawn = {name for counts in tried.values() for name in counts}
     expected = [name for name in tried["fault"] if name.partition(":")[0] in KINDS and name != "broken-disk"]
+    workloads = dict.fromkeys([*hunt.features.get("workloads", ()), *tried["workload"]])
+    kinds = sorted({*hunt.features.get("faults", ()), *expected})
     gaps = {
+        "Only in trials without a verdict": [
+            *sorted(tried["workload"].keys() - judged_workloads),
+            *sorted(happened.intersection(kinds) - judged_faults),
+        ],
         "Drawn, but never took effect": sorted({*expected, *tried["moment"]} - happened),
         "Never happened": [event for event in hunt.events if event not in happened],
         "Never drawn": [name for names in hunt.features.values() for name in names if name not in drawn],
-        "Left out": format_names_grouped_by_reason(hunt.left_out),
     }
     return HuntSummary(
         record.spent_seconds,
@@ -175,6 +223,9 @@ def summarize(record: NightRecord) -> HuntSummary:
         tried,
         faults,
         gaps,
+        {name: name in judged_workloads for name in workloads},
+        {name: name in judged_faults for name in kinds},
+        hunt.left_out,
     )
 
 
@@ -190,6 +241,9 @@ def format_summary(summary: HuntSummary, root: Path) -> Iterator[str]:
             yield f"  also, in {_pluralize(len(runs), 'run')}: {symptom} ({root / runs[0] / 'report.html'})"
     for cause in summary.doubts:
         yield from ("", f"No verdict in {_pluralize(len(cause.trials), 'trial')}: {cause.name}")
+        yield from (
+            f"  {line}" for line in cause.example.summary.strip().splitlines()[:1] if line != cause.name
+        )
         yield (
             f"  report: {root / cause.example_run_directory / 'report.html'}"
             if cause.example_run_directory
@@ -198,6 +252,9 @@ def format_summary(summary: HuntSummary, root: Path) -> Iterator[str]:
     if summary.outcomes:
         yield ""
     yield from (f"{heading}: {text}" for heading, text in summary.coverage_sections)
+    if summary.left_out_rows:
+        yield "Left out:"
+        yield from (f"  {names}: {why}" for names, why in summary.left_out_rows)
 
 
 def format_progress_line(record: NightRecord, trial_index: int, run_index: int) -> str:

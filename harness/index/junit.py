@@ -27,7 +27,7 @@ def format_junit(view: NightView) -> str:
         suite.set("timestamp", view.nights[-1].start_time.isoformat())
     names: Counter[str] = Counter()
     for run in view.runs:
-        _add_test_case(suite, run, names)
+        _add_test_case(suite, run, names, is_skipped=run.run in view.unproven_trials)
     for name, why in _list_skipped_cases(view):
         case = SubElement(suite, "testcase", classname="splitbrain", name=_sanitize_for_xml(name))
         SubElement(case, "skipped", message=_sanitize_for_xml(why))
@@ -40,7 +40,7 @@ def format_junit(view: NightView) -> str:
     return ElementTree.tostring(suites, encoding="unicode", xml_declaration=True) + "\n"
 
 
-def _add_test_case(suite: Element, run: RunSummary, names: Counter[str]) -> None:
+def _add_test_case(suite: Element, run: RunSummary, names: Counter[str], *, is_skipped: bool) -> None:
     name = _sanitize_for_xml(words.format_run_label(run))
     names[name] += 1
     if names[name] > 1:  # CI systems merge cases that have the same name
@@ -52,7 +52,9 @@ def _add_test_case(suite: Element, run: RunSummary, names: Counter[str]) -> None
         name=name,
         time=f"{run.seconds:.3f}",
     )
-    if run.outcome not in KEPT:
+    if is_skipped:
+        SubElement(case, "skipped", message=_sanitize_for_xml(run.said))
+    elif run.outcome not in KEPT:
         how = "failure" if run.outcome in FAILED else "error"
         element = SubElement(case, how, type=run.outcome, message=_sanitize_for_xml("; ".join(run.symptoms)))
         element.text = _sanitize_for_xml(f"{run.said}\n{run.run}/report.html")

@@ -23,7 +23,7 @@ def _format_markdown_lines(view: NightView) -> Iterator[str]:
     word, tone, why = words.build_headline(view)
     yield f"### {_MARKS[tone]} {word}"
     yield ""
-    yield " ".join([why, *map(escape_markdown, words.describe_plan_progress(view))])
+    yield " ".join(map(escape_markdown, [why, *words.describe_plan_progress(view)]))
     shown = [bug for bug in view.bugs if bug.status in words.OPEN]
     for bug in shown:
         yield from _format_bug(view, bug)
@@ -40,6 +40,9 @@ def _format_markdown_lines(view: NightView) -> Iterator[str]:
             others = f" Also: {escape_markdown('; '.join(cause.others))}." if cause.others else ""
             yield f"- **{escape_markdown(cause.name)}.** {cause.description}{others}"
         yield from (f"- {heading}: {escape_markdown(text)}" for heading, text in view.hunt.coverage_sections)
+        if rows := view.hunt.left_out_rows:
+            yield "\n| Left out | Reason |\n|---|---|"
+            yield from (f"| {escape_markdown(names)} | {escape_markdown(why)} |" for names, why in rows)
     for grid in view.grids:
         yield from _format_grid(grid)
 

@@ -19,6 +19,7 @@ from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedR
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import TEST, NightRecord
+from splitbrain.harness.store.signatures import LACKS_EVIDENCE
 from splitbrain.harness.systems.described import is_system_file
 
 SCENARIO = "scenario.json"
@@ -44,6 +45,9 @@ class NightView:
     """The result, if the night is a hunt."""
     planned_hunts: Sequence[NightRecord] = ()
     """The hunts of the night's plan."""
+    unproven_trials: frozenset[str] = frozenset()
+    """The directories of the trials that lack the evidence for a pass. They are no findings: the hunt drew
+    their options."""
 
     @property
     def runs(self) -> Sequence[RunSummary]:
@@ -72,17 +76,26 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         for one in late
         if not record.is_hunt(directory / one.name)
     ]
+    planned_hunts = record.read_hunts(directory / begins) if shown else []
+    hunts = [planned] if planned is not None and is_hunt else planned_hunts
+    trials = frozenset[str]().union(*(one.list_runs() for one in hunts))
+    runs = shown[-1].runs if shown else ()
+    unproven = frozenset(
+        run.run for run in runs if run.run in trials and run.symptoms[:1] == (LACKS_EVIDENCE,)
+    )
+    bugs = collect_bugs_with_status(shown)
     return NightView(
         store=snapshot,
         nights=shown,
         planned=planned,
         is_running=planned is not None and record.is_running(snapshot.root / record.FOLDER / begins),
-        bugs=collect_bugs_with_status(shown),
+        bugs=[bug for bug in bugs if not (bug.runs and unproven.issuperset(run.run for run in bug.runs))],
         grids=grid.build_grids(comparable, planned),
         lines=figures.collect_metric_series(comparable[-figures.SHOWN :]) if comparable else {},
         unjudged=[one for one in snapshot.unjudged if begins <= one.start_timestamp < ends][::-1],
         hunt=hunt.summarize(planned) if planned is not None and is_hunt else None,
-        planned_hunts=record.read_hunts(directory / begins) if shown else (),
+        planned_hunts=planned_hunts,
+        unproven_trials=unproven,
     )
 
 

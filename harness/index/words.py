@@ -58,6 +58,7 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
         [bug for bug in shown if bug.is_inconclusive],
     )
     fresh = [bug for bug in failures if bug.status != "ongoing"]
+    hunts = [view.hunt] if view.hunt is not None else [*map(summarize, view.planned_hunts)]
     tone: Tone
     if fresh:
         word, tone = pluralize(len(fresh), "new bug"), "bad"
@@ -67,7 +68,13 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
         word, tone = f"{pluralize(len(failures), 'known bug')}, no new one", "bad"
     elif doubts and not any(run.operations for run in runs):
         word, tone = NOTHING_TESTED + " so far" * view.is_running, "doubt"
-    elif doubts:
+    elif (
+        view.hunt is not None
+        and not view.is_running
+        and (untried := view.hunt.describe_untried(with_names=False))
+    ):
+        word, tone = f"Nothing failed, but {untried} went untried", "doubt"
+    elif doubts or (view.unproven_trials and any(one.outcome == "unknown" for one in hunts)):
         word, tone = "Nothing failed, but some results are unknown", "doubt"
     elif view.is_running or any(one.state == "in progress" for one in view.unjudged):
         word, tone = "No failure so far", "good"
@@ -77,6 +84,8 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
         or not all(one.finished for one in view.planned_hunts)
     ):
         word, tone = "Nothing failed, but some runs did not finish", "doubt"
+    elif any(one.untried_promises or one.untried_faults for one in hunts if one.outcomes):
+        word, tone = "Nothing failed, but a hunt left promises or faults untried", "doubt"
     elif view.planned is not None and any(entry.state == "skipped" for entry in view.planned.entries):
         word, tone = "All runs kept their promises", "good"
     else:
@@ -84,7 +93,7 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
     return (
         word,
         tone,
-        format_outcome_counts(runs)
+        (format_outcome_counts(runs) if view.hunt is None else view.hunt.headline)
         + _describe_fixed_bugs(bugs, runs[-1].night)
         + _describe_unseen_bugs(bugs),
     )
@@ -101,7 +110,7 @@ def describe_plan_progress(view: NightView) -> Iterator[str]:
     """Yield sentences on the progress of the night's plan and hunts, and on the runs in progress."""
     if view.planned is not None and view.hunt is not None:
         how = "is running" if view.is_running else "is over" if view.planned.finished else "was stopped"
-        yield f"The hunt {how}. {view.hunt.headline}"
+        yield f"The hunt {how}." + f" {view.hunt.headline}" * (not view.runs)
     elif view.planned is not None and (view.planned.entries or not view.planned_hunts):
         states = Counter(entry.state for entry in view.planned.entries)
         parts = [f"{states[state]} {phrase}" for state, phrase in _STATES.items() if states[state]]
@@ -171,7 +180,8 @@ def _describe_unseen_bugs(bugs: Sequence[Bug]) -> str:
     silent = sum(bug.status in ("not seen", "not looked for") and not bug.is_inconclusive for bug in bugs)
     if not silent:
         return ""
-    return f" {pluralize(silent, 'known bug')} did not show, which proves nothing."
+    other = "other " * any(bug.status == "ongoing" and not bug.is_inconclusive for bug in bugs)
+    return f" {pluralize(silent, f'{other}known bug')} did not show, which proves nothing."
 
 
 def describe_bug_history(bug: Bug) -> str:
