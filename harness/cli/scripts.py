@@ -128,21 +128,24 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
     progress, code = _SearchProgressReporter(search, out), 0
     symptom = candidates.get_script(first[0]).symptom
     try:
-        with closing(ParallelTrialRunner(jobs, out.parent)) as runner:
-            _print_progress(f"Shrinking for up to {format_duration(budget)}, {jobs} at a time: {symptom}")
+        with closing(ParallelTrialRunner(jobs, out.parent, follows_load=not options.jobs)) as runner:
+            most = jobs if options.jobs else f"at most {jobs}"
+            _print_progress(f"Shrinking for up to {format_duration(budget)}, {most} at a time: {symptom}")
             _print_progress(f"The best script so far is kept in {out}. Ctrl-C stops the search.")
             run_search(search, runner, budget, progress.on_trials_finished, options.runs)
     except TrialsCannotRun as error:
         print_error(make_printable(f"splitbrain shrink: {error}"))
+        if jobs > 1:
+            print_error("If the machine is too busy for several clusters, try --jobs=1.")
         return store.EXIT_CODES["setup failed"]
     except KeyboardInterrupt:
         code = _INTERRUPTED
     for other, count in Counter(trial.other for trial in search.trials if trial.other).most_common(3):
         _print_lines(f"note: {count} of {len(search.trials)} trials showed instead: {other}")
     if search.best is None:
-        why = "stopped by Ctrl-C" if code else "it is fixed, or rare: try a larger --budget"
-        print_error(f"splitbrain shrink: the failure did not return in {len(search.trials)} trials; {why}")
-        return code or NOT_REPRODUCED
+        what, advice, status = _explain_fruitless_search(search.trials, jobs)
+        print_error(f"splitbrain shrink: {what}; {'stopped by Ctrl-C' if code else advice}")
+        return code or status
     _print_lines(format_script(search.best.scenario_with_trial_counts))
     _save_script(search.best.scenario_with_trial_counts, out)
     _print_lines(f"script: {out}\ntest: {_get_generated_test_path(out)}")
@@ -151,6 +154,23 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
         why = "stopped by Ctrl-C" if code else "a replay may miss the failure"
         _print_lines(f"{why}; to go on: {shlex.join(_build_follow_up_command('shrink', options, out))}")
     return code
+
+
+def _explain_fruitless_search(trials: Sequence[TrialResult], jobs: int) -> tuple[str, str, int]:
+    """Return what happened in a search that never saw the failure, what to try next, and the exit code."""
+    judged = sum(trial.has_started and trial.has_verdict for trial in trials)
+    fewer = "try --jobs=1, and a larger --budget" if jobs > 1 else "try a larger --budget"
+    if judged:
+        what = f"the failure did not return in {judged} trials"
+        if 2 * judged > len(trials):
+            return what, "it is fixed, or rare: try a larger --budget", NOT_REPRODUCED
+        return f"{what}, and {len(trials) - judged} had no verdict", fewer, NOT_REPRODUCED
+    what = "no trial ran to a verdict, so nothing is known about the failure"
+    if not trials:
+        return what, fewer, NOT_REPRODUCED
+    advice = "the machine may be too busy: try --jobs=1" if jobs > 1 else "the notes above say why"
+    has_started = any(trial.has_started for trial in trials)
+    return what, advice, NOT_REPRODUCED if has_started else store.EXIT_CODES["setup failed"]
 
 
 def _load_script_with_variants(options: argparse.Namespace, path: Path) -> list[Scenario]:

@@ -21,6 +21,7 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution import execute_run
 from splitbrain.harness.hunt.script_extraction import list_symptoms
 from splitbrain.harness.hunt.script_injection import build_script_test
+from splitbrain.harness.night.admission import LoadGate
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.simulation import pool
 from splitbrain.harness.simulation.candidates import get_script, sum_step_delay_seconds
@@ -149,9 +150,16 @@ def compute_default_parallelism() -> int:
 class ParallelTrialRunner:
     """A `search.TrialRunner` that runs fault scripts in a process pool, and then deletes their files."""
 
-    def __init__(self, jobs: int, directory: Path) -> None:
-        """Prepare `jobs` workers. The nodes' disks are kept below `directory`. Raises OSError."""
-        self.slots = jobs
+    def __init__(self, jobs: int, directory: Path, *, follows_load: bool = False) -> None:
+        """Prepare `jobs` workers. The nodes' disks are kept below `directory`. Raises OSError.
+
+        With `follows_load`, trials beyond one for each core start only while the machine has room for them.
+        Once a cluster has failed to start, that holds for all trials but one.
+        """
+        self._jobs = jobs
+        self._gate = LoadGate() if follows_load else None
+        self._least = min(jobs, capacity.count_usable_cores())
+        self.slots = self._least if follows_load else jobs
         self._scratch = Path(tempfile.mkdtemp(prefix="shrinking-", dir=directory.resolve()))
         self._aborted, self._abort = multiprocessing.Pipe(duplex=False)
         self._pool = pool.start_pool(jobs, self._aborted)
@@ -166,9 +174,11 @@ class ParallelTrialRunner:
             future = self._pool.submit(_run_trial, *arguments)
         except BrokenProcessPool:
             self._pool.shutdown()
-            self._pool = pool.start_pool(self.slots, self._aborted)
+            self._pool = pool.start_pool(self._jobs, self._aborted)
             future = self._pool.submit(_run_trial, *arguments)
         self._running[future] = scenario
+        if self._gate is not None:
+            self._gate.record_start()
 
     def wait(self, seconds: float) -> list[TrialResult]:
         trials = []
@@ -178,6 +188,11 @@ class ParallelTrialRunner:
                 trials.append(future.result())
             else:
                 trials.append(TrialResult(scenario, False, 0.0, describe_exception(error), has_started=False))
+        if self._gate is not None:
+            if not all(trial.has_started for trial in trials):
+                self._least = 1
+            admitted = len(self._running) + self._gate.has_spare_capacity()
+            self.slots = max(self._least, min(admitted, self._jobs))
         return trials
 
     def close(self) -> None:
@@ -206,4 +221,6 @@ def _run_trial(scenario: Scenario, scratch: Path, module_directories: Sequence[P
         return TrialResult(scenario, run.has_symptom, seconds)
     if outcome == "setup failed":
         return TrialResult(scenario, False, seconds, run.results.summary, has_started=False)
-    return TrialResult(scenario, False, seconds, list_failure_signatures(run.results)[0])
+    return TrialResult(
+        scenario, False, seconds, list_failure_signatures(run.results)[0], has_verdict=outcome in store.FAILED
+    )

@@ -28,6 +28,31 @@ TRIALS_PER_CORE_MAX = 12
 MEMORY_RESERVE_BYTES = 2 << 30
 
 
+class LoadGate:
+    """A measurement of the machine's load and free memory, which says when another trial may start."""
+
+    def __init__(self) -> None:
+        self._cores = capacity.count_usable_cores()
+        self._samples = deque([load.sample_cpu_counters()])
+        self._last_start = -math.inf
+
+    def has_spare_capacity(self) -> bool:
+        now = load.sample_cpu_counters()
+        self._samples.append(now)
+        while len(self._samples) > 2 and now.seconds - self._samples[1].seconds >= WINDOW_SECONDS:
+            self._samples.popleft()
+        measured = now.compute_load_since(self._samples[0])
+        return (
+            measured is not None
+            and measured < LOAD_MAX
+            and now.seconds - self._last_start >= SPACING_CORE_SECONDS / self._cores
+            and capacity.read_available_memory_bytes() >= MEMORY_RESERVE_BYTES
+        )
+
+    def record_start(self) -> None:
+        self._last_start = load.sample_cpu_counters().seconds
+
+
 class AdaptiveLocalPool:
     """The local machine as a pool of workers for a hunt. It runs more trials at once while it has spare
     capacity.
@@ -43,8 +68,7 @@ class AdaptiveLocalPool:
         self._least = FixedLocalPool(jobs).get_concurrency_limit()
         self._cores = capacity.count_usable_cores()
         self._workers: list[LocalWorkerProcess] = []
-        self._samples = deque([load.sample_cpu_counters()])
-        self._last_start = -math.inf
+        self._gate = LoadGate()
         self._server: ForkServer | None = None
 
     def get_concurrency_limit(self) -> int:
@@ -53,26 +77,13 @@ class AdaptiveLocalPool:
         Call it several times a second, so that the limit follows the load.
         """
         self._workers = [worker for worker in self._workers if not worker.has_ended]
-        if self._is_fixed or not self._has_spare_capacity():
+        if self._is_fixed or not self._gate.has_spare_capacity():
             return self._least
         return max(self._least, min(len(self._workers) + 1, TRIALS_PER_CORE_MAX * self._cores))
 
-    def _has_spare_capacity(self) -> bool:
-        now = load.sample_cpu_counters()
-        self._samples.append(now)
-        while len(self._samples) > 2 and now.seconds - self._samples[1].seconds >= WINDOW_SECONDS:
-            self._samples.popleft()
-        measured = now.compute_load_since(self._samples[0])
-        return (
-            measured is not None
-            and measured < LOAD_MAX
-            and now.seconds - self._last_start >= SPACING_CORE_SECONDS / self._cores
-            and capacity.read_available_memory_bytes() >= MEMORY_RESERVE_BYTES
-        )
-
     def start_worker(self, job: EntryJob, output: Path) -> LocalWorkerProcess:
         self._workers.append(self._spawn_process(job, output))
-        self._last_start = load.sample_cpu_counters().seconds
+        self._gate.record_start()
         return self._workers[-1]
 
     def _spawn_process(self, job: EntryJob, output: Path) -> LocalWorkerProcess:

@@ -67,6 +67,8 @@ class TrialResult:
     """What went wrong instead: another symptom, or the reason why the run has no verdict."""
     has_started: bool = True
     """Whether the cluster came up."""
+    has_verdict: bool = True
+    """Whether a trial that started then passed or failed."""
 
 
 class TrialRunner(Protocol):
