@@ -2,12 +2,12 @@
 
 Verifies
     that the balances on which all nodes finally agree are those of some moment of the run: they include the
-    transfers that were acknowledged by then, and none that began later. Otherwise a transfer was lost or
-    applied twice.
+    transfers that were acknowledged by then, and none that began later. That moment is no earlier than
+    those which reads showed before the last heal. Otherwise a transfer was lost or applied twice.
 
 Does not verify
     that this moment is the end of the run, because snapshot isolation allows old snapshots. `is_up_to_date`
-    tells that. Each account is bounded separately, so transfers of unknown outcome can hide a small loss.
+    tells that. Each account is bounded separately, so open transfers can hide a small loss.
 
 Algorithm and source
     The bounds of Jepsen's counter checker, for each account and after each event.
@@ -24,8 +24,11 @@ from dataclasses import dataclass
 
 from splitbrain.checkers._common.decimals import is_number
 from splitbrain.checkers.evidence.final_reads import find_last_reads
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
+
+_SAMPLES_MAX = 16
 
 _Bounds = Mapping[str, list[float]]
 """The least and the greatest possible balance of each account."""
@@ -47,17 +50,23 @@ class FinalBalances:
             summary = "The nodes have no common final balances to compare with the transfers."
             return Verdict(checker=self.name, valid="valid", summary=summary)
         read = reads[0]
+        unmatched, is_explained = _sample_reads_before_heal(history), False
         for bounds in self._iter_bounds(history):
-            if (account := _find_account_out_of_bounds(read, bounds)) is None:
-                return Verdict(
-                    checker=self.name, valid="valid", summary="The transfers explain the final balances."
-                )
+            later = [one for one in unmatched if _find_account_out_of_bounds(one, bounds)]
+            account = _find_account_out_of_bounds(read, bounds)
+            # The first moment that explains an earlier read rules out all moments before it.
+            is_explained = account is None or (is_explained and len(later) == len(unmatched))
+            unmatched = later
+        if is_explained:
+            return Verdict(
+                checker=self.name, valid="valid", summary="The transfers explain the final balances."
+            )
         assert account is not None
         least, most = bounds[account]
         summary = (
             f"Transfers were lost or repeated: {account} ends with {read.value[account]}, but its "
-            f"transfers leave {least if least == most else f'{least} to {most}'}. No earlier moment had "
-            "these balances either."
+            f"transfers leave {least if least == most else f'{least} to {most}'}. All nodes agree on "
+            "that, and a lag cannot explain it."
         )
         evidence = Evidence(kind="lost", summary=summary, operations=[read.index], details={"kind": "lost"})
         return Verdict(checker=self.name, valid="invalid", summary=summary, evidence=[evidence])
@@ -82,6 +91,12 @@ class FinalBalances:
             bounds[invoke.value["from"]][1 if is_certain else 0] -= invoke.value["amount"]
             bounds[invoke.value["to"]][0 if is_certain else 1] += invoke.value["amount"]
             yield bounds
+
+
+def _sample_reads_before_heal(history: History) -> list[Op]:
+    heal_ns = find_last_heal_time_ns(history) or 0
+    reads = [op for op in history.ops if op.type == "ok" and op.f == "read" and op.time < heal_ns]
+    return reads[:: -(len(reads) // _SAMPLES_MAX + 1)]
 
 
 def _find_account_out_of_bounds(read: Op, bounds: _Bounds) -> str | None:

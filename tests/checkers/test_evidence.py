@@ -1,0 +1,170 @@
+"""The requirements for a pass, on small histories. tests/workloads/controls/ has whole runs."""
+
+import pytest
+
+from splitbrain import ErrorCode, History, Observed, Op, OperationsRecover, WritesAreSeen
+from splitbrain.checkers.bank_balances import FinalBalances
+from splitbrain.checkers.evidence.checker import EvidenceForPass
+from splitbrain.checkers.evidence.detection import FailureOutlastsBound
+from splitbrain.checkers.set_full import SetFull
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
+
+NODES = ("n1", "n2", "n3")
+HEAL, BOUND = 20, 4
+
+
+def call(at, f, value=None, node="n1", outcome="ok", code=None, takes=0.01):
+    return at, takes, outcome, code, {"f": f, "value": value, "node": node}
+
+
+def build(*calls, fault=(10, HEAL)):
+    """Return a history of the calls, in which n3 is paused during `fault`."""
+    events = [
+        (at, {"type": "info", "process": "nemesis", "f": f, "value": {"nodes": ["n3"]}})
+        for at, f in zip(fault, ("start-pause", "stop-pause"), strict=False)
+        for _ in range(2)
+    ]
+    for process, (at, takes, outcome, code, fields) in enumerate(calls):
+        events.append((at, {"type": "invoke", "process": process, **fields}))
+        events.append(
+            (at + takes, {"type": outcome, "process": process, "code": code, "error": code, **fields})
+        )
+    events.sort(key=lambda event: event[0])
+    return History(Op(index, round(at * 1e9), **fields) for index, (at, fields) in enumerate(events))
+
+
+def judge(requirement, history, **options):
+    checker = EvidenceForPass([requirement], BOUND, **options)
+    return check_history_and_decide_outcome(history, [checker], [], checker.safety_only)
+
+
+def refuse(begin, count, code=ErrorCode.REFUSED):
+    return [call(begin + n / 10, "write", outcome="fail", code=code) for n in range(count)]
+
+
+WORKED = [*(call(n, "write") for n in range(9)), call(21, "read")]
+
+
+@pytest.mark.parametrize(
+    ("calls", "optional", "required"),
+    [
+        pytest.param([call(21, "write")], "valid", "valid", id="succeeds"),
+        pytest.param([*refuse(20, 39), call(25, "write")], "valid", "valid", id="fails within the bound"),
+        pytest.param([*refuse(20, 42), call(25, "write")], "valid", "valid", id="then loses two races"),
+        pytest.param(refuse(20, 60), "no liveness", "no liveness", id="never again"),
+        pytest.param([*refuse(20, 60), call(30, "write")], "no liveness", "no liveness", id="too late"),
+        pytest.param(refuse(25, 3), "unknown", "unknown", id="may be chance"),
+        pytest.param(refuse(25, 3, ErrorCode.TIMEOUT), "no liveness", "no liveness", id="times out"),
+        pytest.param([], "valid", "unknown", id="not generated"),
+        pytest.param([call(19, "write", takes=2)], "valid", "unknown", id="began during the fault"),
+        pytest.param(refuse(20, 60, ErrorCode.NOT_SENT), "valid", "unknown", id="not sent"),
+        pytest.param(refuse(20, 60, ErrorCode.CONFLICT), "valid", "no liveness", id="sold out"),
+    ],
+)
+def test_a_write_after_the_heal(calls, optional, required):
+    history = build(*WORKED, *calls)
+    assert judge(OperationsRecover(), history).outcome == optional
+    assert judge(OperationsRecover(["write"]), history).outcome == required
+
+
+def test_results_list_what_was_tested_and_what_was_not():
+    results = judge(OperationsRecover(), build(*WORKED))
+    (tested,), (untested,) = results.tested, results.untested
+    assert tested.endswith("read.") and untested.endswith("write.")
+
+
+def test_an_operation_that_rarely_succeeds_needs_more_failures():
+    rare = [*refuse(0, 90), call(9.5, "write"), call(21, "read")]
+    assert judge(OperationsRecover(), build(*rare, *refuse(20, 60))).outcome == "unknown"
+
+
+def test_a_reading_transaction_does_not_stand_for_a_writing_one():
+    writes = [call(n, "txn", [["w", "x", n]], outcome="ok" if n < 10 else "fail") for n in range(40)]
+    history = build(*writes, call(21, "txn", [["r", "x", 9]]))
+    assert judge(OperationsRecover(), history).outcome == "no liveness"
+
+
+def test_a_run_that_could_not_collect_evidence_gets_a_note():
+    results = judge(OperationsRecover(["write"]), build(*WORKED), is_required=False)
+    assert results.outcome == "valid" and len(results.untested) == 1
+
+
+def test_faults_that_need_no_recovery_excuse_only_the_evidence_of_recovery():
+    history = build(*WORKED, *refuse(20, 60))
+    assert judge(OperationsRecover(), history, safety_only=True).outcome == "valid"
+    never = Observed("a read found a value", lambda op: op.value is not None)
+    assert judge(never, history, safety_only=True).outcome == "unknown"
+
+
+STUCK = [call(at, "read", 1, "n3") for at in (23, 24, 25, 26)]
+
+
+@pytest.mark.parametrize(
+    ("reads", "kinds"),
+    [
+        ([call(22, "read", 2, "n2")], []),
+        ([call(21.1, "read", 2, "n2")], []),
+        ([call(22, "read", 2, "n1")], ["unseen-writes"]),
+        ([call(22, "read", 1, "n2")], ["unseen-writes"]),
+        ([call(22, "read", 2, "n2"), *STUCK], ["node-behind"]),
+        ([call(22, "read", 2, "n2"), *STUCK, call(27, "read", 2, "n3")], []),
+    ],
+)
+def test_other_nodes_must_see_a_write_from_after_the_heal(reads, kinds):
+    early = call(1, "write", 1), call(2, "read", 1, "n2"), call(3, "read", 1, "n3")
+    (verdict,) = judge(WritesAreSeen(), build(*early, call(21, "write", 2, takes=0.5), *reads)).verdicts
+    assert [one.kind for one in verdict.evidence] == kinds
+    assert verdict.valid == ("unknown" if kinds else "valid")
+
+
+@pytest.mark.parametrize(
+    ("bound", "statuses", "outcome"),
+    [(9, "alive alive", "valid"), (11, "failed failed", "valid"), (11, "failed suspect", "unknown")],
+)
+def test_a_failure_must_outlast_the_bound_or_be_detected(bound, statuses, outcome):
+    views = [
+        call(15, "members", {"n3": status}, node)
+        for node, status in zip(NODES, statuses.split(), strict=False)
+    ]
+    results = judge(FailureOutlastsBound(bound, NODES), build(*views), time_limit_min=32)
+    assert results.outcome == outcome
+    assert ("--time-limit=32" in results.summary) == (outcome == "unknown")
+
+
+@pytest.mark.parametrize(
+    ("balance", "valid", "is_current"),
+    [
+        (85, "valid", True),
+        (84, "valid", True),
+        (90, "valid", False),
+        (100, "invalid", False),
+        (80, "invalid", False),
+    ],
+)
+def test_the_transfers_must_explain_the_final_balances(balance, valid, is_current):
+    transfers = [(10, "ok"), (5, "ok"), (1, "info"), (5, "fail")]
+    history = build(
+        *(
+            call(at, "transfer", {"from": "a", "to": "b", "amount": amount}, outcome=outcome)
+            for at, (amount, outcome) in enumerate(transfers)
+        ),
+        call(0.5, "read", {"a": 90, "b": 110}),
+        call(30, "read", {"a": balance, "b": 200 - balance}),
+    )
+    assert FinalBalances(100).check(history).valid == valid
+    assert FinalBalances(100).is_up_to_date(history, history.ops[-1]) == is_current
+
+
+@pytest.mark.parametrize("nodes", [("n1", "n2"), (None, None)])
+def test_a_set_whose_final_reads_are_disjoint_does_not_pass(nodes):
+    adds = [call(n, "add", n, node) for n, node in enumerate(nodes)]
+    reads = [call(30 + n, "read", [n], node, takes=5) for n, node in enumerate(nodes)]
+    verdict = SetFull().check(build(*adds, *reads))
+    assert (verdict.valid, verdict.evidence[0].kind) == ("unknown", "node-behind")
+    later = [call(40, "read", [0, 1], node) for node in nodes]
+    assert SetFull().check(build(*adds, *reads, *later)).valid == "valid"
+
+
+def test_a_set_is_not_blamed_for_elements_of_an_unknown_function():
+    verdict = SetFull().check(build(call(1, "broadcast", 1), call(2, "read", [1])))
+    assert verdict.valid == "unknown" and "broadcast" in verdict.summary
