@@ -148,7 +148,7 @@ def test_the_transfers_must_explain_the_final_balances(balance, valid, is_curren
             call(at, "transfer", {"from": "a", "to": "b", "amount": amount}, outcome=outcome)
             for at, (amount, outcome) in enumerate(transfers)
         ),
-        call(0.5, "read", {"a": 90, "b": 110}),
+        call(1.5, "read", {"a": 85, "b": 115}),
         call(30, "read", {"a": balance, "b": 200 - balance}),
     )
     assert FinalBalances(100).check(history).valid == valid
