@@ -9,6 +9,7 @@ Rules
 2. It runs inside the cluster's network, so that its library can follow the addresses that nodes advertise.
 3. A program that exits, prints anything but a response or stops answering is broken. That ends the run
    without a verdict, and is never blamed on the system.
+4. So is a program whose response is `ok` with an error in place of its result, or exceeds a limit.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import asyncio
 import inspect
 import itertools
 import json
+import math
 import select
 import shlex
 import subprocess
@@ -28,6 +30,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Any
 
+from splitbrain.harness import limits
 from splitbrain.harness.systems import clients
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.worlds import ClientError, Cluster, SetupError
@@ -40,6 +43,8 @@ SILENCE_SECONDS = 10.0
 _PING_SECONDS = 1.0
 _LINE_BYTES_MAX = 64 << 20
 _SHOWN_MAX = 80
+_SDK_BANNER = b"Assertion output will be sent to: "
+"""What Antithesis's Python SDK prints under `--assertions`, before an empty line."""
 _TYPES = ("ok", "fail", "info")
 _GREETING = '{"functions": ["read", "write"]}'
 
@@ -72,6 +77,46 @@ def _parse_greeting(line: bytes) -> list[str]:
             f"offers the function {unknown[0]!r}, which no workload calls (docs/reference/workloads.md)"
         )
     return functions
+
+
+def _check_content(content: Any, depth: int = 0) -> None:
+    """Raise ValueError, with the end of a sentence, if a history cannot hold a response's value."""
+    if isinstance(content, list | dict):
+        if depth + 1 >= limits.NESTING.default:  # the response itself is one level
+            raise ValueError(_describe_excess(limits.NESTING))
+        for one in (*content, *content.values()) if isinstance(content, dict) else content:
+            if type(one) is not int:
+                _check_content(one, depth + 1)
+    elif isinstance(content, float) and not math.isfinite(content):
+        raise ValueError(
+            f"returned {json.dumps(content)}, which is not JSON; answer `info` if there is no result"
+        )
+    elif isinstance(content, str) and content != _replace_surrogates(content):
+        raise ValueError("returned a `value` with half of a surrogate pair; send whole characters")
+
+
+def _parse_integer(text: str) -> int:
+    if len(text.lstrip("-")) > limits.NUMBER.default:
+        raise OverflowError
+    return int(text)
+
+
+def _describe_excess(limit: limits.Limit) -> str:
+    return f"printed a response in which {limit.subject} exceeds the limit of {limit.format()}"
+
+
+def _replace_surrogates(text: str) -> str:
+    return text.encode(errors="replace").decode()
+
+
+async def _read_line(output: asyncio.StreamReader) -> bytes:
+    """Return the program's next line that is neither blank nor an SDK's banner, or b"" at the end."""
+    try:
+        while (line := await output.readline()).startswith(_SDK_BANNER) or line.isspace():
+            pass
+    except ValueError:
+        raise ValueError(f"printed a line that exceeds the limit of {_LINE_BYTES_MAX >> 20} MB") from None
+    return line
 
 
 def _quote(line: bytes) -> str:
@@ -178,18 +223,34 @@ class ProgramClient:
     def _convert_response(self, function: str, response: Mapping[str, Any]) -> Any:
         import msgspec  # the clients' process imports this module too, and may lack the package
 
+        from splitbrain.harness.history import words
+
         if "broken" in response:
             raise SetupError(response["broken"])
+        codes = {name: response.get(name) for name in ("code", "status")}
         if response["type"] == "fail":
-            raise Refused(str(response.get("error") or "refused"))
+            raise Refused(str(response.get("error") or "refused"), **codes)
         if response["type"] == "info":
-            raise Indeterminate(str(response.get("error") or "indeterminate"), received=response.get("value"))
-        if (kind := _inspect_function(function)[1]) is type(None):
+            raise Indeterminate(
+                str(response.get("error") or "indeterminate"), received=response.get("value"), **codes
+            )
+        kind, error = _inspect_function(function)[1], response.get("error")
+        has_result = kind is not type(None) and bool(response.get("value"))
+        may_be_empty = kind is not type(None) or function == "delete"
+        if words.has_error(error) and not (
+            has_result or (may_be_empty and words.is_reason_for_empty_result(str(error)))
+        ):
+            raise SetupError(
+                f"{self._name} answered {function} with the type ok and the error "
+                f"{str(error)[:_SHOWN_MAX]!r}; answer `info` after an error, or `fail` if the request "
+                "certainly had no effect"
+            )
+        if kind is type(None):
             return None
         try:
             return msgspec.convert(response.get("value"), kind)
-        except msgspec.ValidationError as error:
-            raise SetupError(f"{self._name} returned a wrong `value` for {function}: {error}") from error
+        except msgspec.ValidationError as wrong:
+            raise SetupError(f"{self._name} returned a wrong `value` for {function}: {wrong}") from wrong
 
 
 @cache
@@ -245,9 +306,9 @@ class _Program:
                 *self._command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, limit=_LINE_BYTES_MAX
             )
             assert process.stdout is not None
-            if line := await asyncio.wait_for(process.stdout.readline(), GREETING_SECONDS):
+            if line := await asyncio.wait_for(_read_line(process.stdout), GREETING_SECONDS):
                 self.greeting.set_result({"functions": _parse_greeting(line)})
-            while line := await process.stdout.readline():
+            while line := await _read_line(process.stdout):
                 self._deliver(line)
             self._give_up(f"has exited with status {await process.wait()}; see nodes/clients.log")
         except TimeoutError:
@@ -268,12 +329,16 @@ class _Program:
 
     def _deliver(self, line: bytes) -> None:
         try:
-            response = json.loads(line)
+            response = json.loads(line, parse_int=_parse_integer)
             number = response["id"]
             is_valid = (
                 isinstance(number, int | float) and 0 < number <= self._last_id and response["type"] in _TYPES
             )
-        except (ValueError, TypeError, KeyError, RecursionError):
+        except RecursionError:
+            raise ValueError(_describe_excess(limits.NESTING)) from None
+        except OverflowError:
+            raise ValueError(_describe_excess(limits.NUMBER)) from None
+        except (ValueError, TypeError, KeyError):
             is_valid = False
         if not is_valid:
             raise ValueError(
@@ -281,8 +346,22 @@ class _Program:
                 "ok, fail or "
                 "info; log to standard error"
             )
+        if response["type"] != "fail":
+            _check_content(response.get("value"))
+        for name in ("code", "status"):
+            one = response.pop(name, None)
+            if isinstance(one, int | str):
+                response[name] = _replace_surrogates(one) if isinstance(one, str) else one
+        if response.get("error"):
+            response["error"] = _replace_surrogates(str(response["error"]))
         if (waiting := self._pending.get(number)) is not None and not waiting.done():
-            waiting.set_result({key: response[key] for key in ("type", "value", "error") if key in response})
+            waiting.set_result(
+                {
+                    key: response[key]
+                    for key in ("type", "value", "error", "code", "status")
+                    if key in response
+                }
+            )
 
     async def ping(self) -> str | None:
         """Return why the program is broken, or None if it answers in time."""

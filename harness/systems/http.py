@@ -25,6 +25,7 @@ from typing import cast
 
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.tls_client import connect_with_tls
 from splitbrain.harness.worlds import Cluster
@@ -90,8 +91,10 @@ class HttpClient:
         """
         if not path.isascii() or not path.isprintable() or " " in path:
             raise ValueError(f"{path!r} is not percent-encoded")
-        head = f"{method} {path} HTTP/1.1\r\nHost: {self._node}\r\nContent-Length: {len(body)}\r\n"
-        for name, value in {**self._headers, **(headers or {})}.items():
+        given = {**self._headers, **(headers or {})}
+        host = "" if "host" in map(str.lower, given) else f"Host: {self._node}\r\n"
+        head = f"{method} {path} HTTP/1.1\r\n{host}Content-Length: {len(body)}\r\n"
+        for name, value in given.items():
             if not f"{name}{value}".isprintable():
                 raise ValueError(f"the header {name!r} has a control character")
             head += f"{name}: {value}\r\n"
@@ -108,11 +111,13 @@ class HttpClient:
             else:
                 await connect_with_tls(self._cluster, connection, self._node, self._port, self._tls)
         except ConnectionRefusedError as error:
-            raise Refused(f"{self._node}: nothing listens on port {self._port}") from error
+            raise Refused(
+                f"{self._node}: nothing listens on port {self._port}", code=ErrorCode.NO_CONNECTION
+            ) from error
         except OSError as error:
-            raise Refused(f"{self._node}: {error}") from error
+            raise Refused(f"{self._node}: {error}", code=ErrorCode.NO_CONNECTION) from error
         if not connection.is_open():
-            raise Refused(f"{self._node}: the connection was closed at once")
+            raise Refused(f"{self._node}: the connection was closed at once", code=ErrorCode.NO_CONNECTION)
         return connection
 
     async def close(self) -> None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import tomllib
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
@@ -16,12 +17,12 @@ import msgspec
 from splitbrain.harness import limits
 from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.systems import Exemption, Promise
+from splitbrain.harness.systems.described.templates import FILTERS, fill_placeholders, list_placeholders
+from splitbrain.harness.systems.described.templates import PLACEHOLDER as PLACEHOLDER
+from splitbrain.harness.systems.described.templates import format_value as format_value
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
 _Table = TypeVar("_Table", bound=msgspec.Struct)
-
-PLACEHOLDER = re.compile(r"\{(env:)?([A-Za-z_][\w-]*)(\|\w+)?\}")
-"""`{name}`, `{name|base64}` or `{env:NAME}`. JSON's own braces are followed by a quote or a space."""
 
 ARGUMENTS: Mapping[str, Sequence[str]] = {
     "read": ("key",),
@@ -72,10 +73,13 @@ _SCRIPT_SUFFIXES = (
     ".java",
     ".dll",
 )
+_QUOTED = re.compile(r"""\\.|'[^']*'|"(?:[^"\\]|\\.)*["]""", re.DOTALL)
+_SHELL_OPERATOR = re.compile(r"\|[|&]?|&&?|;|<+|[0-9&]?>>?(?:&[0-9]|[\w{}-]*[./]\S*)?")
 _OK_STATUSES = (200, 201, 204)
 _ONLY_FOR: Mapping[str, Sequence[str]] = {
     "missing": ("read", "delete", "scan", "read_counter_value", "dequeue"),
     "mismatch": ("cas", "create"),
+    "next": ("scan",),
 }
 _OPTIONAL_ARGUMENTS = {"generate_unique_id": "name", "add": "amount"}
 """Counters only ever add 1, and a system may have a single generator."""
@@ -90,7 +94,8 @@ class _File(msgspec.Struct, forbid_unknown_fields=True):
     command: str | None = None
     image: str | None = None
     nodes: _Count = 3
-    compose: str | None = None
+    compose: str | list[str] | None = None
+    share: list[str] | None = None
     services: list[str] | None = None
     port: _Port | None = None
     tls: bool | list[str] = False
@@ -125,6 +130,7 @@ class _Request(msgspec.Struct, forbid_unknown_fields=True):
     value: str | None = None
     decode: list[Literal["base64", "json"]] = []
     equals: _Text | None = None
+    next: str | None = None
 
 
 class _Promise(msgspec.Struct, forbid_unknown_fields=True):
@@ -167,6 +173,9 @@ class Request:
     """The dotted path to the value in the JSON response. None stands for the whole body."""
     decode: Sequence[str]
     equals: _Text | None
+    next: str | None = None
+    """The dotted path to the cursor or link of a listing's next page."""
+    has_cursor: bool = False
 
 
 @dataclass(frozen=True)
@@ -195,13 +204,16 @@ class Description:
 def read_description(file: str) -> Description:
     """Read and validate a system file. Raises InvalidSystemFile."""
     try:
-        text = read_text(Path(file), limits.PLAN_SIZE)
+        text = read_text(Path(file), replace(limits.PLAN_SIZE, subject="the system file"))
         content = parse_toml(text, file, "a system file is TOML; give a Compose file as --compose")
+        if "settings" in content:  # the version 3.10 is not 3.1
+            as_typed = tomllib.loads(text, parse_float=lambda number: number.replace("_", ""))
+            content["settings"] = as_typed["settings"]
+        return _Reader(file).read(content)
     except OSError as error:
         raise InvalidSystemFile(f"{file}: {error.strerror}; `splitbrain init` writes an example") from error
     except (InvalidToml, UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
         raise InvalidSystemFile(str(error)) from error
-    return _Reader(file).read(content)
 
 
 class _Reader:
@@ -249,6 +261,8 @@ class _Reader:
             hunt=self._convert(top.hunt, HuntTable, "hunt."),
             options=self._list_options(top),
         )
+        limits.NODES.check(top.nodes, f"{self._file}: nodes")
+        limits.NODES.check(max(description.hunt.nodes, default=0), f"{self._file}: hunt.nodes")
         if top.port is None and (requests or top.leader or top.maintenance):
             raise self._fail(
                 "port", "HTTP requests need the port on which the nodes listen, as in port = 8080"
@@ -310,13 +324,30 @@ class _Reader:
 
     def _read_command(self, top: _File, settings: Collection[str]) -> list[str]:
         assert top.command is not None
+        for name in (name for name in settings if name in COMMAND_PLACEHOLDERS):
+            raise self._fail(f"settings.{name}", f"{{{name}}} is a built-in placeholder; rename the setting")
         self._check_placeholders(top.command, (*COMMAND_PLACEHOLDERS, *settings), "command")
-        used = {match[2] for match in PLACEHOLDER.finditer(top.command)}
+        used = {match[2] for match in list_placeholders(top.command)}
         for name in (name for name in settings if name not in used):
             raise self._fail(f"settings.{name}", f"it would have no effect; use {{{name}}} in `command`")
         if "port" in used and top.port is None:
             raise self._fail("command", "it uses {port}, so the file needs a `port`")
         return self._split_command(top.command, "command", is_local=top.image is None)
+
+    def _read_client(self, top: _File) -> str:
+        """Return the client's command. Unknown names in braces stay, because they may be a script's own."""
+        assert top.client is not None
+        values = {"here": os.path.abspath(self._directory), **({"port": top.port} if top.port else {})}
+        # A client may fill in the other two itself, from each request.
+        of_nodes = {*COMMAND_PLACEHOLDERS, *top.settings} - {"node", "address"}
+
+        def fill(match: re.Match[str]) -> str:
+            if not (match[1] or match[2] in of_nodes or match[3] == "|literal"):
+                return match[0]
+            self._check_placeholders(match[0], list(values), "client")
+            return fill_placeholders(match[0], values)
+
+        return shlex.join(PLACEHOLDER.sub(fill, word) for word in self._split_command(top.client, "client"))
 
     def _split_command(self, text: str, key: str, *, is_local: bool = True) -> list[str]:
         """Split a command into words. It runs in another directory, so the names of programs become
@@ -327,6 +358,10 @@ class _Reader:
             raise self._fail(key, str(error).lower()) from error
         if not words:
             raise self._fail(key, "it is empty")
+        for word in filter(_SHELL_OPERATOR.fullmatch, _QUOTED.sub("_", text).split()):
+            raise self._fail(
+                key, f"it runs without a shell, so {word} would be an argument; use sh -c '...', or quote it"
+            )
         here = os.path.abspath(self._directory)
         located = [
             self._locate_program(word, is_first=not number) if is_local else word
@@ -358,11 +393,14 @@ class _Reader:
         if top.command is not None and top.compose is not None:
             raise self._fail("compose", "the nodes come from either `command` or `compose`; remove one")
         options = {
-            "compose": top.compose and locate(top.compose),
+            "compose": ",".join(map(locate, top.compose))
+            if isinstance(top.compose, list)
+            else top.compose and locate(top.compose),
+            "share": top.share and ",".join(top.share),
             "services": top.services and ",".join(top.services),
             "image": top.image and (locate(top.image) if os.path.exists(locate(top.image)) else top.image),
             "tls": ",".join(map(locate, top.tls)) if isinstance(top.tls, list) else top.tls and "on",
-            "client": top.client and shlex.join(self._split_command(top.client, "client")),
+            "client": top.client and self._read_client(top),
             "assertions": top.assertions,
         }
         return {name: value for name, value in options.items() if value}
@@ -375,13 +413,18 @@ class _Reader:
         line = re.fullmatch(r"\s*([A-Z]+) +(/[!-~]*)\s*", given.request)
         if line is None:
             raise self._fail(f"{key}.request", 'must be a method and a path, as in "GET /keys/{key}"')
-        headers = {**shared.headers, **given.headers}
+        by_name = {one[0].lower(): one for one in (*shared.headers.items(), *given.headers.items())}
+        headers = dict(by_name.values())
         if not all(f"{header}{text}".isprintable() for header, text in headers.items()):
             raise self._fail(f"{key}.headers", "a header has a control character")
         arguments = ARGUMENTS[name] if is_operation else ()
         texts = " ".join([line[2], given.body, *headers.values()])
-        self._check_placeholders(texts, (*arguments, "node"), key)
-        used = {match[2] for match in PLACEHOLDER.finditer(texts)} | {_OPTIONAL_ARGUMENTS.get(name)}
+        self._check_placeholders(texts, (*arguments, "node", *["cursor"] * bool(given.next)), key)
+        for match in list_placeholders(" ".join(headers.values())):
+            if match[1] and not fill_placeholders(match[0], {}).isprintable():
+                why = f"the variable {match[2]} has a control character, such as a line end; remove it"
+                raise self._fail(f"{key}.headers", why)
+        used = {match[2] for match in list_placeholders(texts)} | {_OPTIONAL_ARGUMENTS.get(name)}
         for argument in (one for one in arguments if one not in used):
             raise self._fail(key, f"its request, body or headers must have {{{argument}}}")
         for meaning, names in _ONLY_FOR.items():
@@ -399,6 +442,8 @@ class _Reader:
             given.value,
             given.decode,
             given.equals,
+            given.next,
+            "cursor" in used,
         )
 
     def _read_rules(self, given: _Request, shared: _SharedRules, key: str) -> list[Rule]:
@@ -422,15 +467,13 @@ class _Reader:
         return list(rules.values())
 
     def _check_placeholders(self, text: str, known: Sequence[str], key: str) -> None:
-        for match in PLACEHOLDER.finditer(text):
-            if match[1] and match[2] not in os.environ:
+        if re.search(r"\{env:[\w$}]", PLACEHOLDER.sub("", text)):
+            raise self._fail(key, "write an environment variable as {env:NAME} or {env:NAME:-default}")
+        for match in list_placeholders(text):
+            if match[1] and ":-" not in match[0] and match[2] not in os.environ:
                 raise self._fail(key, f"the environment has no variable {match[2]}")
             if not match[1] and match[2] not in known:
-                raise self._fail(key, f"no placeholder {match[0]}; there are {', '.join(known)}")
-            if match[3] not in (None, "|base64"):
-                raise self._fail(key, f"{match[0]}: the only filter is |base64")
-
-
-def format_value(value: object) -> str:
-    """Return a text unchanged, and any other value as JSON."""
-    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
+                remedy = f"there are {', '.join(known)}; for the text itself, write {{{match[2]}|literal}}"
+                raise self._fail(key, f"no placeholder {match[0]}; {remedy}")
+            if match[3] not in (None, *FILTERS):
+                raise self._fail(key, f"{match[0]}: the filters are {', '.join(FILTERS)}")

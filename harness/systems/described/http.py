@@ -6,30 +6,29 @@ Rules
 2. A request is sent to another node only after a response that the file lists under `redirect`, which says
    that it had no effect.
 3. Keys have no slashes, because many routers reject or decode `%2F`.
+4. An error in the body outweighs a successful status (`shapes`), unless the file lists that body.
+5. All pages of a listing come from one node. A part of a listing is never a result.
 """
 
 from __future__ import annotations
 
+import asyncio
 import base64
-import os
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from typing import Any
-from urllib.parse import quote
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple
 
 import msgspec
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.described.file import (
-    ARGUMENTS,
-    PLACEHOLDER,
-    Description,
-    Meaning,
-    Request,
-    format_value,
-)
+from splitbrain.harness.systems.described import pages
+from splitbrain.harness.systems.described.file import ARGUMENTS, Description, Meaning, Request, Rule
+from splitbrain.harness.systems.described.shapes import KnownShapes, Shape, compute_shape, count_traits
+from splitbrain.harness.systems.described.templates import fill_body, fill_url
+from splitbrain.harness.systems.described.templates import fill_placeholders as fill_placeholders
 from splitbrain.harness.systems.http import HttpClient, HttpResponse
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Cluster, SetupError
 
 _SHOWN_MAX = 200
 _MISSING = object()
@@ -48,31 +47,49 @@ _RESULT_TYPES: Mapping[str, tuple[type, ...] | type] = {
     "execute_one_shot_transaction": list,
 }
 _WITHOUT_RESULT = ("write", "delete", "add", "enqueue")
+_SAMPLES_MIN, _SAMPLES_MAX = 3, 8
+_CUT_SECONDS = 2.0
+"""How long listings must stop at one size before that counts as a page limit."""
+_PAGING_REMEDY = "raise the limit in the request, or set `next` to where the response names the next page"
 
 
 class UnexpectedResponse(Indeterminate):
     """A response does not fit the system file. If that persists, the file is probably wrong."""
 
 
-def fill_placeholders(template: str, values: Mapping[str, object], encode: Callable[[str], str] = str) -> str:
-    """Replace each placeholder in `template` with its value, passed through `encode`."""
+@dataclass
+class Observations:
+    """The knowledge about a system's responses that all clients of a run share."""
 
-    def fill(match: re.Match[str]) -> str:
-        text = os.environ[match[2]] if match[1] else format_value(values[match[2]])
-        return encode(base64.b64encode(text.encode()).decode() if match[3] else text)
+    shapes: KnownShapes = field(default_factory=KnownShapes)
+    listings: pages.ListingSizes = field(default_factory=pages.ListingSizes)
 
-    return PLACEHOLDER.sub(fill, template)
+
+class _Reply(NamedTuple):
+    """A response, the rule that it matches, and the node that sent it."""
+
+    rule: Rule
+    response: HttpResponse
+    node: str
 
 
 class TableClient:
     """A client of one node. It has a method for each request in the file's `[http]` table."""
 
-    def __init__(self, description: Description, cluster: Cluster, node: str, turns: Iterator[int]) -> None:
+    def __init__(
+        self,
+        description: Description,
+        cluster: Cluster,
+        node: str,
+        turns: Iterator[int],
+        observations: Observations | None = None,
+    ) -> None:
         """`turns` is a counter that all clients share, so that they do not all try the same node first."""
         self._description = description
         self._cluster = cluster
         self._node = node
         self._turns = turns
+        self._observations = observations or Observations()
         self._connections: dict[str, HttpClient] = {}
         self._last_server: str | None = None
         for name in description.requests.keys() - {"create"}:
@@ -84,13 +101,107 @@ class TableClient:
 
     def _make_method(self, name: str) -> Callable[..., Awaitable[Any]]:
         async def perform(*arguments: Any) -> Any:
-            values = dict(zip(ARGUMENTS[name], arguments, strict=True))
-            values |= {key: one.replace("/", "_") for key, one in values.items() if isinstance(one, str)}
-            is_creation = name == "cas" and values["old"] is None and "create" in self._description.requests
-            request = self._description.requests["create" if is_creation else name]
-            return _convert_response(name, request, *await self._send_following_redirects(request, values))
+            request, values = self._prepare(name, arguments)
+            if name == "scan":
+                return await self._scan(request, values["prefix"])
+            result = self._interpret(
+                name, request, values, await self._send_following_redirects(request, values)
+            )
+            if name == "write" and "scan" in self._description.requests:
+                self._observations.listings.written[values["key"]] = values["value"]
+            return result
 
         return perform
+
+    def _prepare(self, name: str, arguments: Sequence[Any]) -> tuple[Request, dict[str, Any]]:
+        """Return the request for a call of a client method, and the values of its placeholders."""
+        values = dict(zip(ARGUMENTS[name], arguments, strict=True))
+        values |= {key: one.replace("/", "_") for key, one in values.items() if isinstance(one, str)}
+        is_creation = name == "cas" and values["old"] is None and "create" in self._description.requests
+        return self._description.requests["create" if is_creation else name], values
+
+    def _interpret(self, name: str, request: Request, values: Mapping[str, Any], reply: _Reply) -> Any:
+        """Return the result of the client method `name`. Raises Refused or UnexpectedResponse."""
+        result = _convert_response(name, request, reply.rule.meaning, reply.response)
+        shape = _compute_reply_shape(name, request, values, reply)
+        # Some systems report the deletion of a missing key as an error.
+        is_empty = (
+            count_traits(shape, "error") > 0 if name == "delete" else name in _EMPTY_RESULTS and not result
+        )
+        if not self._observations.shapes.admit(request.place, shape, is_empty=is_empty):
+            what = "is unlike the empty results before the run" if is_empty else "reports an error"
+            empty = ", `mismatch`" if name == "cas" else ", `missing`" * (is_empty or name in _EMPTY_RESULTS)
+            raise UnexpectedResponse(
+                f"{request.place}: the response {_describe_response(reply.response)} {what}; if its outcome "
+                f'is certain, list it under `ok`{empty} or `fail`, as in "{reply.response.status} TEXT"'
+            )
+        return result
+
+    async def sample_empty_result(self, name: str, *arguments: Any) -> None:
+        """Learn the shape of the response to a call that finds nothing. Raises Refused or Indeterminate."""
+        request, values = self._prepare(name, arguments)
+        samples: list[Shape] = []
+        for _ in range(_SAMPLES_MAX if request.value or name == "delete" else 0):
+            reply = await self._send_following_redirects(request, values)
+            if not _convert_response(name, request, reply.rule.meaning, reply.response):
+                samples.append(shape := _compute_reply_shape(name, request, values, reply))
+                if not shape or (len(samples) >= _SAMPLES_MIN and not count_traits(shape, "error")):
+                    break
+        if samples:
+            self._observations.shapes.add_empty_result(request.place, samples)
+
+    async def _scan(self, request: Request, prefix: str) -> dict[str, Any]:
+        """Return a whole listing. Raises SetupError if the system keeps cutting it off at one size."""
+        listings = self._observations.listings
+        acknowledged = len(listings.written)
+        found = await self._read_pages(request, prefix)
+        key = listings.find_key_beyond_limit(prefix, found.values(), acknowledged)
+        # A lost element is not listed under its own key either, and a late one makes the listing grow.
+        if (
+            key is None
+            or listings.written[key] not in (await self._read_pages(request, key)).values()
+            or len(await self._read_pages(request, prefix)) != len(found)
+        ):
+            return found
+        now = asyncio.get_running_loop().time()
+        is_lasting = now - listings.first_cut.setdefault(len(found), now) >= _CUT_SECONDS
+        raise (SetupError if is_lasting else UnexpectedResponse)(
+            f"{request.place}: listings stop at {len(found)} items although the system has more, which looks "
+            f"like a page limit; {_PAGING_REMEDY}"
+        )
+
+    async def _read_pages(self, request: Request, prefix: str) -> dict[str, Any]:
+        values: dict[str, Any] = {"prefix": prefix}
+        reply = await self._send_following_redirects(request, values)
+        page: dict[str, Any] = self._interpret("scan", request, values, reply)
+        found, visited = dict(page), set[str]()
+        earlier: set[str] = set()
+        while (following := _find_next_page(request, reply)) is not None:
+            if following in visited:
+                if not page:  # some systems repeat the last cursor at the end
+                    break
+                raise UnexpectedResponse(f"{request.place}: the next page is {format_json(following)} again")
+            visited.add(following)
+            if request.has_cursor:
+                values["cursor"] = following
+            else:
+                base = fill_url(request.path, {**values, "node": reply.node})
+                try:
+                    request = replace(request, path=pages.resolve_link(base, following))
+                except ValueError:
+                    raise UnexpectedResponse(
+                        f"{request.place}: {format_json(following)} is no link"
+                    ) from None
+            reply = await self._send(reply.node, request, values)
+            if reply.rule.meaning == "missing":  # the cursor may have expired
+                raise UnexpectedResponse(f"{request.place}: the page {format_json(following)} is missing")
+            # A concurrent write can push an item onto the next page, which does not make it a duplicate.
+            earlier.update(map(repr, page.values()))
+            page = self._interpret("scan", request, values, reply)
+            for key, one in page.items():
+                if repr(one) not in earlier:
+                    found[f"{len(visited)}:{key}" if key in found else key] = one
+        return found
 
     async def fetch_value(self, request: Request) -> Any:
         """Send a request without arguments to this client's node, and return the value in its response."""
@@ -99,24 +210,22 @@ class TableClient:
 
     async def send(self, request: Request) -> HttpResponse:
         """Send a request without arguments to this client's node. Raises unless its response means `ok`."""
-        meaning, response = await self._send(self._node, request, {})
-        if meaning != "ok":
-            raise Refused(_describe_response(response))
+        rule, response, _ = await self._send(self._node, request, {})
+        if rule.meaning != "ok":
+            raise Refused(_describe_response(response), status=response.status)
         return response
 
-    async def _send_following_redirects(
-        self, request: Request, values: Mapping[str, object]
-    ) -> tuple[Meaning, HttpResponse]:
-        meaning, response = await self._send(self._description.via or self._node, request, values)
-        for node in self._list_other_nodes(response) if meaning == "redirect" else ():
+    async def _send_following_redirects(self, request: Request, values: Mapping[str, object]) -> _Reply:
+        reply = await self._send(self._description.via or self._node, request, values)
+        for node in self._list_other_nodes(reply.response) if reply.rule.meaning == "redirect" else ():
             try:
-                meaning, response = await self._send(node, request, values)
+                reply = await self._send(node, request, values)
             except Refused:  # the request was not sent
                 continue
-            if meaning != "redirect":
+            if reply.rule.meaning != "redirect":
                 self._last_server = node
                 break
-        return meaning, response
+        return reply
 
     def _list_other_nodes(self, redirection: HttpResponse) -> Sequence[str]:
         """Return the nodes to try: the one that the response names, the last one that served, and the
@@ -130,26 +239,75 @@ class TableClient:
             others[turn:] + others[:turn], key=lambda node: (node != named, node != self._last_server)
         )
 
-    async def _send(
-        self, node: str, request: Request, values: Mapping[str, object]
-    ) -> tuple[Meaning, HttpResponse]:
+    async def _send(self, node: str, request: Request, values: Mapping[str, object]) -> _Reply:
         assert self._description.port is not None
         if node not in self._connections:
             self._connections[node] = HttpClient(self._cluster, node, self._description.port)
-        values = {**values, "node": self._node if node == self._description.via else node}
+        values = {"cursor": "", **values, "node": self._node if node == self._description.via else node}
         headers = {name: fill_placeholders(text, values) for name, text in request.headers.items()}
         if request.body and "content-type" not in map(str.lower, headers):
             headers["Content-Type"] = "application/json"
-        path = fill_placeholders(request.path, values, lambda text: quote(text, safe=""))
-        body = fill_placeholders(request.body, values).encode()
+        content_type = next((text for name, text in headers.items() if name.lower() == "content-type"), "")
+        path, body = fill_url(request.path, values), fill_body(request.body, values, content_type).encode()
         response = await self._connections[node].request(request.method, path, body, headers)
         for rule in request.rules:
             if rule.status == response.status and rule.text.encode() in response.body:
-                return rule.meaning, response
+                return _Reply(rule, response, node)
         # A server that is starting or has no quorum may well answer with 5xx.
         kind = UnexpectedResponse if response.status < 500 else Indeterminate
-        hint = f"; add redirect = {response.status} to [http]" if 300 <= response.status < 400 else ""
-        raise kind(f"{request.place} does not list the response {_describe_response(response)}{hint}")
+        hint = _suggest_rule(request, response.status)
+        raise kind(
+            f"{request.place} does not list the response {_describe_response(response)}{hint}",
+            status=response.status,
+        )
+
+
+def _suggest_rule(request: Request, status: int) -> str:
+    """Return advice on an unlisted redirection. Only 307 and 308 ask for a write to be sent again."""
+    if status in (307, 308):
+        return f"; add redirect = {status} to [http]"
+    if status not in (301, 302, 303):
+        return ""
+    if request.method == "GET":
+        return f"; if the request had no effect, add redirect = {status} to it"
+    otherwise = f", or redirect = {status} if it certainly had none" * (status != 303)
+    return f"; add ok = {status} to the request if it took effect{otherwise}"
+
+
+def _parse_json_or_none(response: HttpResponse) -> Any:
+    try:
+        return msgspec.json.decode(response.body)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None
+
+
+def _split_path(path: str | None) -> list[str]:
+    return [step for step in (path or "").removesuffix("?").split(".") if step]
+
+
+def _compute_reply_shape(name: str, request: Request, values: Mapping[str, Any], reply: _Reply) -> Shape:
+    """Return the traits of a response. It has none if the file leaves no doubt about its meaning."""
+    if reply.rule.meaning != "ok" or reply.rule.text or reply.response.status >= 300:
+        return frozenset()
+    key = str(values[ARGUMENTS[name][0]])
+    return compute_shape(_parse_json_or_none(reply.response), _split_path(request.value), key)
+
+
+def _find_next_page(request: Request, reply: _Reply) -> str | None:
+    """Return the cursor or link of the next page, or None. Raises SetupError if a page is out of reach."""
+    body = _parse_json_or_none(reply.response)
+    if not request.next:
+        following = pages.find_next_link(reply.response.headers.get("link", ""))
+    else:
+        try:
+            following = _follow_path(body, _split_path(request.next))
+        except (LookupError, TypeError, ValueError):
+            following = None
+    if following and following != "0":
+        return str(following)
+    if pages.has_more_items(body):
+        raise SetupError(f"{request.place}: the response is one page of a longer listing; {_PAGING_REMEDY}")
+    return None
 
 
 def find_named_node(cluster: Cluster, text: str) -> str | None:
@@ -161,7 +319,7 @@ def find_named_node(cluster: Cluster, text: str) -> str | None:
 def _convert_response(name: str, request: Request, meaning: Meaning, response: HttpResponse) -> Any:
     """Return the result of the client method `name`. Raises Refused or UnexpectedResponse."""
     if meaning in ("fail", "redirect"):
-        raise Refused(_describe_response(response))
+        raise Refused(_describe_response(response), status=response.status)
     if name in _WITHOUT_RESULT:
         return None
     if name == "cas" and (meaning == "mismatch" or request.value is None):
@@ -191,7 +349,7 @@ def _extract_value(request: Request, response: HttpResponse) -> Any:
             raise UnexpectedResponse(f"{request.place}: not JSON: {_describe_response(response)}") from None
         body = response.text()
     try:
-        value = _follow_path(body, [step for step in path.removesuffix("?").split(".") if step])
+        value = _follow_path(body, _split_path(path))
     except (LookupError, TypeError, ValueError):
         if path.endswith("?"):
             return _MISSING

@@ -24,6 +24,7 @@ _ATTEMPT_SECONDS = 3.0
 _MISTAKE_SECONDS = 5.0
 """How long an unexpected response may last. A node may send one while it starts."""
 _POLL_SECONDS = 0.1
+_SAMPLE_ATTEMPTS = 3
 _WHERE = 'set `value` to where the response has it, or decode = ["json"] if it is stored as text'
 
 _Step = Callable[[Any], Awaitable[None]]
@@ -50,6 +51,16 @@ async def verify_client(system: System, cluster: Cluster, options: Options, time
     checks += [(node, *checks[number][1:]) for node in others for number in (0, 1)]
     for node, methods, step in checks:
         await _repeat_until_done(partial(attempt, node, methods.split(), step), cluster, node, timeout)
+
+    async def sample_empty_results(node: str) -> None:
+        for methods, step in steps.list_empty_calls():
+            for _ in range(_SAMPLE_ATTEMPTS):
+                with suppress(Refused, Indeterminate, OSError):
+                    await asyncio.wait_for(attempt(node, methods.split(), step), _ATTEMPT_SECONDS)
+                    break
+
+    if not options.client:
+        await asyncio.gather(*map(sample_empty_results, options.nodes))
 
 
 class _Steps:
@@ -79,6 +90,24 @@ class _Steps:
             yield "execute_one_shot_transaction", partial(self._execute_transaction, "w", _VALUE)
         if "append" in workloads:
             yield "execute_one_shot_transaction", partial(self._execute_transaction, "append", [_VALUE])
+
+    def list_empty_calls(self) -> Iterator[tuple[str, _Step]]:
+        """Yield steps that show an HTTP client each kind of empty result, with the methods that they need."""
+
+        def sample(*call: Any) -> _Step:
+            return lambda client: client.sample_empty_result(*call)
+
+        for method in ("read", "scan", "read_counter_value", "dequeue", "delete"):
+            yield method, sample(method, self._make_key() + "/" * (method == "scan"))
+        yield "enqueue dequeue", sample("dequeue", f"{self._prefix}queue")
+        yield "cas", sample("cas", self._make_key(), _OTHER, _VALUE)
+        key = self._make_key()
+        yield "write cas", lambda client: client.write(key, _VALUE)
+        for wrong in (_OTHER, None):
+            yield "write cas", sample("cas", key, wrong, _VALUE)
+        yield "write read delete", lambda client: client.write(key, _VALUE)
+        yield "write read delete", lambda client: client.delete(key)
+        yield "write read delete", sample("read", key)
 
     def _fail(self, what: str, remedy: str) -> SetupError:
         return SetupError(f"{self._name}: {what}" + f"; {remedy}" * self._has_table)

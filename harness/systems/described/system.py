@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 import shutil
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -20,7 +21,12 @@ from splitbrain.harness.systems.described.file import (
     format_value,
     read_description,
 )
-from splitbrain.harness.systems.described.http import TableClient, fill_placeholders, find_named_node
+from splitbrain.harness.systems.described.http import (
+    Observations,
+    TableClient,
+    fill_placeholders,
+    find_named_node,
+)
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.streams import open_stream
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -60,6 +66,8 @@ class DescribedSystem(System):
             events=description.hunt.events,
         )
         self._turns = itertools.count()
+        self._directory = os.path.abspath(os.path.dirname(description.file))
+        self._observations = Observations()
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         return self.description.promises
@@ -99,6 +107,7 @@ class DescribedSystem(System):
             "nodes": ",".join(options.nodes),
             "addresses": ",".join(map(cluster.address, options.nodes)),
             "first": cluster.address(options.nodes[0]),
+            "here": self._directory,
         }
         command = options.agent or self.description.command or ()
         try:
@@ -115,6 +124,7 @@ class DescribedSystem(System):
 
         await await_nodes(cluster, timeout, explain_not_ready)
         if self.description.requests or options.client:
+            self._observations = Observations()
             await round_trip.verify_client(self, cluster, options, timeout)
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
@@ -125,7 +135,7 @@ class DescribedSystem(System):
         return self._open_table_client(cluster, node)
 
     def _open_table_client(self, cluster: Cluster, node: str) -> TableClient:
-        return TableClient(self.description, cluster, node, self._turns)
+        return TableClient(self.description, cluster, node, self._turns, self._observations)
 
     def get_fault_duration_seconds(self, options: Options) -> float:
         return self.description.failover_seconds

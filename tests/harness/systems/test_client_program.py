@@ -96,6 +96,43 @@ def test_a_wrong_greeting_is_found_before_the_run(script, message):
     assert message in client_program.find_program_problem(("sh", "-c", script))
 
 
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ('"error": "timeout"', "answered read with the type ok and the error 'timeout'"),
+        ('"value": None, "error": "socket hang up"', "the type ok and the error"),
+        ('"value": [float("nan")]', "returned NaN, which is not JSON"),
+        ('"value": json.loads("[" * 500 + "]" * 500)', "the nesting exceeds the limit of 100 levels"),
+        ('"value": 10**1000', "a number exceeds the limit of 1,000 digits"),
+        ('"value": "x" * (2 << 20)', "a line that exceeds the limit of 1 MB"),
+        ('"value": chr(0xD83D)', "half of a surrogate pair"),
+    ],
+)
+def test_a_read_without_a_usable_result_is_the_fault_of_the_client(monkeypatch, fields, message):
+    monkeypatch.setattr(client_program, "_LINE_BYTES_MAX", 1 << 20)
+    with pytest.raises(SetupError, match=message):
+        call(answer_with(f'{{"type": "ok", {fields}}}'), "read", "x")
+
+
+@pytest.mark.parametrize("fields", ["", '"error": ""', '"error": "<nil>"', '"error": "key x not found"'])
+def test_a_missing_key_needs_no_value(fields):
+    assert call(answer_with(f'{{"type": "ok", {fields}}}'), "read", "x") is None
+
+
+def test_an_error_explains_a_failed_comparison_but_not_a_write():
+    program = answer_with('{"type": "ok", "value": False, "error": "precondition failed"}')
+    assert call(program, "cas", "x", 1, 2) is False
+    with pytest.raises(SetupError, match="answered write with the type ok"):
+        call(program, "write", "x", 1)
+
+
+def test_an_error_keeps_its_code_and_status_and_loses_half_an_emoji():
+    program = answer_with('{"type": "info", "error": "no " + chr(0xD83D), "code": "timeout", "status": 504}')
+    with pytest.raises(Indeterminate) as raised:
+        call(program, "read", "x")
+    assert (str(raised.value), raised.value.code, raised.value.status) == ("no ?", "timeout", 504)
+
+
 def test_a_silent_program_is_reported_and_killed_with_its_children(tmp_path, monkeypatch):
     monkeypatch.setattr(client_program, "GREETING_SECONDS", 1.0)
     script = f"sleep 60 & echo $! > {tmp_path}/pid; wait"

@@ -1,3 +1,5 @@
+import subprocess
+
 import pytest
 
 from splitbrain.harness import registry
@@ -5,6 +7,7 @@ from splitbrain.harness.options import WrongOption, get_option_value, parse_opti
 from splitbrain.harness.options.rerun import spec_to_arguments
 from splitbrain.harness.systems import Exemption, Maintainable, System
 from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+from splitbrain.harness.systems.described.templates import fill_placeholders
 from splitbrain.harness.trust import TrustRequired, check_run_is_allowed
 
 TOP = 'command = "sh -c true"\nport = 80\n'
@@ -54,7 +57,7 @@ def check(*words):
         (f"{TOP}[http.read]", "http.read: it needs `request`"),
         (f'{TOP}[http.read]\nrequest = "/a/{{key}}"', "http.read.request: must be a method and a path"),
         (f'{TOP}[http.read]\nrequest = "GET /a"', "http.read: its request, body or headers must have {key}"),
-        (f'{TOP}[http.read]\nrequest = "GET /{{key|hex}}"', "the only filter is |base64"),
+        (f'{TOP}[http.read]\nrequest = "GET /{{key|hex}}"', "the filters are |base64, |shell"),
         (
             f'{TOP}[http.read]\nrequest = "GET /{{key}}{{env:NO_SUCH}}"',
             "the environment has no variable NO_SUCH",
@@ -62,6 +65,16 @@ def check(*words):
         (f'{TOP}[http.read]\nrequest = "GET /{{key}}"\nfail = "5xx"', "http.read.fail: '5xx' is no response"),
         (f'{TOP}[http.read]\nrequest = "GET /{{key}}"\nfail = 404\nmissing = 404', "404 cannot mean both"),
         (f'{TOP}[http.read]\nrequest = "GET /{{key}}"\nmismatch = 409', "it is only for cas, create"),
+        ("nodes = 1001", "nodes: the number of nodes exceeds the limit of 1,000"),
+        ("[hunt]\nnodes = [3, 5000]", "hunt.nodes: the number of nodes exceeds"),
+        pytest.param("#" * (2 << 20), "the system file exceeds the limit of 1 MB", id="large"),
+        ('command = "x {nodes}"\n[settings]\nnodes = [7]', "settings.nodes: {nodes} is a built-in"),
+        ('command = "x > out.log"', "without a shell, so > would be an argument"),
+        ('command = "x 2>/dev/null"', "without a shell"),
+        ('client = "make && ./x"', "client: it runs without a shell"),
+        ('client = "x {addresses}"', "client: no placeholder {addresses}"),
+        ('command = "x ${HOME}"', "write {HOME|literal}"),
+        ('command = "x {env:A:b}"', "{env:NAME:-default}"),
         ('[promises.set]\nunless = "rain"', "promises.set.unless: invalid enum value"),
     ],
 )
@@ -145,3 +158,24 @@ def test_a_stored_run_needs_trust_to_name_a_file_or_a_client(write, tmp_path, wo
     spec = resolve.build_spec(check(*words), "register", "none")
     with pytest.raises(TrustRequired, match="command"):
         check_run_is_allowed(tmp_path / "test.json", spec, "register", "netns")
+
+
+def test_settings_reach_a_shell_as_typed(write):
+    command = """sh -c 'X=x && printf "%s," {S|shell} {V} ${X|literal} "$0"' '>'"""
+    text = f'command = """{command}"""\n[settings]\nS = ["pa$word $(echo ran)"]\nV = [3.10]'
+    description = read_description(write(text))
+    values = {name: listed[0] for name, listed in description.settings.items()}
+    argv = [fill_placeholders(word, values) for word in description.command]
+    assert subprocess.check_output(argv, text=True) == "pa$word $(echo ran),3.10,x,>,"
+
+
+def test_a_client_gets_the_port_and_the_environment(write, monkeypatch):
+    monkeypatch.setenv("NAME", "a b")
+    file = write('port = 80\nclient = "x {port} {env:NAME} {env:NO_SUCH:-y} {own}"')
+    assert read_description(file).options["client"] == "x 80 'a b' y '{own}'"
+
+
+def test_a_variable_that_no_header_can_hold_is_named(write, monkeypatch):
+    monkeypatch.setenv("TOKEN", "abc\r")
+    with pytest.raises(InvalidSystemFile, match="the variable TOKEN has a control character"):
+        read_description(write(COMPLETE + 'headers = { Auth = "{env:TOKEN}" }'))

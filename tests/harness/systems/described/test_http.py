@@ -1,13 +1,14 @@
 """The table of requests against HTTP servers on real sockets."""
 
 import asyncio
+import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
 from splitbrain import Indeterminate, Options, Refused, SetupError
-from splitbrain.harness.systems.described import round_trip
+from splitbrain.harness.systems.described import http, round_trip
 from splitbrain.harness.systems.described.system import create_system_from_file
 
 OPTIONS = Options(nodes=("a", "b", "c"), servers=3)
@@ -237,3 +238,117 @@ def test_every_request_is_tried_before_the_run(load, servers, monkeypatch, table
     servers.respond = lambda *request: (200, '{"succeeded": false, "count": 1}')
     with pytest.raises(SetupError, match=message):
         asyncio.run(round_trip.verify_client(load(table), servers, OPTIONS, 0.5))
+
+
+@pytest.mark.parametrize(
+    ("absent", "error"),
+    [
+        ('{"rows": []}', '{"error": "busy"}'),
+        ('{"rows": []}', '{"rows": [], "errors": ["busy"]}'),
+        ('{"rows": []}', "{}"),
+        ("{}", '{"retry_after": 3}'),
+        ('{"error": "no key KEY"}', '{"error": "no leader"}'),
+        ('{"status": "absent"}', '{"status": "loading"}'),
+        ('{"code": 5}', '{"code": 14}'),
+    ],
+)
+def test_only_a_response_like_that_of_the_set_up_means_a_missing_key(load, servers, absent, error):
+    system = load('read = { request = "GET /{key}", value = "rows.0?" }')
+
+    def respond(node, method, path, body):
+        return 200, absent.replace("KEY", path[1:])
+
+    servers.respond = lambda *request: (200, error) if len(servers.requests) == 4 else respond(*request)
+    asyncio.run(round_trip.verify_client(system, servers, OPTIONS, 30.0))
+    assert call(system, servers, "read", "x") is None
+    servers.respond = lambda *request: (200, error)
+    with pytest.raises(Indeterminate, match="is unlike the empty results") as raised:
+        call(system, servers, "read", "x")
+    assert error in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    "body", ['{"error": "busy"}', '{"ok": false}', '{"status": "TIMEOUT"}', '{"results": [{"error": "x"}]}']
+)
+def test_an_error_with_the_status_200_is_no_success(load, servers, body):
+    system = load(READ + WRITE + 'cas = { request = "POST /{key}?{old}", body = "{new}" }')
+    servers.respond = lambda *request: (200, body)
+    for arguments in (("read", "x"), ("write", "x", 1), ("cas", "x", 1, 2)):
+        with pytest.raises(Indeterminate, match="reports an error"):
+            call(system, servers, *arguments)
+    call(load(WRITE.replace(" }", f", ok = '200 {body}' }}")), servers, "write", "x", 1)
+
+
+@pytest.mark.parametrize("body", ['{"error": null}', '{"Err": "OK"}', '{"errors": [], "result": 503}'])
+def test_an_empty_error_is_a_success(load, servers, body):
+    servers.respond = lambda *request: (200, body)
+    call(load(WRITE), servers, "write", "x", 1)
+
+
+@pytest.mark.parametrize(("status", "advice"), [(303, "add ok = 303 [a-z ]*$"), (308, "add redirect = 308")])
+def test_the_advice_on_a_redirection_never_repeats_an_applied_write(load, servers, status, advice):
+    servers.respond = lambda *request: (status, "")
+    with pytest.raises(Indeterminate, match=advice):
+        call(load(WRITE), servers, "write", "x", 1)
+
+
+@pytest.mark.parametrize(
+    ("keys", "following", "headers"),
+    [
+        ('"GET /{prefix}"', None, [("Link", '</p>; rel="first", <http://b/p?c=2>; rel="next"')]),
+        ('"GET /{prefix}", next = "more"', "?c=2", []),
+        ('"GET /{prefix}?c={cursor}", next = "more"', 2, []),
+    ],
+)
+def test_a_scan_reads_all_pages_from_one_node(load, servers, keys, following, headers):
+    system = load(f'scan = {{ request = {keys}, value = "items", missing = 404 }}')
+    first = (200, json.dumps({"items": [1, 2], "more": following}), *headers)
+    second = (200, '{"items": [2, 3]}')
+    servers.respond = lambda node, method, path, body: second if path == "/p?c=2" else first
+    assert list(call(system, servers, "scan", "p").values()) == [1, 2, 3]
+    assert [request[0] for request in servers.requests] == ["a", "a"]
+    for broken in ((500, ""), (404, ""), first):
+        second = broken
+        with pytest.raises(Indeterminate):
+            call(system, servers, "scan", "p")
+
+
+def test_a_page_limit_is_named_but_a_lost_element_is_not_excused(load, servers, monkeypatch):
+    monkeypatch.setattr(http, "_CUT_SECONDS", 0)
+    system, stored = load(WRITE + 'scan = { request = "GET /{prefix}" }'), {}
+
+    def respond(node, method, path, body):
+        if method == "PUT":
+            stored[path] = int(body)
+        return 200, json.dumps([one for key, one in stored.items() if key.startswith(path)][:10])
+
+    servers.respond = respond
+    for number in range(11):
+        call(system, servers, "write", f"set/{number}", number)
+    with pytest.raises(SetupError, match="listings stop at 10 items"):
+        call(system, servers, "scan", "set/")
+    del stored["/set_10"]
+    assert len(call(system, servers, "scan", "set/")) == 10
+
+
+def test_a_listing_that_says_it_has_more_needs_next(load, servers):
+    servers.respond = lambda *request: (200, '{"items": [1], "has_more": true}')
+    with pytest.raises(SetupError, match="set `next`"):
+        call(load('scan = { request = "GET /{prefix}", value = "items" }'), servers, "scan", "p")
+
+
+@pytest.mark.parametrize(
+    ("content_type", "body", "sent"),
+    [
+        ("application/json", '{"p": "{env:PW}", "v": {value}}', r'{"p": "a\"\\ &{key}", "v": 1}'),
+        ("application/x-www-form-urlencoded", "p={env:PW}&v={value}", "p=a%22%5C%20%26%7Bkey%7D&v=1"),
+        ("application/json", '["{env:PW|raw}", {value}]', r'["a"\ &{key}", 1]'),
+        ("text/plain", "{set({value}){value|literal}} {{key}}", "{set(1){value}} {x}"),
+    ],
+)
+def test_text_arrives_intact_in_a_request(load, servers, monkeypatch, content_type, body, sent):
+    monkeypatch.setenv("PW", r'a"\ &{key}')
+    servers.respond = lambda *request: (200, "")
+    headers = f'headers = {{ host = "db.test", Content-Type = "{content_type}" }}\n'
+    call(load(headers + WRITE.replace('"{value}"', f"'{body}'")), servers, "write", "x", 1)
+    assert servers.requests == [("db.test", "PUT", "/x", sent)]

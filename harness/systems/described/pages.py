@@ -1,0 +1,56 @@
+"""Finds the next page of a listing, and notices a listing that is cut off without a link to the rest."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import Any
+from urllib.parse import quote, urljoin, urlsplit
+
+_LINK = re.compile(r"<([^>]*)>([^<]*)")
+_IS_NEXT = re.compile(r';\s*rel\s*=\s*(?:next(?![\w-])|"(?:[^"]* )?next[ "])', re.IGNORECASE)
+_MORE_FIELD = re.compile(r"(?:has_?)?more|has_?next(?:_?page)?|(?:is_?)?truncated", re.IGNORECASE)
+_PAGE_SIZE_MIN = 10
+
+
+def find_next_link(header: str) -> str | None:
+    """Return the target with the relation "next" in a `Link` header (RFC 8288), or None."""
+    return next((link[1] for link in _LINK.finditer(header) if _IS_NEXT.search(link[2])), None)
+
+
+def resolve_link(base: str, link: str) -> str:
+    """Return the path and query that a link refers to. Its host is ignored. Raises ValueError."""
+    url = urlsplit(urljoin(f"http://node{base}", link))
+    return quote((url.path or "/") + f"?{url.query}" * bool(url.query), safe="%/?&=:@!$'()*+,;[]")
+
+
+def has_more_items(body: Any) -> bool:
+    """Return whether a JSON response has a field such as `"has_more": true`."""
+    return isinstance(body, dict) and any(
+        content is True and _MORE_FIELD.fullmatch(name) for name, content in body.items()
+    )
+
+
+class ListingSizes:
+    """The acknowledged writes and the longest listings of a run, which together may show a page limit."""
+
+    def __init__(self) -> None:
+        self.written: dict[str, Any] = {}
+        self.first_cut: dict[int, float] = {}
+        """The time at which a listing of each size was first found to be cut off."""
+        self._longest: dict[str, int] = {}
+
+    def find_key_beyond_limit(self, prefix: str, listed: Collection[Any], acknowledged: int) -> str | None:
+        """Return a written key that the listing lacks, if the listing's size could be a page limit.
+
+        A limit is a round number that no listing has exceeded. Only the first `acknowledged` keys count.
+        """
+        size = len(listed)
+        self._longest[prefix] = max(size, self._longest.get(prefix, 0))
+        if size < max(_PAGE_SIZE_MIN, self._longest[prefix]) or (size % 5 and size.bit_count() > 1):
+            return None
+        present = set(map(repr, listed))
+        written = list(self.written.items())[:acknowledged]
+        return next(
+            (key for key, one in written if key.startswith(prefix) and repr(one) not in present), None
+        )

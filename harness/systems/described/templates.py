@@ -1,0 +1,71 @@
+"""Fills the placeholders in the commands and requests of a system file."""
+
+from __future__ import annotations
+
+import base64
+import os
+import re
+import shlex
+from collections.abc import Callable, Mapping
+from urllib.parse import quote
+
+import msgspec
+
+PLACEHOLDER = re.compile(r"\{(env:)?([A-Za-z_][\w-]*)(?(1)(?::-[^{}|]*)?)(\|\w+)?\}")
+"""`{name}`, `{name|base64}`, `{env:NAME}` or `{env:NAME:-default}`. JSON's own braces are followed by a quote
+or a space."""
+FILTERS = ("|base64", "|shell", "|raw", "|literal")
+
+_STARTS_JSON = re.compile(r'\s*(?:["\[]|\{\s*")')
+_JSON_STRING = re.compile(r'("(?:[^"\\]|\\.)*")')
+
+
+def format_value(value: object) -> str:
+    """Return a text unchanged, and any other value as JSON."""
+    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
+
+
+def list_placeholders(template: str) -> list[re.Match[str]]:
+    """Return the placeholders that need a value."""
+    return [match for match in PLACEHOLDER.finditer(template) if match[3] != "|literal"]
+
+
+def fill_placeholders(template: str, values: Mapping[str, object], encode: Callable[[str], str] = str) -> str:
+    """Replace each placeholder in `template` with its value, passed through `encode`. Raises KeyError."""
+
+    def fill(match: re.Match[str]) -> str:
+        content = match[0][1:-1].partition("|")[0]
+        if match[3] == "|literal":
+            return encode(f"{{{content}}}")
+        _, has_default, default = content.partition(":-")
+        if has_default:
+            text = os.environ.get(match[2]) or default
+        else:
+            text = os.environ[match[2]] if match[1] else format_value(values[match[2]])
+        if match[3] == "|base64":
+            text = base64.b64encode(text.encode()).decode()
+        elif match[3] == "|shell":
+            text = shlex.quote(text)
+        return text if match[3] == "|raw" else encode(text)
+
+    return PLACEHOLDER.sub(fill, template)
+
+
+def fill_url(template: str, values: Mapping[str, object]) -> str:
+    """Fill a path or a form with percent-encoded values."""
+    return fill_placeholders(template, values, lambda text: quote(text, safe=""))
+
+
+def fill_body(template: str, values: Mapping[str, object], content_type: str) -> str:
+    """Fill a request's body. Values are escaped inside the strings of JSON, and in a form."""
+    if _STARTS_JSON.match(template):
+        return "".join(
+            fill_placeholders(part, values, _escape_for_json if number % 2 else str)
+            for number, part in enumerate(_JSON_STRING.split(template))
+        )
+    is_form = "x-www-form-urlencoded" in content_type.lower() and "=" in template
+    return fill_url(template, values) if is_form else fill_placeholders(template, values)
+
+
+def _escape_for_json(text: str) -> str:
+    return msgspec.json.encode(text).decode()[1:-1]
