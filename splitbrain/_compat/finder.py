@@ -14,7 +14,7 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 
-from splitbrain._compat.moved import MOVED, MOVED_NAMES, TOP_LEVEL
+from splitbrain._compat.moved import ALIASED, MOVED, MOVED_NAMES, TOP_LEVEL
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 _PREFIX = "splitbrain."
 _WITH_MOVED_NAMES = frozenset(_PREFIX + name.rpartition(".")[0] for name in MOVED_NAMES)
+_WITH_ALIASES = frozenset(_PREFIX + name.rpartition(".")[0] for name in ALIASED)
 
 
 class _Finder:
@@ -45,13 +46,14 @@ class _Finder:
         parent, _, child = name.rpartition(".")
         if (package := getattr(sys.modules.get(parent), "__name__", parent)) != parent:
             return _build_alias_spec(name, f"{package}.{child}")  # the whole package has moved
-        if below not in MOVED and name not in _WITH_MOVED_NAMES:
+        has_old_names = name in _WITH_MOVED_NAMES or name in _WITH_ALIASES
+        if below not in MOVED and not has_old_names:
             return None
         spec = self._find_with_other_finders(name, path)
         # A directory that holds only the bytecode of an earlier checkout has no origin.
         if spec is None or spec.origin is None:
             return _build_alias_spec(name, _PREFIX + MOVED[below]) if below in MOVED else None
-        if name in _WITH_MOVED_NAMES:
+        if has_old_names:
             spec.loader = _ForwardingLoader(spec.loader)  # type: ignore[assignment]
         return spec
 
@@ -147,17 +149,29 @@ class _AliasLoader:
 class _ForwardingLoader:
     """An import loader that adds a module-level `__getattr__` for the names that have moved out of a module.
 
-    Everything else is delegated to the module's original loader.
+    It also prepares the module's classes in `ALIASED`. The rest is delegated to the module's original loader.
     """
 
     def __init__(self, loader: Any) -> None:
         self._loader = loader
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        spec.loader = self._loader
+        if spec.name not in _WITH_ALIASES:
+            spec.loader = self._loader
         module = ModuleType(spec.name)
-        vars(module)["__getattr__"] = forward_names(spec.name)
+        if spec.name in _WITH_MOVED_NAMES:
+            vars(module)["__getattr__"] = forward_names(spec.name)
         return module
+
+    def exec_module(self, module: ModuleType) -> None:
+        from splitbrain._compat.renamed import link_aliases_in_subclasses
+
+        assert module.__spec__ is not None
+        module.__loader__ = module.__spec__.loader = self._loader
+        self._loader.exec_module(module)
+        for path, _, name in (one.rpartition(".") for one in ALIASED):
+            if _PREFIX + path == module.__name__:
+                link_aliases_in_subclasses(vars(module)[name])
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._loader, name)

@@ -10,6 +10,8 @@ Rules
 3. A class that uses the two names for different methods is refused: the harness would call the wrong one.
 4. The old names in a class's `_unrelated_names` get no alias. The class predates those methods, so it can
    only have helpers of such names.
+5. Rules 1 and 3 also hold for subclasses of the classes in `moved.ALIASED`. Those need no metaclass: the
+   import hook passes them to `link_aliases_in_subclasses`.
 
 This module also runs on nodes, with Python 3.10 and the standard library alone.
 """
@@ -22,7 +24,7 @@ from abc import ABCMeta, update_abstractmethods
 from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
-from inspect import iscoroutinefunction
+from inspect import iscoroutinefunction, ismemberdescriptor
 from typing import TYPE_CHECKING, Any, Protocol
 from weakref import WeakKeyDictionary
 
@@ -147,6 +149,8 @@ RENAMED = {
     "checkers.online_set.OnlineSetChecker": _ONLINE_CHECKER,
     "harness.worlds.sim.programs.InvariantChecker": _SIM_WATCH,
     "impl.simulation.watch.ClusterInvariantChecker": _SIM_WATCH,
+    "harness.run.loop.Observer": {"phase": "on_phase", "event": "on_event"},
+    "harness.store.protocol_trace.ProtocolTraceSource": {"steps": "list_protocol_events"},
     "harness.systems.System": _SYSTEM,
     "harness.systems.Reconfigurable": _SYSTEM,
     "harness.systems.Maintainable": _SYSTEM,
@@ -243,6 +247,27 @@ def get_renamed_methods(cls: type) -> dict[str, str]:
     """Return the new name for each old method name of the class and its bases."""
     paths = (f"{base.__module__}.{base.__name__}".removeprefix("splitbrain.") for base in cls.__mro__)
     return {old: new for path in paths for old, new in RENAMED.get(path, {}).items()}
+
+
+def link_aliases_in_subclasses(base: Any) -> None:
+    """Make an override of either name replace both, for each `old = new` in the body of the class `base`."""
+    first_names: dict[int, str] = {}
+    renamed = {
+        name: first
+        for name, member in vars(base).items()
+        if _is_method(member) and (first := first_names.setdefault(id(member), name)) != name
+    }
+
+    def is_same_kind(cls: type, name: str) -> bool:
+        """A subclass's field or property may have the old name of a method, and does not override it."""
+        member = getattr(cls, name)
+        return callable(member) == callable(getattr(base, name)) and not ismemberdescriptor(member)
+
+    def init_subclass(cls: Any, /, **keywords: Any) -> None:
+        super(base, cls).__init_subclass__(**keywords)
+        _add_aliases(cls, {old: new for old, new in renamed.items() if is_same_kind(cls, old)})
+
+    base.__init_subclass__ = classmethod(init_subclass)
 
 
 def accept_old_names(implementation: object, protocol: type) -> None:

@@ -15,10 +15,11 @@ from splitbrain import ROOT
 
 @pytest.fixture
 def programs(tmp_path):
-    """A directory with the programs of ba1630d.txt, and the counter that they test."""
-    parts = re.split(r"^-- (\S+) --\n", Path(__file__).with_name("ba1630d.txt").read_text(), flags=re.M)
-    for name, text in zip(parts[1::2], parts[2::2], strict=True):
-        (tmp_path / name).write_text(text)
+    """A directory with the programs of ba1630d.txt and 2eba0c2.txt, and the counter that they test."""
+    for archive in ("ba1630d.txt", "2eba0c2.txt"):
+        parts = re.split(r"^-- (\S+) --\n", Path(__file__).with_name(archive).read_text(), flags=re.M)
+        for name, text in zip(parts[1::2], parts[2::2], strict=True):
+            (tmp_path / name).write_text(text)
     for name in ("counter.py", "counter_mended.py"):
         shutil.copy(ROOT / "docs/examples/counter" / name, tmp_path)
     return tmp_path

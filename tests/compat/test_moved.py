@@ -20,6 +20,7 @@ pytestmark = pytest.mark.filterwarnings(r"ignore:splitbrain\.:DeprecationWarning
 UNRELATED = {
     "checkers.elle._findings.KEPT",
     "checkers.elle._graph.Rows",
+    "checkers.elle._guarantees.Observed",
     "checkers.linearizability._configurations.run",
     "checkers.versions._versions.versions",
     "checkers.membership._instances.Instance",

@@ -1,4 +1,4 @@
-"""Programs and commands from the documentation of ba1630d. They need the project installed by pip."""
+"""Programs and commands of earlier releases. They need the project installed by pip."""
 
 import pytest
 
@@ -7,6 +7,7 @@ from splitbrain import ROOT
 COUNTER = "--system=counter_system:ReplicatedCounter --workload=counter_system:Counting --nodes=3"
 SWEEP = f"splitbrain sweep --seeds=2:3 --jobs=1 {COUNTER} --nemesis=partition,pause,network"
 IN_MEMORY = "--world=memory --system=memory --workload=set --time-limit=1"
+SHORT = "splitbrain test --seed=1 --time-limit=3 --rate=40"
 
 
 def nightly(*values):
@@ -30,6 +31,11 @@ def nightly(*values):
         nightly("pytest -q test_regression.py", 1, "assert 'invalid: counter' is None"),
         ("python -m impl version", 0, "proconsul v"),
         ("python -m checkers.elle --help", 0, "--consistency-models"),
+        nightly(f"{SHORT} --system=keys.toml", 0, "valid"),
+        nightly(f"{SHORT} --system=keys.toml --client='python3 client.py' --setting=MODE=drop", 1, "invalid"),
+        nightly(f"{SHORT} --world=sim --nodes=3 --workload=cell:Right", 0, "valid"),
+        (f"{SHORT} --world=sim --nodes=3 --workload=cell:Wrong", 1, "invalid"),
+        nightly("pytest -q test_scripted.py", 0, "1 passed"),
     ],
 )
 def test_a_sample_gives_the_result_of_its_release(command, code, expected, programs, run):

@@ -61,13 +61,15 @@ def state_of(release):
 # --- Earlier releases
 
 
-@pytest.mark.parametrize(("release", "settings"), [(FIRST, {}), (PREVIOUS, {"acl": ACL})])
+@pytest.mark.parametrize(
+    ("release", "settings"), [(FIRST, {}), (PREVIOUS, {"acl": ACL}), ("2eba0c2", {"acl": ACL})]
+)
 def test_a_data_directory_opens_with_every_value_and_index(tmp_path, start, release, settings):
     shutil.copytree(SAMPLES / release / "data", tmp_path / "data")
     expected = responses_of(release)
     agent = start(settings | SNAPSHOTS_OFTEN)
     assert read_all(agent, expected) == expected
-    if release == PREVIOUS:
+    if release != FIRST:
         assert json.loads(send(agent, "GET", "/v1/agent/services"))["web"]["Tags"] == ["sample"]
 
     await_snapshot(agent)  # replaces the release's snapshot
@@ -75,14 +77,15 @@ def test_a_data_directory_opens_with_every_value_and_index(tmp_path, start, rele
     assert read_all(start(settings), expected) == expected
 
 
-def test_an_archive_of_the_previous_release_is_restored(start):
+@pytest.mark.parametrize("release", [PREVIOUS, "2eba0c2"])
+def test_an_archive_of_an_earlier_release_is_restored(start, release):
     agent = start({})
-    send(agent, "PUT", "/v1/snapshot", (SAMPLES / PREVIOUS / "backup.snap").read_bytes())
+    send(agent, "PUT", "/v1/snapshot", (SAMPLES / release / "backup.snap").read_bytes())
 
     def contents(responses):
         return [(one["Key"], one["Value"], one["Flags"]) for one in responses["/v1/kv/?recurse"][2]]
 
-    assert contents(read_all(agent)) == contents(responses_of(PREVIOUS))
+    assert contents(read_all(agent)) == contents(responses_of(release))
 
 
 def test_state_version_1_migrates_to_a_state_that_survives_another_snapshot():

@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.harness.cli import main
 from splitbrain.harness.index import digests
-from splitbrain.harness.store import night, protocol_trace
+from splitbrain.harness.store import EXIT_CODES, night, protocol_trace
 
 RELEASES = Path(__file__).parent / "releases"
 """One directory per release, named after its commit. `report.html` is cut down to the embedded run."""
@@ -20,18 +20,31 @@ def empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize("release", ["ba1630d", "d0c180e"])
+@pytest.mark.parametrize("release", ["ba1630d", "d0c180e", "2eba0c2"])
 def test_an_export_is_still_invalid(release):
     assert main(["check", "--keyed", str(RELEASES / release / "history.edn")]) == 1
 
 
 @pytest.mark.parametrize(
     ("release", "note"),
-    [("ba1630d", "note: the recorded failure"), ("d0c180e", "note: the recorded failure returned")],
+    [
+        ("ba1630d", "note: the recorded failure"),
+        ("d0c180e", "note: the recorded failure returned"),
+        ("2eba0c2", "note: the recorded failure returned"),
+    ],
 )
 def test_a_scenario_replays_without_trust(release, note, capsys):
     assert main(["replay", str(RELEASES / release / "scenario.json")]) in (0, 1)
     assert note in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("sample", sorted((RELEASES / "2eba0c2/runs").iterdir()), ids=lambda path: path.name)
+def test_a_run_of_the_third_release_keeps_its_verdict(sample):
+    outcome = json.loads((sample / "verdicts.json").read_text())["outcome"]
+    run = shutil.copytree(sample, "store/run/20260101T000000")
+    assert main(["index"]) == 0
+    assert [one.outcome for one in digests.read(Path("store")).values()] == [outcome]
+    assert main(["check", run]) == EXIT_CODES[outcome]
 
 
 def test_the_index_has_the_stored_verdict_of_each_run():
