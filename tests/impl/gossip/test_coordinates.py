@@ -1,14 +1,12 @@
-"""Vivaldi: what one probe does, and how well many of them place whole networks. As Serf's own tests demand.
-
-Source: hashicorp/serf, coordinate/client_test.go, coordinate_test.go, performance_test.go, phantom.go.
-"""
+"""Vivaldi, by the numbered rules of `gossip/coordinates.py`, and on networks with a known geometry."""
 
 from __future__ import annotations
 
 import math
 import random
 from collections.abc import Callable
-from statistics import median
+from itertools import combinations, permutations
+from statistics import mean, median
 
 import pytest
 
@@ -21,142 +19,155 @@ from splitbrain.impl.simulation.gossip.pool import Pool
 Truth = Callable[[int, int], float]
 """Seconds between two nodes, by their numbers."""
 
-SEED = 20
-"""As the bounds of Serf's tests are, ours are of one run: another one is a little better or worse."""
 
-
-def vivaldi(number: int = 0, **tuning: int) -> Vivaldi:
-    return Vivaldi(random.Random(f"{SEED}/{number}"), VivaldiConfig(**tuning))
-
-
-def at(*vector: float, height: float = 0.0, adjustment: float = 0.0, error: float = 1.5) -> Coordinate:
-    return Coordinate(vector, error, adjustment, height)
+def place(*vector: float, error: float = 1.0, **tuning: float) -> Vivaldi:
+    """Return an estimator at `vector`, without height or gravity unless `tuning` sets them."""
+    config = VivaldiConfig(dimensions=len(vector), **{"height_min": 0.0, "gravity_rho": math.inf, **tuning})
+    node = Vivaldi(random.Random(1), config)
+    node.coordinate = Coordinate(vector, error)
+    return node
 
 
 # --- one probe
 
 
-def test_a_distance_has_heights_and_an_adjustment_unless_that_is_larger_than_all_else() -> None:
-    one, other = (-0.5, 1.3, 2.4), (1.2, -2.3, 3.4)
-    apart = 4.104875150354758
-    assert at(*one).distance_to(at(*other)) == pytest.approx(apart)
-    assert at(*one, adjustment=-1e6).distance_to(at(*other)) == pytest.approx(apart)
-    adjusted = at(*one, adjustment=0.1, height=0.7), at(*other, adjustment=0.2, height=0.1)
-    assert adjusted[0].distance_to(adjusted[1]) == pytest.approx(apart + 0.3 + 0.8)
+@pytest.mark.parametrize(("adjustment", "expected"), [(0, 8), (2, 10), (-7, 1), (-8, 8)])
+def test_a_distance_adds_both_heights_and_stays_positive(adjustment: float, expected: float) -> None:
+    one, other = Coordinate((3, 0), height=1, adjustment=adjustment), Coordinate((0, 4), height=2)
+    assert one.distance_to(other) == other.distance_to(one) == expected
 
 
-def test_who_is_farther_than_expected_is_moved_away_from() -> None:
-    one = vivaldi(dimensions=3)
-    one.update("above", at(0.0, 0.0, 0.001, height=10e-6), 2 * MILLISECOND)
-    assert one.coordinate.vector[2] < 0.0
+@pytest.mark.parametrize("measured_ms", [20, 50, 90])
+@pytest.mark.parametrize(("ours", "theirs"), [(0.9, 0.1), (0.2, 0.6)])
+def test_a_probe_moves_a_node_by_its_share_of_the_uncertainty(
+    measured_ms: int, ours: float, theirs: float
+) -> None:
+    node = place(0.03, 0.04, error=ours, force_share=0.5, error_share=0.1, adjustment_window=1)
+    node.update("origin", Coordinate((0, 0), theirs), measured_ms * MILLISECOND)
+    measured, weight = measured_ms / 1000, ours / (ours + theirs)
+    distance = 0.05 + 0.5 * weight * (measured - 0.05)
+    assert node.coordinate.vector == pytest.approx((0.6 * distance, 0.8 * distance))
+    assert node.coordinate.error == pytest.approx(ours + 0.1 * weight * (abs(0.05 / measured - 1) - ours))
+    assert node.coordinate.adjustment == pytest.approx((measured - distance) / 2)
 
 
-def test_two_in_one_place_part_in_any_direction() -> None:
-    one = vivaldi(dimensions=3)
-    one.update("other", one.coordinate, 10 * MILLISECOND)
-    assert math.hypot(*one.coordinate.vector) == pytest.approx(0.25 * 0.5 * 0.01, rel=0.01)
+@pytest.mark.parametrize("measured_ms", [0, 80])
+def test_nodes_in_one_place_separate_by_the_same_step(measured_ms: int) -> None:
+    node = place(0, 0, force_share=0.5)
+    node.update("twin", node.coordinate, measured_ms * MILLISECOND)
+    assert math.hypot(*node.coordinate.vector) == pytest.approx(measured_ms / 4000, abs=1e-6)
 
 
-def test_a_single_long_round_trip_is_not_believed() -> None:
-    """The median of three is."""
-    steady, disturbed = vivaldi(), vivaldi()
-    there = at(*[0.1] * 8, height=10e-6)
-    for round_trip_ms in (201, 200, 207):
-        steady.update("a", there, round_trip_ms * MILLISECOND)
-    for round_trip_ms in (201, 200, 1900):
-        disturbed.update("a", there, round_trip_ms * MILLISECOND)
-    assert steady.coordinate == disturbed.coordinate
-    disturbed.forget_node("a")
-    disturbed.update("a", there, 1900 * MILLISECOND)
-    steady.update("a", there, 203 * MILLISECOND)
-    assert disturbed.coordinate.distance_to(there) > steady.coordinate.distance_to(there) + 0.05
+def test_the_median_of_a_peers_last_three_probes_counts_until_it_is_forgotten() -> None:
+    def probe(node: Vivaldi, peer: str, measured_ms: int) -> int:
+        """A certain peer and a full step put the node at exactly the filtered distance."""
+        node.coordinate = Coordinate((1.0,), 1.0)
+        node.update(peer, Coordinate((0.0,)), measured_ms * MILLISECOND)
+        return round(node.coordinate.vector[0] * 1000)
+
+    for samples in permutations((4, 30, 55, 6000)):
+        node = place(0, force_share=1)
+        assert [probe(node, "a", one) for one in samples][2:] == [median(samples[:3]), median(samples[1:])]
+        assert probe(node, "b", 1) == 1
+        node.forget_node("a")
+        assert probe(node, "a", 2) == 2
+
+
+@pytest.mark.parametrize("offset", [-3.0, 1.0, 2.0])
+def test_gravity_grows_with_the_square_of_the_distance(offset: float) -> None:
+    node = place(offset, 0, gravity_rho=10)
+    node.update("relaxed", Coordinate((offset, 0.04), 1.0), 40 * MILLISECOND)
+    assert node.coordinate.vector == pytest.approx((offset - math.copysign(offset**2 / 100, offset), 0))
 
 
 @pytest.mark.parametrize(
-    ("there", "round_trip_ns", "why"),
+    ("fields", "round_trip_ns", "why"),
     [
-        (at(0.0, 0.0, 0.0), -1, "not within"),
-        (at(0.0, 0.0, 0.0), 11 * SECOND, "not within"),
-        (at(0.0, math.nan, 0.0), MILLISECOND, "not finite"),
-        (at(0.0, 0.0, 0.0, height=math.inf), MILLISECOND, "not finite"),
-        (at(0.0, 0.0, 0.0, error=math.nan), MILLISECOND, "not finite"),
-        (at(0.0, 0.0, 0.0, adjustment=-math.inf), MILLISECOND, "not finite"),
-        (at(0.0, 0.0), MILLISECOND, "dimensions"),
+        *(({}, one, "not within") for one in (-1, 10 * SECOND + 1)),
+        *(({"vector": one}, 1, "dimensions") for one in ((), (1, 1))),
+        *(
+            (fields, 1, "not finite")
+            for one in (math.nan, math.inf, -math.inf)
+            for fields in ({"vector": (one,)}, {"error": one}, {"height": one}, {"adjustment": one})
+        ),
     ],
 )
-def test_what_makes_no_sense_changes_nothing(there: Coordinate, round_trip_ns: int, why: str) -> None:
-    one = vivaldi(dimensions=3)
-    before = one.coordinate
+def test_an_invalid_probe_changes_nothing(fields: dict, round_trip_ns: int, why: str) -> None:
+    node = place(0.5)
     with pytest.raises(ValueError, match=why):
-        one.update("other", there, round_trip_ns)
-    assert one.coordinate == before
+        node.update("peer", Coordinate(**{"vector": (1,), **fields}), round_trip_ns)
+    assert node.coordinate == place(0.5).coordinate
 
 
-def test_who_gets_to_where_nothing_is_finite_begins_anew_and_only_once() -> None:
-    one = vivaldi(dimensions=3)
-    beginning = one.coordinate
-    one.update("far", at(1.7e308, 0.0, 0.0), MILLISECOND)
-    assert (one.resets, one.coordinate) == (1, beginning)
+def test_a_space_needs_a_dimension() -> None:
+    with pytest.raises(ValueError, match="dimension"):
+        place()
+
+
+def test_an_overflow_causes_one_reset() -> None:
+    node = Vivaldi(random.Random(1), VivaldiConfig(dimensions=1))
+    initial = node.coordinate
+    node.update("far", Coordinate((1e300,)), MILLISECOND)
+    assert (node.resets, node.coordinate) == (1, initial)
     for _ in range(30):
-        one.update("near", at(0.001, 0.0, 0.0), MILLISECOND)
-    assert one.resets == 1 and one.coordinate.is_finite
+        node.update("near", Coordinate((0.002,)), MILLISECOND)
+    assert node.resets == 1 and node.coordinate.is_finite
 
 
 # --- whole networks
 
 
-def line(one: int, other: int) -> float:
-    return abs(one - other) * 0.010
+def embed(truth: Truth, count: int, rounds: int, **tuning: int) -> list[Vivaldi]:
+    """Return the nodes after `rounds` probes each. As in SWIM, they go through shuffled lists of peers."""
+    draw = random.Random(1)
+    nodes = [Vivaldi(draw, VivaldiConfig(**tuning)) for _ in range(count)]
+    probes = [(one, other, round(truth(one, other) * SECOND)) for one, other in permutations(range(count), 2)]
+    for _ in range(rounds // (count - 1)):
+        draw.shuffle(probes)
+        for one, other, round_trip_ns in probes:
+            nodes[one].update(str(other), nodes[other].coordinate, round_trip_ns)
+    return nodes
 
 
-def grid(one: int, other: int) -> float:
-    return math.dist(divmod(one, 5), divmod(other, 5)) * 0.010
-
-
-def two_datacenters(one: int, other: int) -> float:
-    return 0.001 if (one > 12) == (other > 12) else 0.011
-
-
-def at_random(one: int, other: int) -> float:
-    return random.Random(f"{sorted((one, other))}").gauss(0.100, 0.010)
-
-
-def settle(nodes: list[Vivaldi], truth: Truth, rounds: int) -> None:
-    """In each round each of them probes somebody."""
-    chance = random.Random(SEED)
-    away = [[round(truth(one, other) * 1e9) for other in range(len(nodes))] for one in range(len(nodes))]
-    for _ in range(rounds):
-        for number, node in enumerate(nodes):
-            other = chance.randrange(len(nodes))
-            if other != number:
-                node.update(f"n{other}", nodes[other].coordinate, away[number][other])
-
-
-def errors(nodes: list[Vivaldi], truth: Truth) -> tuple[float, float]:
-    """Of all estimates, relative: the mean and the worst."""
-    found = [
-        abs(node.coordinate.distance_to(nodes[other].coordinate) - truth(number, other))
-        / truth(number, other)
-        for number, node in enumerate(nodes)
-        for other in range(number)
+def relative_errors(nodes: list[Vivaldi], truth: Truth) -> list[float]:
+    return [
+        abs(nodes[one].coordinate.distance_to(nodes[other].coordinate) / truth(one, other) - 1)
+        for one, other in combinations(range(len(nodes)), 2)
     ]
-    return sum(found) / len(found), max(found)
 
 
-@pytest.mark.parametrize(
-    ("truth", "count", "mean", "worst"),
-    [
-        (line, 10, 0.0031, 0.0130),
-        (grid, 25, 0.0016, 0.0230),
-        (two_datacenters, 25, 0.000060, 0.00048),
-        (at_random, 25, 0.075, 0.33),
-    ],
-)
-def test_estimates_are_as_good_as_serfs(truth: Truth, count: int, mean: float, worst: float) -> None:
-    nodes = [vivaldi(number) for number in range(count)]
-    settle(nodes, truth, 1000)
-    found = errors(nodes, truth)
-    assert found[0] <= mean and found[1] <= worst
+def helix(one: int, other: int) -> float:
+    return math.dist(*((0.020 * math.cos(i), 0.020 * math.sin(i), 0.004 * i) for i in (one, other)))
+
+
+def racks(one: int, other: int) -> float:
+    """Two nodes to a rack, and two racks to a site."""
+    return 0.0005 if one // 2 == other // 2 else 0.002 if one // 4 == other // 4 else 0.030
+
+
+def detour(one: int, other: int) -> float:
+    """One bad route breaks the triangle inequality, so no space fits."""
+    return 0.080 if {one, other} == {0, 1} else helix(one, other)
+
+
+@pytest.mark.parametrize(("truth", "count"), [(helix, 12), (racks, 12)])
+def test_a_network_that_fits_the_space_is_learned_within_a_percent(truth: Truth, count: int) -> None:
+    errors = relative_errors(embed(truth, count, 2000), truth)
+    assert mean(errors) < 0.001 and max(errors) < 0.01
+
+
+def test_one_bad_route_leaves_most_estimates_usable() -> None:
+    assert median(relative_errors(embed(detour, 16, 300), detour)) < 0.075
+
+
+def test_a_slow_access_link_becomes_height() -> None:
+    def truth(one: int, other: int) -> float:
+        return 0.020 * abs(one - other) + 0.030 * (3 in (one, other))
+
+    nodes = embed(truth, 7, 900, dimensions=1)
+    inner = nodes[1:-1]  # at the ends, height and position are interchangeable
+    assert [one.coordinate.height for one in inner] == pytest.approx([0, 0, 0.030, 0, 0], abs=0.0009)
+    assert max(relative_errors(nodes, truth)) < 0.002
 
 
 REGIONS = {
@@ -176,8 +187,7 @@ def world(one: int, other: int) -> float:
 
 
 def test_servers_of_five_regions_know_in_five_minutes_how_far_they_are() -> None:
-    nodes = [vivaldi(number) for number in range(15)]
-    settle(nodes, world, 60)  # one probe in 5 s, as on a WAN
+    nodes = embed(world, 15, 60)  # one probe in 5 s, as on a WAN
     found = [
         abs(node.coordinate.distance_to(nodes[other].coordinate) / world(number, other) - 1)
         for number, node in enumerate(nodes)
@@ -185,42 +195,6 @@ def test_servers_of_five_regions_know_in_five_minutes_how_far_they_are() -> None
         if number // 3 != other // 3
     ]
     assert median(found) < 0.10
-
-
-def test_who_is_as_far_from_everybody_is_above_them() -> None:
-    """The others are on a circle, which two dimensions have room for."""
-
-    def circle(one: int, other: int) -> float:
-        if 0 in (one, other):
-            return 0.2
-        places = [(math.cos(turn), math.sin(turn)) for turn in (math.tau * one / 25, math.tau * other / 25)]
-        return math.dist(*places) * 0.1
-
-    nodes = [vivaldi(number, dimensions=2) for number in range(25)]
-    settle(nodes, circle, 1000)
-    first, *others = (node.coordinate.height for node in nodes)
-    assert first >= 0.097 and max(others) <= 0.003
-    found = errors(nodes, circle)
-    assert found[0] <= 0.0028 and found[1] <= 0.064
-
-
-def test_a_network_does_not_drift_away() -> None:
-    """It is drawn to the origin, where it did not begin."""
-    nodes = [vivaldi(number, dimensions=2) for number in range(4)]
-    for node, corner in zip(nodes, ((0.0, 0.0), (0.0, 0.5), (0.5, 0.5), (0.5, 0.5)), strict=True):
-        node.coordinate = at(*corner, height=10e-6)
-
-    def away() -> float:
-        axes = list(zip(*(node.coordinate.vector for node in nodes), strict=True))
-        return math.hypot(*((min(axis) + max(axis)) / 2 for axis in axes))
-
-    def square(one: int, other: int) -> float:
-        return 0.5 * math.sqrt(2) if (one % 2, other % 2) == (0, 0) else 0.5
-
-    settle(nodes, square, 1000)
-    before = away()
-    settle(nodes, square, 10_000)
-    assert away() <= 0.8 * before
 
 
 # --- in acks

@@ -1,4 +1,4 @@
-"""The protocol's arithmetic, against memberlist's own test vectors and by hand."""
+"""The protocol's arithmetic, with values computed from its formulas."""
 
 from __future__ import annotations
 
@@ -39,11 +39,12 @@ def test_no_confirmation_is_expected_where_nobody_could_give_it(n: int, expected
 
 
 @pytest.mark.parametrize(
-    ("confirmations", "milliseconds"), [(0, 30_000), (1, 16_000), (2, 7_810), (3, 2_000), (4, 2_000)]
+    ("confirmations", "milliseconds"),
+    [(0, 45_000), (1, 35_000), (2, 29_150), (3, 25_000), (15, 5_000), (40, 5_000)],
 )
 def test_each_confirmation_shortens_the_suspicion(confirmations: int, milliseconds: int) -> None:
-    """The vectors of memberlist's suspicion_test.go: three confirmations expected, 2 s to 30 s."""
-    timeout_ns = formulas.compute_suspicion_timeout_ns(confirmations, 3, 2 * SECOND, 30 * SECOND)
+    """With 15 expected, each doubling of the accusers takes off a quarter of the range."""
+    timeout_ns = formulas.compute_suspicion_timeout_ns(confirmations, 15, 5 * SECOND, 45 * SECOND)
     assert timeout_ns == milliseconds * MILLISECOND
 
 
@@ -56,7 +57,7 @@ def test_without_expected_confirmations_the_shortest_suspicion_applies() -> None
     ("n", "factor"), [(1, 1), (32, 1), (33, 2), (64, 2), (65, 3), (128, 3), (10_000, 10)]
 )
 def test_push_pulls_get_rarer_in_large_clusters(n: int, factor: int) -> None:
-    """memberlist util.go `pushPullScale` and its test."""
+    """Each doubling beyond 32 members adds one interval."""
     assert formulas.compute_push_pull_interval_ns(30 * SECOND, n) == factor * 30 * SECOND
 
 
