@@ -38,6 +38,12 @@ DIGEST_INTERVAL = 16
 class InvariantViolated(Exception):
     """A violated invariant. The message names the invariant and the nodes involved."""
 
+    def __init__(self, text: str = "", invariant: str | None = None, node: str | None = None) -> None:
+        super().__init__(text)
+        self.invariant = invariant
+        self.node = node
+        """The first node that the violation is about, if it is about any."""
+
 
 class ClusterInvariantChecker(metaclass=KeepsOldNames):
     """A checker of the Raft, gossip and shell invariants across all agents of one simulated cluster.
@@ -147,7 +153,10 @@ class ClusterInvariantChecker(metaclass=KeepsOldNames):
                     self._nodes[program.agent.config.node_id] = name
             for server, name in self._nodes.items():
                 text = text.replace(server, name)
-            raise InvariantViolated(text) from violation
+            subjects = (*getattr(violation, "servers", ()), getattr(violation, "observer", ""))
+            names = (self._nodes.get(one, one).partition(".")[0] for one in subjects)  # NODE.DC on the WAN
+            subject = next((name for name in names if name in self._programs), None)
+            raise InvariantViolated(text, getattr(violation, "name", None), subject) from violation
 
     def classify_records(self, node: str, file: str, data: bytes) -> frozenset[str]:
         """Return the kinds of records in `data`, which `node` is writing to `file`. The simulator uses them

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Protocol
 
 from splitbrain.impl.config import AgentConfig
@@ -44,6 +45,15 @@ def is_left_to_other_checks(make: Any) -> bool:
     return any(getattr(part, "skips_shell_invariants", False) for part in parts)
 
 
+class ShellViolation(AssertionError):
+    """A violation of the invariant `name` by the agent on the node `observer`."""
+
+    def __init__(self, name: str, text: str, observer: str) -> None:
+        super().__init__(f"{name}: {text}")
+        self.name = name
+        self.observer = observer
+
+
 class ShellInvariants:
     """A checker of the shell's invariants for the agents of all datacenters."""
 
@@ -60,7 +70,7 @@ class ShellInvariants:
         """
 
         def observe_creation(config: AgentConfig, ports: Ports) -> Observation:
-            subject = self._subjects[node] = Subject((yield), ports, self._record_violation)
+            subject = self._subjects[node] = Subject((yield), ports, partial(self._record_violation, node))
             self._attach_observers(subject, runner, SyncedFiles(ports.disk), committed)
 
         observe(runner, "make", observe_creation)
@@ -113,5 +123,5 @@ class ShellInvariants:
         observe_async(runner, "_start_dns_server", attach_to_dns_server)
         observe(agent._router, "close", end_obligations)
 
-    def _record_violation(self, invariant: str, text: str) -> None:
-        self.violation = self.violation or AssertionError(f"{invariant}: {text}")
+    def _record_violation(self, node: str, invariant: str, text: str) -> None:
+        self.violation = self.violation or ShellViolation(invariant, text, node)
