@@ -113,14 +113,15 @@ class Authorizer:
     def make_permission_denied_error(
         self, access: Access, resource: Resource, name: str = ""
     ) -> PermissionDenied:
-        """Return the PermissionDenied error for a missing permission, with Consul's message."""
+        """Return the PermissionDenied error for a missing permission."""
         anonymous = self.accessor == ANONYMOUS_ID
-        who = "anonymous token" if anonymous else f"token with AccessorID '{self.accessor}'"
+        who = "anonymous token" if anonymous else f"token '{self.accessor}'"
         where = f' on "{name}"' if name else ""
-        why = " The anonymous token is used implicitly when a request does not specify a token."
+        why = " (the request has no token)"
+        # Clients match Consul's "Permission denied".
         return PermissionDenied(
-            f"Permission denied: {who} lacks permission '{resource}:{access.name.lower()}'{where}"
-            + (f".{why}" if anonymous else "")
+            f"Permission denied: {who} needs '{resource}:{access.name.lower()}'{where}"
+            + (why if anonymous else "")
         )
 
 

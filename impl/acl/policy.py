@@ -11,8 +11,6 @@ Rules
 3. Unknown keys are ignored, as in Consul, so that policies of Consul Enterprise can be read.
 4. Intentions are validated but have no effect, because Connect is not implemented.
 5. Access levels are case-insensitive. (Consul accepts `operator = "Deny"`, and then ignores it.)
-
-Source: Consul, acl/policy.go, from which the error messages are taken.
 """
 
 from __future__ import annotations
@@ -20,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from enum import IntEnum
 from functools import lru_cache
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, get_args
 
 from splitbrain.impl.formats import hcl
 
@@ -38,30 +36,8 @@ NamedResource = Literal["agent", "event", "key", "node", "query", "service", "se
 PlainResource = Literal["acl", "keyring", "mesh", "operator", "peering"]
 Resource = NamedResource | PlainResource
 
-
-class _GoRuleStructNames(NamedTuple):
-    """The names of Consul's Go struct for one kind of rule (`kind`) and of that struct's name field (`name`).
-
-    Consul's error messages print both, and proconsul reproduces those messages.
-    """
-
-    kind: str
-    name: str
-
-
-_NAMED: Mapping[NamedResource, _GoRuleStructNames] = {
-    "agent": _GoRuleStructNames("AgentRule", "Node"),
-    "key": _GoRuleStructNames("KeyRule", "Prefix"),
-    "node": _GoRuleStructNames("NodeRule", "Name"),
-    "service": _GoRuleStructNames("ServiceRule", "Name"),
-    "session": _GoRuleStructNames("SessionRule", "Node"),
-    "event": _GoRuleStructNames("EventRule", "Event"),
-    "query": _GoRuleStructNames("PreparedQueryRule", "Prefix"),
-}
-_ENTERPRISE = ("key", "node", "service")
-
 PARSED_MAX = 512
-"""The capacity of the cache of parsed policies (Consul: ParsedPolicies)."""
+"""The capacity of the cache of parsed policies."""
 
 
 class Rule(NamedTuple):
@@ -79,86 +55,51 @@ class PolicyError(ValueError):
 
 @lru_cache(PARSED_MAX)
 def parse_policy(text: str) -> tuple[Rule, ...]:
-    """Parse a policy into its rules. Raises PolicyError with Consul's message."""
+    """Parse a policy into its rules. Raises PolicyError."""
     try:
-        attributes = {key.lower(): value for key, value in hcl.parse(text).items()}
-    except hcl.HclError as error:
-        raise _make_parse_error(str(error)) from None
-    named = (rule for resource in _NAMED for rule in _parse_named_rules(resource, attributes))
-    # Use Consul's order, which decides which error is reported first.
-    return (
-        *_parse_unnamed_rules(attributes, "acl"),
-        *named,
-        *_parse_unnamed_rules(attributes, "keyring", "operator", "mesh", "peering"),
+        return tuple(_read_rules(_lower_keys(hcl.parse(text))))
+    except ValueError as error:
+        # The `model` workload matches Consul's "Failed to parse ACL rules".
+        raise PolicyError(f"Failed to parse ACL rules: {error}") from None
+
+
+def _read_rules(document: Mapping[str, Any]) -> Iterator[Rule]:
+    for resource in get_args(NamedResource):
+        for keyword in (resource, f"{resource}_prefix"):
+            for name, fields in _read_blocks(keyword, document.get(keyword, [])):
+                place = f'{keyword} "{name}"'
+                access = _read_access(f"{place}: policy", fields.get("policy", ""), resource)
+                if resource == "service" and fields.get("intentions", "") != "":
+                    _read_access(f"{place}: intentions", fields["intentions"], resource)
+                yield Rule(resource, name, keyword != resource, access)
+    for resource in get_args(PlainResource):
+        if document.get(resource, "") != "":
+            yield Rule(resource, "", False, _read_access(resource, document[resource], resource))
+
+
+def _read_blocks(keyword: str, blocks: object) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the label and the fields of each block that starts with `keyword`."""
+    for block in _require_objects(keyword, blocks):
+        for label, bodies in block.items():
+            # A block without a label takes its field's name as the label. Stored policies may have one.
+            for body in _require_objects(keyword, bodies) if isinstance(bodies, list) else [{label: bodies}]:
+                yield label, _lower_keys(body)
+
+
+def _require_objects(keyword: str, value: object) -> list[dict[str, Any]]:
+    if not isinstance(value, list) or not all(isinstance(one, dict) for one in value):
+        raise ValueError(f'{keyword}: expected a name and a block, as in {keyword} "x" {{ policy = "read" }}')
+    return value
+
+
+def _read_access(place: str, value: object, resource: Resource) -> Access:
+    levels = {one.name.lower(): one for one in Access if one is not Access.LIST or resource == "key"}
+    if isinstance(value, str) and value.lower() in levels:
+        return levels[value.lower()]
+    raise ValueError(
+        f"{place} is {'missing' if value == '' else repr(value)}: use one of {', '.join(levels)}"
     )
 
 
-def _make_parse_error(why: str) -> PolicyError:
-    return PolicyError(f"Failed to parse ACL rules: {why}")
-
-
-def _parse_unnamed_rules(attributes: Mapping[str, Any], *resources: PlainResource) -> Iterator[Rule]:
-    for resource in resources:
-        level = _require_string(attributes.get(resource, ""), resource)
-        if level:
-            access = _parse_access(level)
-            if access is None or access is Access.LIST:
-                raise PolicyError(f"Invalid {resource} policy: {_quote(level)}")
-            yield Rule(resource, "", False, access)
-
-
-def _parse_named_rules(resource: NamedResource, attributes: Mapping[str, Any]) -> Iterator[Rule]:
-    for key in (resource, f"{resource}_prefix"):
-        blocks = attributes.get(key, [])
-        if not isinstance(blocks, list) or not all(isinstance(block, dict) for block in blocks):
-            raise _make_parse_error(
-                f'{key}: expected a name and an object, as in {key} "x" {{ policy = "read" }}'
-            )
-        for name, rules in ((name, rules) for block in blocks for name, rules in block.items()):
-            # A block without a label is treated as if its attribute's name were the label.
-            for rule in rules if isinstance(rules, list) else [{name: rules}]:
-                if not isinstance(rule, dict):
-                    raise _make_parse_error(f"{key}.{name}: expected an object")
-                yield Rule(
-                    resource, name, key != resource, _parse_access_of_named_rule(resource, key, name, rule)
-                )
-
-
-def _parse_access_of_named_rule(
-    resource: NamedResource, key: str, name: str, rule: Mapping[str, Any]
-) -> Access:
-    attributes = {field.lower(): value for field, value in rule.items()}
-    level = _require_string(attributes.get("policy", ""), f"{key}.{name}.policy")
-    access = _parse_access(level)
-    intentions = (
-        _require_string(attributes.get("intentions", ""), f"{key}.{name}.intentions")
-        if resource == "service"
-        else ""
-    )
-    shown = f"&acl.{_NAMED[resource].kind}{{{_NAMED[resource].name}:{_quote(name)}, Policy:{_quote(level)}"
-    shown += f", Intentions:{_quote(intentions)}" if resource == "service" else ""
-    shown += ", EnterpriseRule:acl.EnterpriseRule{}}" if resource in _ENTERPRISE else "}"
-    if access is None or (access is Access.LIST and resource != "key"):
-        raise PolicyError(f"Invalid {key} policy: {shown}")
-    if intentions and _parse_access(intentions) in (None, Access.LIST):
-        raise PolicyError(f"Invalid {key} intentions policy: {shown}")
-    return access
-
-
-def _require_string(value: Any, key: str) -> str:
-    if isinstance(value, str):
-        return value
-    if isinstance(value, int) and not isinstance(value, bool):
-        return str(value)
-    raise _make_parse_error(f"{key}: expected a string")
-
-
-def _parse_access(level: str) -> Access | None:
-    return {"deny": Access.DENY, "read": Access.READ, "list": Access.LIST, "write": Access.WRITE}.get(
-        level.lower()
-    )
-
-
-def _quote(text: str) -> str:
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n").replace("\t", "\\t")
-    return f'"{escaped}"'
+def _lower_keys(fields: Mapping[str, Any]) -> dict[str, Any]:
+    return {key.lower(): value for key, value in fields.items()}

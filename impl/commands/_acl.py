@@ -57,9 +57,9 @@ def expand_id_prefix(client: Client, kind: str, part: str) -> str:
     ids = [one[id_name] for one in client.request_json("GET", f"/v1/acl/{LISTS[kind]}")]
     found = [id_ for id_ in ids if id_.startswith(part)]
     if len(found) > 1:
-        raise CommandFailed(f"Partial {kind} ID is not unique")
+        raise CommandFailed(f"several {kind} IDs have this prefix")
     if not found:
-        raise CommandFailed(f"No such {kind} ID with prefix: {part}")
+        raise CommandFailed(f"no {kind} has an ID that starts with {part}")
     return str(found[0])
 
 
@@ -67,17 +67,17 @@ def resolve_id(client: Client, kind: str, arguments: Arguments) -> str:
     """Return the id of the policy or role that `-id` or `-name` selects. Raises CommandFailed if there is
     none."""
     if not (arguments["id"] or arguments["name"]):
-        raise CommandFailed("Must specify either the -id or -name parameters")
+        raise CommandFailed("give -id or -name")
 
     def look_up_id() -> str:
         if arguments["id"]:
             return expand_id_prefix(client, kind, arguments["id"])
         found = client.get_json_or_none(f"/v1/acl/{kind}/name/{arguments['name']}")
         if found is None:
-            raise CommandFailed(f"No such {kind} with name {arguments['name']}")
+            raise CommandFailed(f"no {kind} is named {arguments['name']}")
         return str(found["ID"])
 
-    return call_with_error_prefix(f"Error determining {kind} ID", look_up_id)
+    return call_with_error_prefix(f"cannot identify the {kind}", look_up_id)
 
 
 def make_delete_handler(kind: str) -> Callable[[Arguments], None]:
@@ -91,7 +91,7 @@ def make_delete_handler(kind: str) -> Callable[[Arguments], None]:
         client = Client(arguments)
         id_ = resolve_id(client, kind, arguments)
         call_with_error_prefix(
-            f'Error deleting {kind} "{id_}"', lambda: client.request_json("DELETE", f"/v1/acl/{kind}/{id_}")
+            f'cannot delete {kind} "{id_}"', lambda: client.request_json("DELETE", f"/v1/acl/{kind}/{id_}")
         )
         print_line(f'{kind.capitalize()} "{id_}" deleted successfully')
 
@@ -110,7 +110,7 @@ def read_text_argument(source: str) -> str:
     try:
         return Path(source[1:]).read_text()
     except (OSError, UnicodeDecodeError) as error:
-        raise CommandFailed(f"Failed to read file: {error}") from error
+        raise CommandFailed(f"cannot read the file: {error}") from error
 
 
 # --- Parsing links and identities
@@ -129,7 +129,7 @@ def parse_policy_or_role_flags(
         try:
             links.append({"ID": expand_id_prefix(client, kind, part)})
         except CommandFailed as error:
-            raise CommandFailed(f"Error resolving {kind} ID {part}: {error}") from error
+            raise CommandFailed(f"cannot resolve {kind} ID {part}: {error}") from error
     return links
 
 

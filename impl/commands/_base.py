@@ -98,9 +98,9 @@ class Arguments:
         """
         most = least if most is None else most
         if len(self.words) < least:
-            raise InvalidUsage(f"Missing arguments: expected {least}, got {len(self.words)}")
+            raise InvalidUsage(f"too few arguments: the command takes {least}, and got {len(self.words)}")
         if len(self.words) > most:
-            raise InvalidUsage(f"Too many arguments (expected {most}, got {len(self.words)})")
+            raise InvalidUsage(f"too many arguments: the command takes {most}, and got {len(self.words)}")
         return self.words
 
 
@@ -149,9 +149,9 @@ class Command:
         except UnknownFlag as error:
             if error.argument in HELP:
                 raise HelpRequested from None
-            raise InvalidUsage(f"flag provided but not defined: -{error.name}") from None
+            raise InvalidUsage(f"unknown flag -{error.name}") from None
         except MissingFlagValue as error:
-            raise InvalidUsage(f"flag needs an argument: -{error.name}") from None
+            raise InvalidUsage(f"flag -{error.name} needs a value") from None
         return Arguments(values, rest)
 
 
@@ -178,7 +178,7 @@ def read_data_argument(argument: str) -> bytes:
         if argument.startswith("@"):
             return Path(argument[1:]).read_bytes()
     except OSError as error:
-        raise CommandFailed(f"Error! Failed to read file: {error}") from error
+        raise CommandFailed(f"cannot read the file: {error}") from error
     return argument.encode(errors="surrogateescape")
 
 

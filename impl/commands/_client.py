@@ -223,7 +223,7 @@ def _read_acl_token(arguments: Arguments) -> str:
             try:
                 found = Path(file).read_text().strip()
             except (OSError, UnicodeDecodeError) as error:
-                raise CommandFailed(f"Error loading token file {file}: {error}") from error
+                raise CommandFailed(f"cannot read the token from {file}: {error}") from error
             if found:
                 return found
         if token:

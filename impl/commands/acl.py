@@ -32,7 +32,7 @@ def _bootstrap_acls(arguments: Arguments) -> None:
         body = {"BootstrapSecret": secret}
     client = Client(arguments)
     made = call_with_error_prefix(
-        "Failed ACL bootstrapping", lambda: client.request_json("PUT", "/v1/acl/bootstrap", body)
+        "cannot bootstrap", lambda: client.request_json("PUT", "/v1/acl/bootstrap", body)
     )
     del made["ID"]  # a duplicate of SecretID
     print_acl_object(arguments, made, format_token)
@@ -45,16 +45,17 @@ def _set_agent_token(arguments: Arguments) -> None:
     client, token = Client(arguments), read_text_argument(source)
     path = f"/v1/agent/token/{KINDS[kind]}"
     call_with_error_prefix(
-        f'Failed to set ACL token "{kind}"', lambda: client.request_json("PUT", path, {"Token": token})
+        f'''cannot set the agent's "{kind}" token''',
+        lambda: client.request_json("PUT", path, {"Token": token}),
     )
-    print_line(f'ACL token "{kind}" set successfully')
+    print_line(f'''The agent's "{kind}" token is set''')
 
 
 COMMANDS = (
-    make_command_group("acl", "Interact with Consul's ACLs"),
+    make_command_group("acl", "Manage access control"),
     Command(
         "acl bootstrap",
-        "Bootstrap Consul's ACL system",
+        "Create the first management token",
         _bootstrap_acls,
         "[FILE]",
         "Creates the initial management token. Its secret can come from a file, or from standard input (-).",
@@ -62,7 +63,7 @@ COMMANDS = (
     ),
     Command(
         "acl set-agent-token",
-        "Assign tokens for the Consul Agent's usage",
+        "Set a token that the agent itself uses",
         _set_agent_token,
         "TYPE TOKEN",
         f"Types are {', '.join(KINDS)}. The token can be in a file (@FILE) or come from standard input (-).",

@@ -39,7 +39,7 @@ def _format_policies(policies: Sequence[Mapping[str, Any]], with_metadata: bool)
 def _create_policy(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     if not arguments["name"]:
-        raise InvalidUsage("Missing require '-name' flag")
+        raise InvalidUsage("-name is required")
     client = Client(arguments)
     policy = {
         "Name": arguments["name"],
@@ -48,7 +48,7 @@ def _create_policy(arguments: Arguments) -> None:
         "Rules": read_text_argument(arguments["rules"] or ""),
     }
     made = call_with_error_prefix(
-        "Failed to create new policy", lambda: client.request_json("PUT", "/v1/acl/policy", policy)
+        "cannot create the policy", lambda: client.request_json("PUT", "/v1/acl/policy", policy)
     )
     acl.print_acl_object(arguments, made, _format_policy)
 
@@ -67,11 +67,11 @@ def _update_policy(arguments: Arguments) -> None:
     policy = {name: value for name, value in changes.items() if value is not None}
     if not arguments["no-merge"]:
         known = call_with_error_prefix(
-            f'Error reading policy "{id_}"', lambda: client.request_json("GET", path)
+            f'cannot read policy "{id_}"', lambda: client.request_json("GET", path)
         )
         policy = {name: known.get(name) for name in changes} | policy
     made = call_with_error_prefix(
-        f'Error updating policy "{id_}"', lambda: client.request_json("PUT", path, {"ID": id_, **policy})
+        f'cannot change policy "{id_}"', lambda: client.request_json("PUT", path, {"ID": id_, **policy})
     )
     acl.print_acl_object(arguments, made, _format_policy)
 
@@ -86,7 +86,7 @@ def _read_policy(arguments: Arguments) -> None:
     )
     policy = client.get_json_or_none(f"/v1/acl/policy/{which}")
     if policy is None:
-        raise CommandFailed(f"Error policy not found: {which.removeprefix('name/')}")
+        raise CommandFailed(f"there is no policy {which.removeprefix('name/')}")
     acl.print_acl_object(arguments, policy, _format_policy)
 
 
@@ -94,7 +94,7 @@ def _list_policies(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     client = Client(arguments)
     policies = call_with_error_prefix(
-        "Failed to retrieve the policy list", lambda: client.request_json("GET", "/v1/acl/policies")
+        "cannot list the policies", lambda: client.request_json("GET", "/v1/acl/policies")
     )
     acl.print_acl_object(arguments, policies, _format_policies)
 
@@ -113,16 +113,16 @@ CONTENT = (
 )
 
 COMMANDS = (
-    acl.make_command_group("acl policy", "Manage Consul's ACL policies"),
+    acl.make_command_group("acl policy", "Manage policies, which are named sets of rules"),
     Command(
         "acl policy create",
-        "Create an ACL policy",
+        "Add a policy",
         _create_policy,
         flags=(NAME, *CONTENT, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
     ),
     Command(
         "acl policy update",
-        "Update an ACL policy",
+        "Change a policy",
         _update_policy,
         about="Changes the given fields, and keeps the others.",
         flags=(
@@ -136,13 +136,13 @@ COMMANDS = (
     ),
     Command(
         "acl policy delete",
-        "Delete an ACL policy",
+        "Remove a policy",
         acl.make_delete_handler("policy"),
         flags=(ID, NAME, *HTTP_FLAGS),
     ),
     Command(
         "acl policy read",
-        "Read an ACL policy",
+        "Show a policy",
         _read_policy,
         flags=(ID, NAME, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
     ),

@@ -47,15 +47,15 @@ def _parse_policy_and_identity_flags(client: Client, arguments: Arguments) -> Ac
 def _create_role(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     if not arguments["name"]:
-        raise InvalidUsage("Missing require '-name' flag")
+        raise InvalidUsage("-name is required")
     client = Client(arguments)
     has = _parse_policy_and_identity_flags(client, arguments)
     if not any(has.values()):
         flags = "-policy-name, -policy-id, -service-identity, or -node-identity"
-        raise CommandFailed(f"Cannot create a role without specifying {flags} at least once")
+        raise CommandFailed(f"a role needs one of {flags}")
     role = {"Name": arguments["name"], "Description": arguments["description"], **has}
     made = call_with_error_prefix(
-        "Failed to create new role", lambda: client.request_json("PUT", "/v1/acl/role", role)
+        "cannot create the role", lambda: client.request_json("PUT", "/v1/acl/role", role)
     )
     acl.print_acl_object(arguments, made, _format_role)
 
@@ -63,13 +63,13 @@ def _create_role(arguments: Arguments) -> None:
 def _update_role(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     if not arguments["id"]:
-        raise CommandFailed("Cannot update a role without specifying the -id parameter")
+        raise CommandFailed("-id is required")
     client = Client(arguments)
     id_ = resolve_id(client, "role", arguments)
     path, has = f"/v1/acl/role/{id_}", _parse_policy_and_identity_flags(client, arguments)
     known = client.get_json_or_none(path)
     if known is None:
-        raise CommandFailed(f'Role not found with ID "{id_}"')
+        raise CommandFailed(f'no role has the ID "{id_}"')
     role = {"Name": arguments["name"], "Description": arguments["description"], **has}
     if not arguments["no-merge"]:
         replaced = {one["ServiceName"] for one in has["ServiceIdentities"]}
@@ -82,7 +82,7 @@ def _update_role(arguments: Arguments) -> None:
             "NodeIdentities": [*known.get("NodeIdentities", ()), *has["NodeIdentities"]],
         }
     made = call_with_error_prefix(
-        f'Error updating role "{id_}"', lambda: client.request_json("PUT", path, {"ID": id_, **role})
+        f'cannot change role "{id_}"', lambda: client.request_json("PUT", path, {"ID": id_, **role})
     )
     acl.print_acl_object(arguments, made, _format_role)
 
@@ -98,7 +98,7 @@ def _read_role(arguments: Arguments) -> None:
     role = client.get_json_or_none(f"/v1/acl/role/{which}")
     if role is None:
         by, _, name = f"ID/{which}".removeprefix("ID/name/").rpartition("/")
-        raise CommandFailed(f'Role not found with {by or "name"} "{name}"')
+        raise CommandFailed(f'''no role has the {by or "name"} "{name}"''')
     acl.print_acl_object(arguments, role, _format_role)
 
 
@@ -106,7 +106,7 @@ def _list_roles(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     client = Client(arguments)
     roles = call_with_error_prefix(
-        "Failed to retrieve the role list", lambda: client.request_json("GET", "/v1/acl/roles")
+        "cannot list the roles", lambda: client.request_json("GET", "/v1/acl/roles")
     )
     acl.print_acl_object(arguments, roles, _format_roles)
 
@@ -120,16 +120,16 @@ CONTENT = (
 )
 
 COMMANDS = (
-    acl.make_command_group("acl role", "Manage Consul's ACL roles"),
+    acl.make_command_group("acl role", "Manage roles, which group policies and identities"),
     Command(
         "acl role create",
-        "Create an ACL role",
+        "Add a role",
         _create_role,
         flags=(NAME, *CONTENT, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
     ),
     Command(
         "acl role update",
-        "Update an ACL role",
+        "Change a role",
         _update_role,
         about="Adds the given policies and identities to the role.",
         flags=(
@@ -143,12 +143,10 @@ COMMANDS = (
     ),
     Command(
         "acl role delete",
-        "Delete an ACL role",
+        "Remove a role",
         acl.make_delete_handler("role"),
         flags=(ID, NAME, *HTTP_FLAGS),
     ),
-    Command(
-        "acl role read", "Read an ACL role", _read_role, flags=(ID, NAME, *acl.OUTPUT_FLAGS, *HTTP_FLAGS)
-    ),
+    Command("acl role read", "Show a role", _read_role, flags=(ID, NAME, *acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
     Command("acl role list", "List ACL roles", _list_roles, flags=(*acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
 )

@@ -39,9 +39,9 @@ def _resolve_accessor_id(client: Client, arguments: Arguments) -> str:
     ambiguous."""
     part = arguments["accessor-id"] or arguments["id"]
     if not part:
-        raise CommandFailed("Must specify the -accessor-id parameter")
+        raise CommandFailed("-accessor-id is required")
     return call_with_error_prefix(
-        "Error determining token ID", lambda: expand_id_prefix(client, "token", part)
+        "cannot identify the token", lambda: expand_id_prefix(client, "token", part)
     )
 
 
@@ -60,14 +60,14 @@ def _create_token(arguments: Arguments) -> None:
     }
     if not any(token[name] for name in ("Policies", "Roles", "ServiceIdentities", "NodeIdentities")):
         flags = "-policy-name, -policy-id, -role-name, -role-id, -service-identity, or -node-identity"
-        raise CommandFailed(f"Cannot create a token without specifying {flags} at least once")
+        raise CommandFailed(f"a token needs one of {flags}")
     if arguments["expires-ttl"]:
         try:
             token["ExpirationTTL"] = parse_duration(arguments["expires-ttl"])
         except ValueError as error:
             raise InvalidUsage(f"-expires-ttl: {error}") from None
     made = call_with_error_prefix(
-        "Failed to create new token", lambda: client.request_json("PUT", "/v1/acl/token", token)
+        "cannot create the token", lambda: client.request_json("PUT", "/v1/acl/token", token)
     )
     acl.print_acl_object(arguments, made, format_token)
 
@@ -95,7 +95,7 @@ def _update_token(arguments: Arguments) -> None:
     accessor = _resolve_accessor_id(client, arguments)
     path = f"/v1/acl/token/{accessor}"
     token: AclObject = call_with_error_prefix(
-        "Error when retrieving current token", lambda: client.request_json("GET", path)
+        "cannot read the token", lambda: client.request_json("GET", path)
     )
     if arguments["description"]:
         token["Description"] = arguments["description"]
@@ -122,7 +122,7 @@ def _update_token(arguments: Arguments) -> None:
     appends = more_nodes or arguments["merge-node-identities"]
     token["NodeIdentities"] = [*(token.get("NodeIdentities") or []), *more_nodes] if appends else nodes
     made = call_with_error_prefix(
-        f"Failed to update token {accessor}", lambda: client.request_json("PUT", path, token)
+        f"cannot change token {accessor}", lambda: client.request_json("PUT", path, token)
     )
     acl.print_acl_object(arguments, made, format_token)
 
@@ -141,7 +141,7 @@ def _clone_token(arguments: Arguments) -> None:
     client = Client(arguments)
     accessor = _resolve_accessor_id(client, arguments)
     path, body = f"/v1/acl/token/{accessor}/clone", {"Description": arguments["description"]}
-    made = call_with_error_prefix("Error cloning token", lambda: client.request_json("PUT", path, body))
+    made = call_with_error_prefix("cannot copy the token", lambda: client.request_json("PUT", path, body))
     acl.print_acl_object(arguments, made, format_token)
 
 
@@ -150,7 +150,7 @@ def _delete_token(arguments: Arguments) -> None:
     client = Client(arguments)
     accessor = _resolve_accessor_id(client, arguments)
     call_with_error_prefix(
-        f'Error deleting token "{accessor}"',
+        f'cannot delete token "{accessor}"',
         lambda: client.request_json("DELETE", f"/v1/acl/token/{accessor}"),
     )
     print_line(f'Token "{accessor}" deleted successfully')
@@ -161,14 +161,14 @@ def _read_token(arguments: Arguments) -> None:
     client = Client(arguments)
     if arguments["self"]:
         if arguments["expanded"]:
-            raise CommandFailed("Cannot use both -expanded and -self: use -expanded with -accessor-id")
+            raise CommandFailed("-expanded needs -accessor-id in place of -self")
         own = call_with_error_prefix(
-            "Error reading token", lambda: client.request_json("GET", "/v1/acl/token/self")
+            "cannot read token", lambda: client.request_json("GET", "/v1/acl/token/self")
         )
         acl.print_acl_object(arguments, own, format_token)
         return
     accessor, expanded = _resolve_accessor_id(client, arguments), "true" if arguments["expanded"] else None
-    what = f'Error reading token "{accessor}"'
+    what = f'cannot read token "{accessor}"'
     token = call_with_error_prefix(
         what, lambda: client.request_json("GET", f"/v1/acl/token/{accessor}", expanded=expanded)
     )
@@ -195,7 +195,7 @@ def _list_tokens(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     client = Client(arguments)
     tokens = call_with_error_prefix(
-        "Failed to retrieve the token list", lambda: client.request_json("GET", "/v1/acl/tokens")
+        "cannot list the tokens", lambda: client.request_json("GET", "/v1/acl/tokens")
     )
     acl.print_acl_object(arguments, tokens, _format_tokens)
 
@@ -207,10 +207,10 @@ WHICH = (
 DESCRIPTION = Flag("description", "A description of the token.", value="text")
 
 COMMANDS = (
-    acl.make_command_group("acl token", "Manage Consul's ACL tokens"),
+    acl.make_command_group("acl token", "Manage tokens"),
     Command(
         "acl token create",
-        "Create an ACL token",
+        "Add a token",
         _create_token,
         flags=(
             Flag("accessor", "Accessor id, a UUID. Default: a new one.", value="id"),
@@ -227,7 +227,7 @@ COMMANDS = (
     ),
     Command(
         "acl token update",
-        "Update an ACL token",
+        "Change a token",
         _update_token,
         flags=(
             *WHICH,
@@ -245,14 +245,14 @@ COMMANDS = (
     ),
     Command(
         "acl token clone",
-        "Clone an ACL token",
+        "Copy a token's rights to a new token",
         _clone_token,
         flags=(*WHICH, DESCRIPTION, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
     ),
-    Command("acl token delete", "Delete an ACL token", _delete_token, flags=(*WHICH, *HTTP_FLAGS)),
+    Command("acl token delete", "Remove a token", _delete_token, flags=(*WHICH, *HTTP_FLAGS)),
     Command(
         "acl token read",
-        "Read an ACL token",
+        "Show a token",
         _read_token,
         flags=(
             *WHICH,

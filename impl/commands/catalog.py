@@ -20,8 +20,8 @@ from splitbrain.impl.commands._base import (
 )
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
-NOTHING = "No nodes match the given query - try expanding your search."
-NO_SERVICES = "No services match the given query - try expanding your search."
+NOTHING = "no node matches"
+NO_SERVICES = "no service matches"
 
 NODE_META = Flag("node-meta", "Only nodes with this metadata.", (), "key=value")
 

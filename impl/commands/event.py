@@ -15,14 +15,14 @@ FILTERS = ("node", "service", "tag")
 
 def _fire_event(arguments: Arguments) -> None:
     if not arguments["name"]:
-        raise InvalidUsage("Event name must be specified")
+        raise InvalidUsage("-name is required")
     for name in FILTERS:
         try:
             re.compile(arguments[name])
         except re.error as error:
-            raise InvalidUsage(f"Failed to compile {name} filter regexp: {error}") from None
+            raise InvalidUsage(f"-{name}: invalid regular expression: {error}") from None
     if arguments["tag"] and not arguments["service"]:
-        raise InvalidUsage("Cannot provide tag filter without service filter.")
+        raise InvalidUsage("-tag needs -service")
     payload = arguments.require_positional_arguments(0, 1)
     body = payload[0].encode(errors="surrogateescape") if payload else None
     query = {name: arguments[name] for name in FILTERS if arguments[name]}

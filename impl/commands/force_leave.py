@@ -11,7 +11,7 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 def _force_leave(arguments: Arguments) -> None:
     if len(arguments.words) != 1:
-        raise InvalidUsage("A single node name must be specified to force leave.")
+        raise InvalidUsage("give the name of exactly one node")
     query = {name: "1" for name in ("prune", "wan") if arguments[name]}
     Client(arguments).request_json("PUT", f"/v1/agent/force-leave/{arguments.words[0]}", **query)
 

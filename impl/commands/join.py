@@ -19,17 +19,17 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client, ErrorResponse
 
 def _join_cluster(arguments: Arguments) -> None:
     if not arguments.words:
-        raise InvalidUsage("At least one address to join must be specified.")
+        raise InvalidUsage("give the address of an agent to join")
     client, joined = Client(arguments), 0
     for address in arguments.words:
         try:
             client.request_json("PUT", f"/v1/agent/join/{address}", wan="1" if arguments["wan"] else None)
             joined += 1
         except ErrorResponse as error:
-            print_error(f"Error joining address '{address}': {error}")
+            print_error(f"cannot join '{address}': {error}")
     if not joined:
-        raise CommandFailed("Failed to join any nodes.")
-    print_line(f"Successfully joined cluster by contacting {joined} nodes.")
+        raise CommandFailed("none of the addresses could be joined")
+    print_line(f"Joined the cluster through {joined} of the addresses")
 
 
 COMMANDS = (

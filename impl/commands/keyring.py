@@ -14,9 +14,9 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 RELAY_FACTOR_MAX = 5
 
 CHANGES = {
-    "install": ("POST", "Installing new gossip encryption key..."),
-    "use": ("PUT", "Changing primary gossip encryption key..."),
-    "remove": ("DELETE", "Removing gossip encryption key..."),
+    "install": ("POST", "Adding the key to all keyrings"),
+    "use": ("PUT", "Making the key primary on all agents"),
+    "remove": ("DELETE", "Removing the key from all keyrings"),
 }
 
 
@@ -26,25 +26,23 @@ def _run_keyring_command(arguments: Arguments) -> None:
     if not asked:
         raise InvalidUsage("expected one of -list, -list-primary, -install, -use and -remove")
     if len(asked) > 1:
-        raise InvalidUsage("Only a single action is allowed")
+        raise InvalidUsage("give only one of -list, -list-primary, -install, -use and -remove")
     (action,) = asked
     relay_factor = arguments["relay-factor"]
     if not 0 <= relay_factor <= RELAY_FACTOR_MAX:
-        raise InvalidUsage("Error parsing relay factor: Relay factor must be in range: [0, 5]")
+        raise InvalidUsage("-relay-factor: expected 0 to 5")
     query = {"relay-factor": relay_factor or None, "local-only": "true" if arguments["local-only"] else None}
     client = Client(arguments)
     try:
         if action in CHANGES:
             if arguments["local-only"]:
-                raise InvalidUsage(
-                    "Error validating local-only: local-only can only be set for list requests"
-                )
+                raise InvalidUsage("-local-only needs -list or -list-primary")
             method, doing = CHANGES[action]
             print_line(f"==> {doing}")
             client.request_json(method, "/v1/operator/keyring", {"Key": arguments[action]}, **query)
             return
         primary = action == "list-primary"
-        print_line(f"==> Gathering installed {'primary ' if primary else ''}encryption keys...")
+        print_line(f"==> Asking the agents for their {('primary ' if primary else '')}keys")
         for ring in client.request_json("GET", "/v1/operator/keyring", **query):
             print_line(_format_keyring(ring, "PrimaryKeys" if primary else "Keys"))
     except CommandFailed as error:

@@ -37,13 +37,13 @@ def _fetch_from_kv_store(client: Client, key: str, **query: Any) -> Any:
     try:
         return client.get_json_or_none(f"/v1/kv/{key}", **query)
     except ErrorResponse as error:
-        raise CommandFailed(f"Error querying Consul agent: {error}") from error
+        raise CommandFailed(f"the request to the agent failed: {error}") from error
 
 
 def _run_kv_get(arguments: Arguments) -> None:
     key = _parse_key_argument(arguments)
     if not key and not (arguments["recurse"] or arguments["keys"]):
-        raise CommandFailed("Error! Missing KEY argument")
+        raise CommandFailed("KEY is required")
     client = Client(arguments)
     if arguments["keys"] and not arguments["recurse"]:
         for name in _fetch_from_kv_store(client, key, keys="", separator=arguments["separator"]) or ():
@@ -55,7 +55,7 @@ def _run_kv_get(arguments: Arguments) -> None:
         if shown:
             print_line((b"\n\n" if arguments["detailed"] else b"\n").join(shown))
     elif not found:
-        raise CommandFailed(f"Error! No key exists at: {key}")
+        raise CommandFailed(f"there is no key {key}")
     else:
         print_line(_format_kv_pair(found[0], arguments, named=False))
 
@@ -75,37 +75,37 @@ def _format_kv_pair(pair: Mapping[str, Any], arguments: Arguments, *, named: boo
 
 def _run_kv_put(arguments: Arguments) -> None:
     if not arguments.words:
-        raise CommandFailed("Error! Missing KEY argument")
+        raise CommandFailed("KEY is required")
     key, *data = arguments.require_positional_arguments(1, 2)
     if key.startswith("/"):
-        raise CommandFailed(f"Error! Failed writing data: Invalid key. Key must not begin with a '/': {key}")
+        raise CommandFailed(f"remove the leading slash from the key {key}")
     value = read_data_argument(data[0]) if data else b""
     if arguments["base64"]:
         try:
             value = base64.b64decode(value, validate=True)
         except ValueError as error:
-            raise CommandFailed(f"Error! Cannot base 64 decode data: {error}") from error
+            raise CommandFailed(f"DATA is not base 64: {error}") from error
     session, acquires, releases = arguments["session"], arguments["acquire"], arguments["release"]
     if (acquires or releases) and not session:
-        raise CommandFailed("Error! Missing -session (required with -acquire and -release)")
+        raise CommandFailed("-acquire and -release need -session")
     query: dict[str, Any] = {"flags": arguments["flags"] or None}
-    what, failure = "Data written to", "Did not write to"
+    what, failure = "Wrote", "cannot write"
     if arguments["cas"]:
         query["cas"] = arguments["modify-index"]
-        failure = f"Did not write to {key}: CAS failed"
+        failure = f"{key} is unchanged: it does not have that -modify-index"
         if not arguments["modify-index"]:
-            failure = f"Did not write to {key}: CAS performed with index=0 and key already exists."
+            failure = f"{key} is unchanged: it exists, and -modify-index=0 only creates"
     elif acquires:
-        query["acquire"], what, failure = session, "Lock acquired on", "Did not acquire lock"
+        query["acquire"], what, failure = session, "Locked", "the session did not get the lock"
     elif releases:
-        query["release"], what, failure = session, "Lock released on", "Did not release lock"
+        query["release"], what, failure = session, "Unlocked", "the session does not hold the lock"
     try:
         done = Client(arguments).request_json("PUT", f"/v1/kv/{key}", value, **query)
     except ErrorResponse as error:
-        raise CommandFailed(f"Error! Failed writing data: {error}") from error
+        raise CommandFailed(f"cannot write the key: {error}") from error
     if not done:
-        raise CommandFailed(f"Error! {failure}")
-    print_line(f"Success! {what}: {key}")
+        raise CommandFailed(f"{failure}")
+    print_line(f"{what} {key}")
 
 
 def _run_kv_delete(arguments: Arguments) -> None:
@@ -116,23 +116,21 @@ def _run_kv_delete(arguments: Arguments) -> None:
         arguments["recurse"],
     )
     if not key and not recurse:
-        raise CommandFailed("Error! Missing KEY argument")
+        raise CommandFailed("KEY is required")
     if cas and not index:
-        raise CommandFailed(
-            "Cannot delete a key that does not exist. Provide a -modify-index greater than than 0."
-        )
+        raise CommandFailed("-cas needs a -modify-index above 0 to delete a key")
     if index and not cas:
-        raise CommandFailed("Cannot specify -modify-index without -cas!")
+        raise CommandFailed("-modify-index needs -cas")
     if recurse and cas:
-        raise CommandFailed("Cannot specify both -cas and -recurse!")
+        raise CommandFailed("-cas and -recurse exclude each other")
     query = {"recurse": "" if recurse else None, "cas": index if cas else None}
     try:
         done = Client(arguments).request_json("DELETE", f"/v1/kv/{key}", **query)
     except ErrorResponse as error:
-        raise CommandFailed(f"Error! Did not delete key {key}: {error}") from error
+        raise CommandFailed(f"cannot delete {key}: {error}") from error
     if not done:
-        raise CommandFailed(f"Error! Did not delete key {key}: CAS failed")
-    print_line(f"Success! Deleted keys with prefix: {key}" if recurse else f"Success! Deleted key: {key}")
+        raise CommandFailed(f"{key} is not deleted: it does not have that -modify-index")
+    print_line(f"Deleted all keys under {key}" if recurse else f"Deleted {key}")
 
 
 def _run_kv_export(arguments: Arguments) -> None:
@@ -143,10 +141,10 @@ def _run_kv_export(arguments: Arguments) -> None:
 
 def _run_kv_import(arguments: Arguments) -> None:
     if not arguments.words:
-        raise InvalidUsage("Error! Missing DATA argument")
+        raise InvalidUsage("DATA is required")
     (argument,) = arguments.require_positional_arguments(1)
     if not argument:
-        raise InvalidUsage("Error! Empty DATA argument")
+        raise InvalidUsage("DATA is empty")
     client = Client(arguments)
     try:
         entries = [
@@ -154,19 +152,19 @@ def _run_kv_import(arguments: Arguments) -> None:
             for one in json.loads(read_data_argument(argument))
         ]
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise CommandFailed(f"Cannot unmarshal data: {error}") from error
+        raise CommandFailed(f"DATA is not an export: {error}") from error
     for key, flags, encoded in entries:
         try:
             value = base64.b64decode(encoded, validate=True)
         except (binascii.Error, TypeError, ValueError) as error:
-            raise CommandFailed(f"Error base 64 decoding value for key {key}: {error}") from error
+            raise CommandFailed(f"the value of {key} is not base 64: {error}") from error
         name = posixpath.normpath(posixpath.join(arguments["prefix"], key.lstrip("/"))) + "/" * key.endswith(
             "/"
         )
         try:
             client.request_json("PUT", f"/v1/kv/{name}", value, flags=flags)
         except ErrorResponse as error:
-            raise CommandFailed(f"Error! Failed writing data for key {name}: {error}") from error
+            raise CommandFailed(f"cannot write {name}: {error}") from error
         print_line(f"Imported: {name}")
 
 

@@ -12,7 +12,7 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 def _leave_cluster(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     Client(arguments).request_json("PUT", "/v1/agent/leave")
-    print_line("Graceful leave complete")
+    print_line("The agent has left")
 
 
 COMMANDS = (

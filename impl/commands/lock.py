@@ -99,16 +99,16 @@ class Lock:
 
 def _run_lock_command(arguments: Arguments) -> int:
     if len(arguments.words) < 2:
-        raise InvalidUsage("Key prefix and child command must be specified")
+        raise InvalidUsage("give a key prefix, and a command to run")
     if arguments["n"] < 1:
-        raise InvalidUsage("-n: Lock holder limit must be positive")
+        raise InvalidUsage("-n: expected 1 or more")
     timeout = arguments.get_duration_seconds("timeout") or arguments.get_duration_seconds("try")
     if timeout < 0:
-        raise InvalidUsage("-timeout: Timeout must be positive")
+        raise InvalidUsage("-timeout: it cannot be negative")
     prefix, *command = arguments.words
     first = f"{prefix.strip('/')}/.lock"
     keys = [first, *(f"{first}-{number}" for number in range(2, arguments["n"] + 1))]
-    name = arguments["name"] or f"Consul lock for '{' '.join(command)}' at '{prefix.lstrip('/')}'"
+    name = arguments["name"] or f"'{' '.join(command)}' under the lock '{prefix.lstrip('/')}'"
     lock = Lock(Client(arguments), keys, name)
     try:
         if not lock.acquire(timeout):
@@ -132,7 +132,7 @@ def _run_while_locked(command: Sequence[str], lock: Lock, shell: bool, pass_stdi
     try:
         child = subprocess.Popen(words, stdin=source, start_new_session=True, env=held)
     except OSError as error:
-        print_error(f"Error executing handler: {words[0]}: {error.strerror}")
+        print_error(f"cannot run {words[0]}: {error.strerror}")
         return False
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda number, frame: os.killpg(child.pid, number))
@@ -147,7 +147,7 @@ def _run_while_locked(command: Sequence[str], lock: Lock, shell: bool, pass_stdi
             return None
         if code:
             ended = f"exit status {code}" if code > 0 else f"signal: {signal.Signals(-code).name}"
-            print_error(f"Error running handler: {ended}")
+            print_error(f"the command failed: {ended}")
         return code == 0
 
 

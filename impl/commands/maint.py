@@ -14,19 +14,19 @@ OF_NODE, OF_SERVICE = "_node_maintenance", "_service_maintenance:"
 def _run_maintenance_command(arguments: Arguments) -> None:
     enable, service, reason = arguments["enable"], arguments["service"], arguments["reason"]
     if enable and arguments["disable"]:
-        raise InvalidUsage("Only one of -enable or -disable may be provided")
+        raise InvalidUsage("-enable and -disable exclude each other")
     if reason and not enable:
-        raise InvalidUsage("Reason may only be provided with -enable")
+        raise InvalidUsage("-reason needs -enable")
     if not enable and not arguments["disable"]:
         if service:
-            raise InvalidUsage("Service requires either -enable or -disable")
+            raise InvalidUsage("-service needs -enable or -disable")
         _print_maintenance_status(Client(arguments))
         return
     path = f"/v1/agent/service/maintenance/{service}" if service else "/v1/agent/maintenance"
     Client(arguments).request_json("PUT", path, enable="true" if enable else "false", reason=reason or None)
     now = "enabled" if enable else "disabled"
     print_line(
-        f'Service maintenance is now {now} for "{service}"' if service else f"Node maintenance is now {now}"
+        f'Maintenance of service "{service}" is {now}' if service else f"Maintenance of this node is {now}"
     )
 
 

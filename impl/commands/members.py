@@ -32,7 +32,7 @@ def _list_members(arguments: Arguments) -> int | None:
     try:
         status = re.compile(arguments["status"])
     except re.error as error:
-        raise InvalidUsage(f"-status: Failed to compile status regexp: {error}") from None
+        raise InvalidUsage(f"-status: invalid regular expression: {error}") from None
     wan = arguments["wan"]
     unfiltered = Client(arguments).request_json("GET", "/v1/agent/members", wan="1" if wan else None)
     if wan and not unfiltered:

@@ -23,7 +23,7 @@ def _stream_agent_logs(arguments: Arguments) -> int:
         return DONE
     except (OSError, http.client.HTTPException):
         pass
-    print_error("\nRemote side ended the monitor! This usually means that it has exited or crashed.")
+    print_error("\nthe log has ended: the agent has probably stopped")
     return NOT_DONE
 
 

@@ -67,7 +67,7 @@ def _update_autopilot_config(arguments: Arguments) -> None:
         except (ValueError, KeyError):
             raise InvalidUsage(f"-{flag}: invalid value {text!r}") from None
     if not client.request_json("PUT", PATH, settings, cas=settings["ModifyIndex"]):
-        raise CommandFailed("Configuration could not be atomically updated, please try again")
+        raise CommandFailed("another client changed the configuration meanwhile: run the command again")
     print_line("Configuration updated!")
 
 

@@ -53,9 +53,9 @@ def _remove_peer(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     named = [(name, arguments[name]) for name in ("address", "id") if arguments[name]]
     if not named:
-        raise InvalidUsage("an address or id is required for the peer to remove")
+        raise InvalidUsage("give -address or -id")
     if len(named) > 1:
-        raise InvalidUsage("cannot give both an address and id")
+        raise InvalidUsage("-address and -id exclude each other")
     ((name, value),) = named
     Client(arguments).request_json("DELETE", "/v1/operator/raft/peer", **{name: value})
     print_line(f'Removed peer with {name} "{value}"')
@@ -66,7 +66,7 @@ def _transfer_leader(arguments: Arguments) -> None:
     if not Client(arguments).request_json(
         "PUT", "/v1/operator/raft/transfer-leader", id=arguments["id"] or None
     )["Success"]:
-        raise CommandFailed("Failed to transfer leadership: no server took over, so the leader is unchanged")
+        raise CommandFailed("no server took over, so the leader is unchanged")
     print_line("Success")
 
 

@@ -15,7 +15,7 @@ def _print_service_usage(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     everywhere = arguments["all-datacenters"]
     if arguments["billable"] and arguments["connect"]:
-        raise InvalidUsage("Cannot specify both -billable and -connect flags")
+        raise InvalidUsage("-billable and -connect exclude each other")
     usage = Client(arguments).request_json(
         "GET", "/v1/operator/usage", **({"global": ""} if everywhere else {})
     )["Usage"]

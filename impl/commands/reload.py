@@ -12,7 +12,7 @@ from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 def _reload_agent(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     waiting = Client(arguments).request_json("PUT", "/v1/agent/reload")["AfterRestart"]
-    print_line("Configuration reload triggered")
+    print_line("The configuration is reloaded")
     if waiting:
         print_line(f"Restart the agent to apply the changes to {', '.join(waiting)}")
 

@@ -15,7 +15,7 @@ from splitbrain.impl.gossip import Coordinate
 def _estimate_rtt(arguments: Arguments) -> None:
     nodes, wan = list(arguments.words), arguments["wan"]
     if not 1 <= len(nodes) <= 2:
-        raise InvalidUsage("One or two node names must be specified")
+        raise InvalidUsage("give the names of one or two nodes")
     client = Client(arguments)
     if len(nodes) == 1:
         own = client.request_json("GET", "/v1/agent/self")["Config"]
@@ -31,7 +31,7 @@ def _fetch_coordinate(client: Client, node: str, wan: bool) -> Coordinate:
     if wan:
         name, dot, datacenter = node.rpartition(".")
         if not dot:
-            raise InvalidUsage("Node names must be specified as <node name>.<datacenter> with -wan")
+            raise InvalidUsage("with -wan, write each node as NODE.DATACENTER")
         maps = client.request_json("GET", "/v1/coordinate/datacenters")
         entries = [one for there in maps if there["Datacenter"] == datacenter for one in there["Coordinates"]]
     else:
@@ -39,17 +39,19 @@ def _fetch_coordinate(client: Client, node: str, wan: bool) -> Coordinate:
     for entry in entries:
         if entry["Node"].lower() in (name.lower(), node.lower()):
             return msgspec.convert(entry["Coord"], Coordinate)
-    raise CommandFailed(f'Could not find a coordinate for node "{node}": the node is unknown or new')
+    raise CommandFailed(f'node "{node}" has no coordinate: it is unknown or new')
 
 
 COMMANDS = (
     Command(
         "rtt",
-        "Estimate the round trip time between two nodes",
+        "Show the network distance of two nodes",
         _estimate_rtt,
         "NODE [NODE]",
-        "Estimates the round trip time between two nodes from their network coordinates. The second node "
-        "defaults to the agent's. With -wan both are servers, named NODE.DATACENTER.",
+        (
+            "Computes a round-trip time from two nodes' network coordinates. The second node defaults to "
+            "the agent's. With -wan both are servers, named NODE.DATACENTER."
+        ),
         (Flag("wan", "Between servers of different datacenters.", False), *CLIENT_FLAGS),
     ),
 )

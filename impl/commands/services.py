@@ -39,9 +39,9 @@ def _read_service_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
 
 def _register_services(arguments: Arguments) -> None:
     if not arguments.words and not arguments["name"]:
-        raise InvalidUsage("Service registration requires at least one argument or flags.")
+        raise InvalidUsage("give a configuration file, or describe the service with flags")
     if arguments.words and arguments["name"]:
-        raise InvalidUsage("Service registration requires arguments or -id, not both.")
+        raise InvalidUsage("files and a service's flags exclude each other")
     services = (
         _read_service_files(arguments.words) if arguments.words else [_build_service_from_flags(arguments)]
     )
@@ -51,7 +51,7 @@ def _register_services(arguments: Arguments) -> None:
         try:
             client.request_json("PUT", "/v1/agent/service/register", service)
         except ErrorResponse as error:
-            raise CommandFailed(f'Error registering service "{name}": {error}') from error
+            raise CommandFailed(f'cannot register service "{name}": {error}') from error
         print_line(f"Registered service: {name}")
 
 
@@ -60,7 +60,7 @@ def _build_service_from_flags(arguments: Arguments) -> Mapping[str, Any]:
     for name, address in parse_key_value_pairs(arguments["tagged-address"], "tagged-address").items():
         host, colon, port = address.rpartition(":")
         if not colon or not port.isdecimal():
-            raise InvalidUsage(f"Invalid Tagged Address: {address!r} is not ADDRESS:PORT")
+            raise InvalidUsage(f"-tagged-address: {address!r} is not ADDRESS:PORT")
         addresses[name] = {"Address": host.strip("[]"), "Port": int(port)}
     service = {
         "Kind": arguments["kind"],
@@ -78,9 +78,9 @@ def _build_service_from_flags(arguments: Arguments) -> Mapping[str, Any]:
 
 def _deregister_services(arguments: Arguments) -> None:
     if not arguments.words and not arguments["id"]:
-        raise InvalidUsage("Service deregistration requires at least one argument or -id.")
+        raise InvalidUsage("give a configuration file or -id")
     if arguments.words and arguments["id"]:
-        raise InvalidUsage("Service deregistration requires arguments or -id, not both.")
+        raise InvalidUsage("files and -id exclude each other")
     services = _read_service_files(arguments.words) if arguments.words else [{"id": arguments["id"]}]
     client = Client(arguments)
     for service in services:
@@ -88,7 +88,7 @@ def _deregister_services(arguments: Arguments) -> None:
         try:
             client.request_json("PUT", f"/v1/agent/service/deregister/{id_}")
         except ErrorResponse as error:
-            raise CommandFailed(f'Error deregistering service "{id_}": {error}') from error
+            raise CommandFailed(f'cannot deregister service "{id_}": {error}') from error
         print_line(f"Deregistered service: {id_}")
 
 

@@ -32,7 +32,7 @@ RESTORE_SECONDS = 3600.0
 
 def _parse_file_argument(arguments: Arguments) -> Path:
     if not arguments.words:
-        raise InvalidUsage("Missing FILE argument")
+        raise InvalidUsage("FILE is required")
     return Path(arguments.require_positional_arguments(1)[0])
 
 
@@ -49,19 +49,19 @@ def _save_snapshot(arguments: Arguments) -> None:
         asyncio.run(unpack_archive(unverified.read_bytes()))
         unverified.replace(file)
     except BrokenArchive as error:
-        raise CommandFailed(f"Error verifying snapshot file: {error}") from error
+        raise CommandFailed(f"the snapshot is damaged: {error}") from error
     except OSError as error:
-        raise CommandFailed(f"Error writing snapshot file: {error}") from error
+        raise CommandFailed(f"cannot write the snapshot: {error}") from error
     finally:
         unverified.unlink(missing_ok=True)
-    print_line(f"Saved and verified snapshot to index {answer.index}")
+    print_line(f"Saved the state at index {answer.index}; its checksums match")
 
 
 def _restore_snapshot(arguments: Arguments) -> None:
     try:
         archive = _parse_file_argument(arguments).read_bytes()
     except OSError as error:
-        raise CommandFailed(f"Error opening snapshot file: {error}") from error
+        raise CommandFailed(f"cannot open the snapshot: {error}") from error
     Client(arguments).send("PUT", "/v1/snapshot", archive, timeout=RESTORE_SECONDS)
     print_line("Restored snapshot")
 
@@ -92,9 +92,9 @@ def _inspect_snapshot(arguments: Arguments) -> None:
     try:
         meta, state = asyncio.run(unpack_archive(_parse_file_argument(arguments).read_bytes()))
     except OSError as error:
-        raise CommandFailed(f"Error opening snapshot file: {error}") from error
+        raise CommandFailed(f"cannot open the snapshot: {error}") from error
     except BrokenArchive as error:
-        raise CommandFailed(f"Error reading snapshot: {error}") from error
+        raise CommandFailed(f"cannot read the snapshot: {error}") from error
     content = _summarize_snapshot_state(
         state, arguments["kvdepth"] if arguments["kvdetails"] else 0, arguments["kvfilter"]
     )
@@ -131,7 +131,7 @@ def _summarize_snapshot_state(state: bytes, depth: int, prefix: str) -> _Snapsho
                         len(pair.key.encode()) + len(pair.value)
                     )
     except GarbledSnapshot as error:
-        raise CommandFailed(f"Error extracting snapshot data: {error}") from error
+        raise CommandFailed(f"cannot decode the snapshot: {error}") from error
     return content
 
 

@@ -17,10 +17,10 @@ DOMAIN = "#DOMAIN#"
 
 FILES_MAX = 10_000
 
-WARNING = """==> WARNING: Server Certificates grants authority to become a
-    server and access all state in the cluster including root keys
-    and all ACL tokens. Do not distribute them to production hosts
-    that are not server nodes. Store them as securely as CA keys."""
+WARNING = (
+    "==> WARNING: keep this key on servers only. Any machine that has it can join as a server,"
+    "\n    and then receives a copy of all data, including every secret."
+)
 
 
 def _create_ca_files(arguments: Arguments) -> None:
@@ -51,7 +51,7 @@ def _create_certificate_files(arguments: Arguments) -> None:
     arguments.require_positional_arguments(0)
     kinds = [kind for kind in ("server", "client", "cli") if arguments[kind]]
     if len(kinds) != 1:
-        raise InvalidUsage("Please provide either -server, -client, or -cli")
+        raise InvalidUsage("give exactly one of -server, -client and -cli")
     (kind,) = kinds
     if arguments["node"] and kind != "server":
         raise InvalidUsage("-node requires -server")
@@ -66,7 +66,7 @@ def _create_certificate_files(arguments: Arguments) -> None:
     try:
         files = authority[0].read_bytes(), authority[1].read_bytes()
     except OSError as error:
-        raise CommandFailed(f"Error reading CA: {error.filename}: {error.strerror}") from None
+        raise CommandFailed(f"cannot read the CA: {error.filename}: {error.strerror}") from None
     if kind == "server":
         print_line(WARNING)
     print_line(f"==> Using {authority[0]} and {authority[1]}")
@@ -91,7 +91,7 @@ def _find_unused_file_stem(prefix: str) -> str:
         stem = f"{prefix}-{number}"
         if not Path(f"{stem}.pem").exists() and not Path(f"{stem}-key.pem").exists():
             return stem
-    raise CommandFailed(f"Could not find a filename that doesn't already exist, like {prefix}-0.pem")
+    raise CommandFailed(f"all file names from {prefix}-0.pem on are taken")
 
 
 def _write_new_file(path: Path, data: bytes, mode: int) -> None:

@@ -22,16 +22,16 @@ def _validate_config_files(arguments: Arguments) -> None:
     from splitbrain.impl.settings.load import load_agent_config
 
     if not arguments.words:
-        raise InvalidUsage("Must specify at least one config file or directory")
+        raise InvalidUsage("give the files or directories to check")
     form = [f"-config-format={arguments['config-format']}"] if arguments["config-format"] else []
     try:
         warnings = load_agent_config([*form, *(f"-config-file={path}" for path in arguments.words)])[1]
     except (BrokenConfig, UsageError) as error:
-        raise CommandFailed(f"Config validation failed: {error}") from error
+        raise CommandFailed(f"invalid configuration: {error}") from error
     if not arguments["quiet"]:
         for warning in warnings:
             print_error(warning)
-        print_line("Configuration is valid!")
+        print_line("The configuration has no errors")
 
 
 COMMANDS = (

@@ -77,10 +77,10 @@ def _run_handler_command(words: Sequence[str], shell: bool, handler_input: Any, 
             command, input=json.dumps(handler_input).encode() + b"\n", env=environment, check=False
         )
     except OSError as error:
-        print_error(f"Error starting handler: {command[0]}: {error.strerror}")
+        print_error(f"cannot run {command[0]}: {error.strerror}")
         return False
     if done.returncode:
-        print_error(f"Error executing handler: exit status {done.returncode}")
+        print_error(f"the handler exited with status {done.returncode}")
     return done.returncode == 0
 
 

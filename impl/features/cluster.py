@@ -142,9 +142,9 @@ async def _handle_autopilot_config_request(exchange: HttpExchange) -> Response:
         if min(autopilot.last_contact_threshold_ns, autopilot.server_stabilization_ns) < 0:
             raise ValueError("a duration is negative")
     except ValueError as error:
-        raise HttpError(400, f"Error parsing autopilot configuration: {error}") from None
+        raise HttpError(400, f"cannot read the autopilot settings: {error}") from None
     text = exchange.parameters.get("cas")
-    index = None if text is None else parse_unsigned(text, f"Error parsing cas value: {text}")
+    index = None if text is None else parse_unsigned(text, f"?cas is not an index: {text}")
     return exchange.respond_with_json(await exchange.apply_command(ConfigureAutopilot(autopilot, index)))
 
 

@@ -152,7 +152,7 @@ async def _fire_event(exchange: HttpExchange) -> Response:
     parameters = exchange.parameters
     patterns = {of: parameters.get(of, "") for of in ("node", "service", "tag")}
     if patterns["tag"] and not patterns["service"]:
-        raise RequestFailed("Cannot provide tag filter without service filter")
+        raise RequestFailed("?tag needs ?service")
     for of, expression in patterns.items():
         try:
             make_matcher(expression)
@@ -167,6 +167,7 @@ async def _fire_event(exchange: HttpExchange) -> Response:
         if error.code is not FailureCode.DENIED:
             raise
         if "Permission denied" in str(error):
+            # Clients match this text of Consul's.
             raise HttpError(403, "Permission denied") from error
         raise RequestFailed(str(error)) from error
     return exchange.respond_with_json(_event_to_json(0, event))

@@ -115,7 +115,7 @@ def _parse_passing_parameter(exchange: HttpExchange) -> bool:
         return False
     if given in ("", "true", "True", "TRUE", "t", "T", "1"):
         return True
-    raise HttpError(400, "Invalid value for ?passing")
+    raise HttpError(400, "?passing is neither true nor false")
 
 
 def is_passing(instance: ServiceInstance) -> bool:

@@ -97,6 +97,7 @@ class KeyringOperation(ServerRequest[list[PoolKeyringResult]], frozen=True, tag=
             primary.update([report.primary])
         error = ""
         if failed:
+            # The `tokens` workload matches Consul's "nodes reported".
             error = f"{failed}/{answers.asked} nodes reported failure"
         elif len(answers.payloads) != answers.asked:
             error = f"{len(answers.payloads)}/{answers.asked} nodes reported success"
@@ -182,9 +183,9 @@ def _parse_key_body(body: bytes) -> bytes:
 def _parse_relay_factor(exchange: HttpExchange) -> int:
     text = exchange.parameters.get("relay-factor", "") or "0"
     if not text.removeprefix("-").isdecimal():
-        raise HttpError(400, f"Error parsing relay factor: {text!r} is not a number")
+        raise HttpError(400, f"?relay-factor: {text!r} is not a number")
     if not 0 <= int(text) <= RELAY_FACTOR_MAX:
-        raise HttpError(400, "Invalid relay-factor: Relay factor must be in range: [0, 5]")
+        raise HttpError(400, "?relay-factor: expected 0 to 5")
     return int(text)
 
 
@@ -196,9 +197,9 @@ _BOOLEANS: dict[str, bool] = dict.fromkeys(("1", "t", "T", "TRUE", "true", "True
 def _parse_local_only_parameter(exchange: HttpExchange, listing: bool) -> bool:
     text: Any = exchange.parameters.get("local-only", "")
     if text not in _BOOLEANS:
-        raise HttpError(400, f"Error parsing local-only: {text!r} is neither true nor false")
+        raise HttpError(400, f"?local-only: {text!r} is neither true nor false")
     if _BOOLEANS[text] and not listing:
-        raise HttpError(400, "Invalid use of local-only: local-only can only be set for list requests")
+        raise HttpError(400, "?local-only applies only to listing the keys")
     return _BOOLEANS[text]
 
 

@@ -273,6 +273,7 @@ class Acquire(Command[bool | str], frozen=True, tag="lock"):
         if not self.session:
             return "missing session"
         if store[sessions.SESSIONS].get(self.session) is None:
+            # Patroni matches Consul's "invalid session".
             return f'invalid session "{self.session}"'
         old = store[PAIRS].get(self.key)
         if store[sessions.DELAYED].get(self.key) is not None:

@@ -10,6 +10,7 @@ MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
 
 def build_node_maintenance_check(reason: str) -> CheckSpec:
     """Return the check that marks the whole node as under maintenance."""
+    # Consul's values, which the API returns as data.
     return CheckSpec("_node_maintenance", "Node Maintenance Mode", reason or _format_default_reason("node"))
 
 
@@ -19,6 +20,4 @@ def build_service_maintenance_check(id_: str, reason: str) -> CheckSpec:
 
 
 def _format_default_reason(what: str) -> str:
-    return (
-        f"Maintenance mode is enabled for this {what}, but no reason was provided. This is a default message."
-    )
+    return f"This {what} is under maintenance, without a stated reason."

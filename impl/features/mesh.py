@@ -29,9 +29,9 @@ KINDS = frozenset(
     )
 )
 
-NO_CONNECT = "Connect must be enabled in order to use this endpoint"
+NO_CONNECT = "this endpoint needs connect.enabled"
 ROOT_DAYS = 3650
-NO_PEERING = "peering must be enabled to use this endpoint"
+NO_PEERING = "this agent has no peering"
 
 
 class ListConfigEntries(Query[list[Any]], frozen=True, tag="ConfigEntry.List"):
@@ -46,19 +46,20 @@ async def _handle_config_entry_request(exchange: HttpExchange) -> Response:
     kind, slash, name = decode_url_path(exchange.path).partition("/")
     if exchange.method == "DELETE":
         if not slash:
-            raise HttpError(404, "Must provide both a kind and name to delete")
+            raise HttpError(404, "the path must end in KIND/NAME")
         _validate_config_entry_kind(kind, 400)
         return exchange.respond_with_json(False if "cas" in exchange.parameters else {})
     _validate_config_entry_kind(kind, 500)
     reply = await exchange.send_request(ListConfigEntries())
     if slash:
+        # Clients match Consul's "Config entry not found".
         raise HttpError(404, f'Config entry not found for "{kind}" / "{name}"', *make_query_headers(reply))
     return exchange.respond_with_json(reply.result, *make_query_headers(reply))
 
 
 def _validate_config_entry_kind(kind: str, status: int) -> None:
     if kind not in KINDS:
-        raise HttpError(status, f"invalid config entry kind: {kind}")
+        raise HttpError(status, f"unknown kind of config entry: {kind}")
 
 
 class RootCertificate(msgspec.Struct, frozen=True):
@@ -97,6 +98,7 @@ class CreateRootCertificate(LeaderRequest[bool], frozen=True, tag="ConnectCA.Mak
         # Imported here, because few agents need it.
         from splitbrain.impl.tls.certificates import make_certificate_authority
 
+        # Consul's values, which the API returns as data.
         pem, _ = make_certificate_authority("Consul CA Root Cert", ROOT_DAYS)
         done: bool = await server.driver.propose(
             encode_command(PutRootCertificate(RootCertificate(self.trust_domain, pem.decode())))
@@ -136,6 +138,7 @@ def _root_to_json(root: RootCertificate, index: int) -> dict[str, Any]:
 
     certificate = x509.load_pem_x509_certificate(root.pem.encode())
     key = x509.SubjectKeyIdentifier.from_public_key(certificate.public_key())
+    # Consul's values, which the API returns as data.
     return {
         "ID": certificate.fingerprint(SHA1()).hex(":"),
         "Name": "Consul CA Primary Cert",

@@ -80,7 +80,8 @@ class RemovePeer(LeaderRequest[bool], frozen=True, tag="Operator.RaftRemovePeer"
         found = next((peer for peer in peers if self.peer in (peer.id, peer.address)), None)
         if found is None:
             quoted = msgspec.json.encode(self.peer).decode()
-            raise RequestFailed(f"{self.by} {quoted} was not found in the Raft configuration")
+            # The `tokens` workload matches Consul's "not found in the Raft".
+            raise RequestFailed(f"{self.by} {quoted} is not found in the Raft cluster")
         if found.leader:
             raise RequestFailed(f"{found.node} is the leader: run transfer-leader first")
         if found.alive:
@@ -228,11 +229,9 @@ async def _get_raft_configuration(exchange: HttpExchange) -> Response:
 async def _remove_peer(exchange: HttpExchange) -> Response:
     given = [(exchange.parameters[by], by) for by in ("id", "address") if by in exchange.parameters]
     if len(given) > 1:
-        raise HttpError(400, "Must specify only one of ?id or ?address")
+        raise HttpError(400, "?id and ?address exclude each other")
     if not given or not given[0][0]:
-        raise HttpError(
-            400, "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove"
-        )
+        raise HttpError(400, "name the server by ?id=ID or ?address=IP:PORT")
     await exchange.send_request(RemovePeer(*given[0]), non_blocking=True)
     return Response(200)
 

@@ -107,20 +107,18 @@ class CheckDefinition(msgspec.Struct, frozen=True, rename="pascal"):
         script = self.args or self.script_args
         if script and not scripts:
             raise _make_invalid_check_error(
-                "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' "
-                "('enable_local_script_checks' allows them in configuration files, but not from remote calls)"
+                "a script check needs enable_script_checks, or enable_local_script_checks if it is in a "
+                "configuration file"
             )
         if self.status not in ("", PASSING, WARNING, CRITICAL):
             raise HttpError(400, "Bad check status")
         ttl_ns, interval_ns = _parse_duration_ns(self.ttl), _parse_duration_ns(self.interval)
         if interval_ns and ttl_ns:
-            raise _make_invalid_check_error("Interval and TTL cannot both be specified")
+            raise _make_invalid_check_error("Interval and TTL exclude each other")
         if (script or self.http or self.tcp) and interval_ns <= 0:
-            raise _make_invalid_check_error(
-                "Interval must be > 0 for Script, HTTP, H2PING, TCP, UDP or OSService checks"
-            )
+            raise _make_invalid_check_error("a check that probes needs a positive Interval")
         if not (script or self.http or self.tcp) and ttl_ns <= 0:
-            raise _make_invalid_check_error("TTL must be > 0 for TTL checks")
+            raise _make_invalid_check_error("a check without a probe needs a positive TTL")
         if self.tcp and not self.tcp.rpartition(":")[2].isdecimal():
             raise _make_invalid_check_error(f"{self.tcp!r} is not HOST:PORT")
         try:
@@ -180,11 +178,11 @@ class ServiceDefinition(msgspec.Struct, frozen=True, rename="pascal"):
         if not self.name:
             raise HttpError(400, "Missing service name")
         if self.weights.passing < 1:
-            raise HttpError(400, "Invalid Weights: Passing must be greater than 0")
+            raise HttpError(400, "Weights.Passing must be 1 or more")
         if self.weights.warning < 0:
-            raise HttpError(400, "Invalid Weights: Warning must be greater or equal than 0")
+            raise HttpError(400, "Weights.Warning cannot be negative")
         if max(self.weights.passing, self.weights.warning) > 65535:
-            raise HttpError(400, "Invalid Weights: DNS Weight must be between 0 and 65535")
+            raise HttpError(400, "a weight is at most 65535")
         if any(name.lower().replace("_", "") == "sidecarservice" for name in self.connect):
             raise HttpError(400, "a sidecar needs a service mesh, which this agent does not have")
         given = catalog.ServiceBody(
@@ -348,9 +346,8 @@ async def _deregister_service(exchange: HttpExchange) -> Response:
 
 def _make_unknown_id_error(what: str, id_: str) -> HttpError:
     quoted = msgspec.json.encode(id_).decode()
-    return HttpError(
-        404, f"Unknown {what} ID {quoted}. Ensure that the {what} ID is passed, not the {what} name."
-    )
+    # Clients match Consul's "Unknown ... ID".
+    return HttpError(404, f"Unknown {what} ID {quoted}: this agent has none, and does not look up names")
 
 
 def _service_to_json(exchange: HttpExchange, one: Service) -> dict[str, Any]:
@@ -441,9 +438,9 @@ async def _add_or_remove_maintenance_check(
 def _parse_enable_parameter(exchange: HttpExchange) -> bool:
     given = exchange.parameters.get("enable")
     if given is None:
-        raise HttpError(400, "Missing value for enable")
+        raise HttpError(400, "?enable is required")
     if given.lower() not in ("true", "false", "t", "f", "1", "0"):
-        raise HttpError(400, f'Invalid value for enable: "{given}"')
+        raise HttpError(400, f'?enable: "{given}" is neither true nor false')
     return given.lower() in ("true", "t", "1")
 
 
@@ -458,7 +455,7 @@ async def _register_check(exchange: HttpExchange) -> Response:
     scripts = exchange.agent.config.enable_script_checks
     probe = given.to_check_spec(given.name, given.name, given.service_id, scripts=scripts)
     if given.service_id and given.service_id not in known.services:
-        raise HttpError(404, f'ServiceID "{given.service_id}" does not exist')
+        raise HttpError(404, f'this agent has no service "{given.service_id}"')
     authority = await exchange.resolve_token()
     if probe.service_id:
         _authorize_service_write(exchange, authority, probe.service_id)
@@ -466,7 +463,7 @@ async def _register_check(exchange: HttpExchange) -> Response:
         authority.require_access(WRITE, "node", exchange.agent.config.node_name)
     _authorize_check_write(exchange, authority, probe.id)
     if not await known.add_check(probe, given.token or exchange.client_supplied_token):
-        raise HttpError(404, f'ServiceID "{given.service_id}" does not exist')
+        raise HttpError(404, f'this agent has no service "{given.service_id}"')
     return await _respond_after_catalog_sync(exchange)
 
 
@@ -517,6 +514,7 @@ async def _set_ttl_check_status(exchange: HttpExchange, status: str, output: str
         raise _make_unknown_id_error("check", id_)
     _authorize_check_write(exchange, await exchange.resolve_token(), id_)
     if not exchange.agent.local.update_ttl_check(id_, status, output):
+        # Clients match Consul's "does not have associated TTL".
         raise HttpError(400, f'CheckID "{id_}" does not have associated TTL')
     return await _respond_after_catalog_sync(exchange)
 

@@ -117,19 +117,22 @@ catalog.NODE_REMOVED_HOOKS.append(_invalidate_sessions_of_node)
 
 
 class Create(Command[str], frozen=True, tag="create-session"):
-    """A command that creates a session. Returns Consul's error message, or ""."""
+    """A command that creates a session. Returns an error message, or ""."""
 
     session: Session
 
     def apply(self, store: Store, index: int) -> str:
         session = self.session
         if store[catalog.NODES].get(session.node.lower()) is None:
+            # The `model` workload matches Consul's "Missing node".
             return "Missing node registration"
         for id_ in (*session.node_checks, *session.service_checks):
             check = catalog.get_check(store, session.node, id_)
             if check is None:
+                # The `model` workload matches Consul's "Missing check".
                 return f"Missing check '{id_}' registration"
             if check.status == catalog.CRITICAL:
+                # The `model` workload matches Consul's "is in ... state".
                 return f"Check '{id_}' is in {check.status} state"
         store[SESSIONS].put(index, msgspec.structs.replace(session, create_index=index, modify_index=index))
         store[OF_NODES].put(
@@ -261,6 +264,7 @@ class SessionBody(msgspec.Struct, frozen=True, rename="pascal"):
         """Convert the body to a `Session`, with `node` as the default node. Raises HttpError or
         RequestFailed."""
         if self.behavior not in ("", "release", "delete"):
+            # The `model` workload matches Consul's "Invalid Behavior".
             raise RequestFailed(f"Invalid Behavior setting '{self.behavior}'")
         behavior: Behavior = "delete" if self.behavior == "delete" else "release"
         ttl_ns = self._parse_ttl_ns(ttl_ns_min)
@@ -286,7 +290,8 @@ class SessionBody(msgspec.Struct, frozen=True, rename="pascal"):
             raise RequestFailed(f"Session TTL '{self.ttl}' invalid: {error}") from None
         if ttl_ns and not ttl_ns_min <= ttl_ns <= TTL_NS_MAX:
             between = f"{format_duration(ttl_ns_min)}={format_duration(TTL_NS_MAX)}"
-            raise RequestFailed(f"Invalid Session TTL '{ttl_ns}', must be between [{between}]")
+            # Patroni matches Consul's "Invalid Session TTL".
+            raise RequestFailed(f"Invalid Session TTL '{ttl_ns}': the allowed range is [{between}]")
         return ttl_ns
 
     def _parse_lock_delay_ns(self) -> int:
@@ -334,7 +339,7 @@ async def _renew_session(exchange: HttpExchange) -> Response:
     id_ = _parse_session_id(exchange)
     session = (await exchange.send_request(Renew(id_), non_blocking=True)).result
     if session is None:
-        raise HttpError(404, f"Session id '{id_}' not found")
+        raise HttpError(404, f"there is no session '{id_}'")
     return exchange.respond_with_json([session_to_json(session)])
 
 

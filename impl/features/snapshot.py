@@ -335,7 +335,8 @@ async def restore_from_archive(
             _check_nesting_depth(chunk.table, chunk.rows)
             await asyncio.sleep(0)  # yield to the event loop
     except (BrokenArchive, GarbledSnapshot) as error:
-        raise RequestFailed(f"failed to read snapshot file: {error}") from error
+        # The `snapshot` workload matches Consul's "failed to read snapshot".
+        raise RequestFailed(f"failed to read snapshot: {error}") from error
     parts = [state[start : start + PART_BYTES] for start in range(0, len(state), PART_BYTES)]
     try:
         for first in range(0, len(parts), PARTS_AT_ONCE):

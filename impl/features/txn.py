@@ -83,7 +83,7 @@ class OperationError(msgspec.Struct, frozen=True):
     operation: int
     """The operation's position in the transaction, from 0."""
     what: str
-    """Consul's error message."""
+    """The error message."""
 
 
 class CatalogOperationResult(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -172,17 +172,17 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
         case "cas":
             change = kv.CompareAndSet(key, operation.value, expected, operation.flags)
             if not change.apply(store, index):
-                raise _OperationFailed(f"failed to set key {_quote(key)}, index is stale")
+                # Clients match Consul's "index is stale".
+                raise _OperationFailed(f"key {_quote(key)} is not set: the index is stale")
             return _make_kv_result_without_value(kv.get_pair_with_index(store, key)[1])
         case "lock":
             if store[sessions.DELAYED].get(key) is not None:
-                raise _OperationFailed(f"failed to lock key {_quote(key)} due to lock delay")
-            _acquire_or_release_lock(store, index, operation, kv.Acquire, "lock is already held")
+                # The `model` workload matches Consul's "lock delay".
+                raise _OperationFailed(f"key {_quote(key)} is still in its lock delay")
+            _acquire_or_release_lock(store, index, operation, kv.Acquire, "which another session holds")
             return _make_kv_result_without_value(kv.get_pair_with_index(store, key)[1])
         case "unlock":
-            _acquire_or_release_lock(
-                store, index, operation, kv.Release, "lock isn't held, or is held by another session"
-            )
+            _acquire_or_release_lock(store, index, operation, kv.Release, "which this session does not hold")
             return _make_kv_result_without_value(kv.get_pair_with_index(store, key)[1])
         case "get":
             if pair is None:
@@ -195,21 +195,18 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
             return kv.list_pairs_with_index(store, key)[1]
         case "check-index":
             if pair is None:
-                raise _OperationFailed(f"failed to check index, key {_quote(key)} doesn't exist")
+                raise _OperationFailed(f"key {_quote(key)} doesn't exist, so it has no index")
             if pair.modify_index != expected:
                 raise _OperationFailed(
-                    f"failed index check for key {_quote(key)}, "
-                    f"current modify index {pair.modify_index} != {expected}"
+                    f"key {_quote(key)} has another index: modify index {pair.modify_index} != {expected}"
                 )
             return _make_kv_result_without_value(pair)
         case "check-session":
             if pair is None:
-                raise _OperationFailed(f"failed to check session, key {_quote(key)} doesn't exist")
+                raise _OperationFailed(f"key {_quote(key)} doesn't exist, so it has no session")
             if (pair.session or "") != operation.session:
-                raise _OperationFailed(
-                    f"failed session check for key {_quote(key)}, "
-                    f"current session {_quote(pair.session or '')} != {_quote(operation.session)}"
-                )
+                holder, expected = _quote(pair.session or ""), _quote(operation.session)
+                raise _OperationFailed(f"key {_quote(key)} has another session: {holder}, not {expected}")
             return _make_kv_result_without_value(pair)
         case "check-not-exists":
             if pair is not None:
@@ -218,7 +215,7 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
             kv.Delete(key).apply(store, index)
         case "delete-cas":
             if not kv.CompareAndDelete(key, expected).apply(store, index):
-                raise _OperationFailed(f"failed to delete key {_quote(key)}, index is stale")
+                raise _OperationFailed(f"key {_quote(key)} is not deleted: the index is stale")
         case "delete-tree":
             kv.DeleteTree(key).apply(store, index)
         case _:
@@ -234,7 +231,7 @@ def _acquire_or_release_lock(
     if isinstance(done, str):
         raise _OperationFailed(done)
     if not done:
-        raise _OperationFailed(f"failed to {operation.verb} key {_quote(key)}, {why_not}")
+        raise _OperationFailed(f"cannot {operation.verb} key {_quote(key)}, {why_not}")
 
 
 class _CatalogRowAccessors(NamedTuple):
@@ -297,9 +294,9 @@ def _run_catalog_operation(
     if verb == "get" and there is None:
         raise _OperationFailed(f"{rows.describe(wanted)} doesn't exist")
     if verb == "cas" and wanted.modify_index != (0 if there is None else there.modify_index):
-        raise _OperationFailed(f"failed to set {rows.describe(wanted)}, index is stale")
+        raise _OperationFailed(f"{rows.describe(wanted)} is not set: the index is stale")
     if verb == "delete-cas" and (there is None or wanted.modify_index != there.modify_index):
-        raise _OperationFailed(f"failed to delete {rows.describe(wanted)}, index is stale")
+        raise _OperationFailed(f"{rows.describe(wanted)} is not deleted: the index is stale")
     if verb in ("delete", "delete-cas"):
         rows.remove(store, index, wanted)
         return ()
@@ -423,7 +420,9 @@ async def _read_body(exchange: HttpExchange) -> bytes:
     try:
         return await exchange.read_body(size_max)
     except HttpError:
-        raise HttpError(413, f"Request body too large, max size: {size_max} bytes") from None
+        raise HttpError(
+            413, f"the transaction is too large: limits.txn_max_req_len allows {size_max} bytes"
+        ) from None
 
 
 def _parse_operations(
@@ -436,7 +435,9 @@ def _parse_operations(
     """
     items = _decode_operation_list(given)
     if len(items) > OPERATIONS_MAX:
-        raise HttpError(413, f"Transaction contains too many operations ({len(items)} > {OPERATIONS_MAX})")
+        raise HttpError(
+            413, f"too many operations: {len(items)}, and a transaction may have {OPERATIONS_MAX}"
+        )
     operations: list[Operation] = []
     failures = []
     for item in items:
@@ -444,6 +445,7 @@ def _parse_operations(
             if item.kv is not None:
                 operations.append(_parse_kv_operation(item.kv, exchange.agent.config.kv_max_value_size))
                 if not item.kv.key and item.kv.verb not in WITHOUT_KEY:
+                    # The `model` workload matches Consul's "Must provide".
                     failures.append(OperationError(len(operations) - 1, "Must provide key"))
             elif item.node is not None:
                 operations.append(Operation(item.node.verb, "", node=item.node.to_row()))
@@ -473,7 +475,9 @@ def _parse_kv_operation(given: _KVOperation, value_size_max: int) -> Operation:
     value = given.value or b""
     if len(value) > value_size_max:
         key = _quote(given.key)
-        raise HttpError(413, f"Value for key {key} is too large ({len(value)} > {value_size_max} bytes)")
+        raise HttpError(
+            413, f"the value of {key} is too large: it has {len(value)} bytes, and may have {value_size_max}"
+        )
     if max(given.flags, given.index) > UNSIGNED_MAX:
         raise _make_parse_error(f"Flags and Index are at most {UNSIGNED_MAX}")
     return Operation(given.verb, given.key, value, given.flags, given.index, given.session)
@@ -508,7 +512,7 @@ def _catalog_result_to_json(exchange: HttpExchange, found: CatalogOperationResul
 
 
 def _make_parse_error(why: object) -> HttpError:
-    return HttpError(400, f"Failed to parse body: {why}")
+    return HttpError(400, f"cannot read the transaction: {why}")
 
 
 FEATURE = Feature(

@@ -14,7 +14,14 @@ Rules
 3. In a string, the text inside "${...}" is kept verbatim, including quotes and newlines.
 4. A "<<-" heredoc loses the indentation of its end marker, if all of its lines have that indentation.
 
-Source: github.com/hashicorp/hcl v1.0.0, from which the error messages are taken.
+Grammar
+-------
+    body  = { item [","] }
+    item  = label "=" value | label { label } "{" body "}"
+    label = name | string
+    value = string | literal | "{" body "}" | "[" [value] { "," [value] } "]"
+
+A literal is a number, `true`, `false` or a heredoc.
 """
 
 from __future__ import annotations
@@ -47,7 +54,7 @@ def parse(text: str) -> dict[str, Any]:
     """Parse HCL or JSON into a dictionary. Raises HclError."""
     if text.lstrip().startswith("{"):
         return _parse_json(text)
-    return _Parser(text).parse_document()
+    return _Parser(text).parse_body()
 
 
 def unwrap_blocks(value: Any) -> Any:
@@ -96,7 +103,7 @@ def _set_or_extend_key(into: dict[str, Any], key: str, value: Any) -> None:
 
 class _Token(NamedTuple):
     kind: str
-    """The token type's name in hashicorp/hcl."""
+    """One of "name", "string", "literal" and "end", or the punctuation mark itself."""
     text: str
     start: int
     value: Any = None
@@ -106,17 +113,7 @@ _SPACE = re.compile(r"(?:[ \t\r\n]+|#[^\n]*|//[^\n]*|/\*.*?\*/)*", re.DOTALL)
 _NAME = re.compile(r"[^\W\d][\w.-]*")
 _NUMBER = re.compile(r"-?(?:0[xX][0-9a-fA-F]+|(?=\.?\d)\d*(?P<fraction>\.\d*)?(?P<exponent>[eE][+-]?\d+)?)")
 _HEREDOC = re.compile(r"<<(?P<indented>-?)(?P<mark>\w+)\r?\n")
-_PUNCTUATION = {
-    "[": "LBRACK",
-    "]": "RBRACK",
-    "{": "LBRACE",
-    "}": "RBRACE",
-    ",": "COMMA",
-    "=": "ASSIGN",
-    ".": "PERIOD",
-    "+": "ADD",
-    "-": "SUB",
-}
+_PUNCTUATION = "[]{},="
 _PART = re.compile(
     r"""(?P<plain>[^"\\$\n]+|\$(?!\{))
     |\\(?:(?P<letter>[abfnrtv\\"])|(?P<octal>[0-3][0-7]{2})|x(?P<byte>[0-9a-fA-F]{2})
@@ -145,38 +142,36 @@ class _Scanner:
             token, position = self._scan_token(position)
             yield token
         while True:
-            yield _Token("EOF", "", len(text))
+            yield _Token("end", "", len(text))
 
     def _scan_token(self, start: int) -> tuple[_Token, int]:
         text = self._text
         name = _NAME.match(text, start)
         if name is not None:
             word = name[0]
-            kind = "BOOL" if word in ("true", "false") else "IDENT"
-            return _Token(kind, word, start, word == "true" if kind == "BOOL" else word), name.end()
+            if word in ("true", "false"):
+                return _Token("literal", word, start, word == "true"), name.end()
+            return _Token("name", word, start, word), name.end()
         number = _NUMBER.match(text, start)
         if number is not None:
             return self._scan_number(number), number.end()
         match text[start]:
             case '"':
                 value, end = self._scan_string(start)
-                return _Token("STRING", text[start:end], start, value), end
+                return _Token("string", text[start:end], start, value), end
             case "<":
                 value, end = self._scan_heredoc(start)
-                return _Token("HEREDOC", text[start:end], start, value), end
-            case "/":
-                terminated = text[start : start + 2] != "/*"
-                raise self.make_error(
-                    start, "expected '/' for comment" if terminated else "comment not terminated"
-                )
+                return _Token("literal", text[start:end], start, value), end
+            case "/" if text.startswith("/*", start):
+                raise self.make_error(start, "the comment has no closing */")
             case one if one in _PUNCTUATION:
-                return _Token(_PUNCTUATION[one], one, start), start + 1
-        raise self.make_error(start, "illegal char")
+                return _Token(one, one, start), start + 1
+        raise self.make_error(start, f"unexpected character {text[start]!r}")
 
     def _scan_number(self, found: re.Match[str]) -> _Token:
         text = found[0]
         if found["fraction"] or found["exponent"]:
-            return _Token("FLOAT", text, found.start(), float(text))
+            return _Token("literal", text, found.start(), float(text))
         digits = text.removeprefix("-")
         if len(digits) > 64:
             raise self.make_error(
@@ -186,10 +181,10 @@ class _Scanner:
         try:
             value = int(text, base)
         except ValueError:
-            raise self.make_error(found.start(), "illegal octal number") from None
+            raise self.make_error(found.start(), "a leading 0 allows only octal digits") from None
         if not -(2**63) <= value < 2**63:
             raise self.make_error(found.start(), f"{text} does not fit into 64 bits")
-        return _Token("NUMBER", text, found.start(), value)
+        return _Token("literal", text, found.start(), value)
 
     def _scan_string(self, start: int) -> tuple[str, int]:
         text, position = self._text, start + 1
@@ -203,7 +198,9 @@ class _Scanner:
             part = _PART.match(text, position)
             if part is None:
                 escape = text[position : position + 1] == "\\"
-                raise self.make_error(position, "illegal char escape" if escape else "literal not terminated")
+                raise self.make_error(
+                    position, "unknown escape sequence" if escape else "the string has no closing quote"
+                )
             parts.append(self._unescape(part))
             position = part.end()
         return b"".join(parts).decode(errors="replace"), position + 1
@@ -214,7 +211,7 @@ class _Scanner:
             depth += {"{": 1, "}": -1}.get(found[0], 0)
             if not depth:
                 return found.end()
-        raise self.make_error(start, "literal not terminated")
+        raise self.make_error(start, "a ${ in the string has no closing }")
 
     def _unescape(self, part: re.Match[str]) -> bytes:
         kind = part.lastgroup
@@ -229,24 +226,18 @@ class _Scanner:
                 return bytes((int(given, 8 if kind == "octal" else 16),))
         code = int(given, 16)
         if code > 0x10FFFF:
-            raise self.make_error(part.start(), "illegal char escape")
+            raise self.make_error(part.start(), "the escape is beyond Unicode")
         return chr(code).encode(errors="replace")
 
     def _scan_heredoc(self, start: int) -> tuple[str, int]:
         begun = _HEREDOC.match(self._text, start)
         if begun is None:
-            second = self._text[start + 1 : start + 2] == "<"
-            raise self.make_error(
-                start,
-                "invalid characters in heredoc anchor"
-                if second
-                else "heredoc expected second '<', didn't see it",
-            )
+            raise self.make_error(start, "a heredoc starts with <<MARK and a line break")
         end = re.compile(rf"^(?P<indentation>[^\S\n]*){begun['mark']}\r*\n", re.MULTILINE).search(
             self._text, begun.end()
         )
         if end is None:
-            raise self.make_error(start, "heredoc not terminated")
+            raise self.make_error(start, f"the heredoc has no closing line {begun['mark']}")
         body, indentation = self._text[begun.end() : end.start()], end["indentation"]
         if not begun["indented"]:
             return body + indentation, end.end()
@@ -260,111 +251,69 @@ class _Scanner:
 
 
 class _Parser:
+    """A recursive descent over the module's grammar. `depth` counts the enclosing objects and lists."""
+
     def __init__(self, text: str) -> None:
         self._scanner = _Scanner(text)
         self._tokens = self._scanner.iter_tokens()
         self._token = next(self._tokens)
-        self._depth = 0
 
-    def parse_document(self) -> dict[str, Any]:
-        return self._parse_assignments_and_blocks("EOF")
-
-    def _consume_token(self) -> _Token:
-        """Consume and return the current token."""
-        old, self._token = self._token, next(self._tokens)
-        return old
-
-    def _make_error(self, why: str) -> HclError:
-        return self._scanner.make_error(self._token.start, why)
-
-    def _parse_assignments_and_blocks(self, end: str) -> dict[str, Any]:
-        """Parse assignments and blocks until a token of kind `end`."""
-        items: dict[str, Any] = {}
-        while self._token.kind != end:
-            start = self._token.start
-            keys = self._parse_keys()
-            if self._token.kind == "LBRACE":
-                self._depth += len(keys) - 1  # each label is an object of its own
-                value: Any = RepeatedBlocks([self._parse_object()])
-                self._depth -= len(keys) - 1
-            else:
-                self._consume_token()
-                value = self._parse_value()
-            for key in reversed(keys[1:]):
-                value = RepeatedBlocks([{key: value}])
+    def parse_body(self, closer: str = "end", depth: int = 0) -> dict[str, Any]:
+        body: dict[str, Any] = {}
+        while not self._accept(closer):
+            key = self._expect("a key" if closer == "end" else "a key or }", "name", "string")
+            value = self._parse_value(depth) if self._accept("=") else self._parse_block(depth, "= or {")
             try:
-                _set_or_extend_key(items, keys[0], value)
+                _set_or_extend_key(body, key.value, value)
             except ValueError as error:
-                raise self._scanner.make_error(start, str(error)) from None
-            if self._token.kind == "COMMA":
-                self._consume_token()
-        return items
+                raise self._scanner.make_error(key.start, str(error)) from None
+            self._accept(",")
+        return body
 
-    def _parse_keys(self) -> list[str]:
-        """Parse the key and labels before "=" or "{"."""
-        keys: list[str] = []
-        while self._token.kind in ("IDENT", "STRING"):
-            keys.append(self._consume_token().value)
-        match self._token.kind:
-            case "LBRACE" if keys:
-                return keys
-            case "ASSIGN" if len(keys) == 1:
-                return keys
-            case "ASSIGN" if keys:
-                raise self._make_error("nested object expected: LBRACE got: ASSIGN")
-            case "ASSIGN":
-                raise self._make_error("no object keys found!")
-            case "EOF" | "RBRACE" if keys:
-                raise self._make_error(
-                    f"key '{' '.join(keys)}' expected start of object ('{{') or assignment ('=')"
-                )
-            case "EOF":
-                raise self._make_error("object expected closing RBRACE got: EOF")
-            case "LBRACE":
-                raise self._make_error("expected: IDENT | STRING got: LBRACE")
-        raise self._make_error(f"expected: IDENT | STRING | ASSIGN | LBRACE got: {self._token.kind}")
+    def _parse_block(self, depth: int, wanted: str = "{") -> RepeatedBlocks:
+        """Parse any labels and a body in braces. Each label becomes an object of its own."""
+        self._check_depth(depth)
+        if label := self._accept("name", "string"):
+            return RepeatedBlocks([{label.value: self._parse_block(depth + 1)}])
+        self._expect(wanted, "{")
+        return RepeatedBlocks([self.parse_body("}", depth + 1)])
 
-    def _parse_value(self) -> Any:
-        """Parse the value of an assignment, or an element of a list."""
-        match self._token.kind:
-            case "NUMBER" | "FLOAT" | "BOOL" | "STRING" | "HEREDOC":
-                return self._consume_token().value
-            case "LBRACE":
-                return RepeatedBlocks([self._parse_object()])
-            case "LBRACK":
-                return self._parse_list()
-        raise self._make_error(f"Unknown token: {self._token.kind} {self._token.text}")
+    def _parse_value(self, depth: int) -> Any:
+        if self._token.kind == "{":
+            return self._parse_block(depth)
+        if self._token.kind == "[":
+            return self._parse_list(depth)
+        return self._expect("a value", "string", "literal").value
 
-    def _parse_object(self) -> dict[str, Any]:
-        self._enter_nested_value()
-        items = self._parse_assignments_and_blocks("RBRACE")
-        self._leave_nested_value()
-        return items
-
-    def _parse_list(self) -> list[Any]:
-        self._enter_nested_value()
+    def _parse_list(self, depth: int) -> list[Any]:
+        self._check_depth(depth)
         values: list[Any] = []
-        while self._token.kind != "RBRACK":
-            if self._token.kind == "COMMA":  # A trailing comma is allowed.
-                self._consume_token()
-                continue
-            values.append(self._parse_object() if self._token.kind == "LBRACE" else self._parse_value())
-            if self._token.kind not in ("COMMA", "RBRACK"):
-                raise self._make_error(
-                    f"error parsing list, expected comma or list end, got: {self._token.kind}"
-                )
-        self._leave_nested_value()
+        separator = self._expect("[", "[")
+        while separator.kind != "]":
+            if self._token.kind not in (",", "]"):
+                value = self._parse_value(depth + 1)
+                values.append(value[0] if isinstance(value, RepeatedBlocks) else value)
+            separator = self._expect("a comma or ]", ",", "]")
         return values
 
-    def _enter_nested_value(self) -> None:
-        self._depth += 1
-        if self._depth > DEPTH_MAX:
-            raise self._make_error(TOO_DEEP)
-        self._consume_token()
+    def _check_depth(self, depth: int) -> None:
+        if depth >= DEPTH_MAX:
+            raise self._scanner.make_error(self._token.start, TOO_DEEP)
 
-    def _leave_nested_value(self) -> None:
-        self._depth -= 1
-        self._consume_token()
+    def _accept(self, *kinds: str) -> _Token | None:
+        """Consume and return the next token if it has one of these kinds."""
+        if self._token.kind not in kinds:
+            return None
+        token, self._token = self._token, next(self._tokens)
+        return token
+
+    def _expect(self, wanted: str, *kinds: str) -> _Token:
+        if token := self._accept(*kinds):
+            return token
+        # A string may be a secret, and stays out of the message.
+        names = {"end": "the end of the text", "string": "a string", "literal": "a value"}
+        found = names.get(self._token.kind, repr(self._token.text))
+        raise self._scanner.make_error(self._token.start, f"expected {wanted}, found {found}")
 
 
 # --- JSON

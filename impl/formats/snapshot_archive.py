@@ -107,7 +107,8 @@ async def unpack_archive(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
     files = _extract_files(await _decompress(archive))
     missing = {META, STATE, SUMS} - files.keys()
     if missing:
-        raise BrokenArchive(f"failed to read snapshot file: there is no {min(missing)} in it")
+        # The `snapshot` workload matches Consul's "failed to read snapshot".
+        raise BrokenArchive(f"failed to read snapshot: there is no {min(missing)} in it")
     sums = dict(_parse_checksums(files.pop(SUMS)))
     for name, content in files.items():
         digest = hashlib.sha256()
@@ -115,12 +116,12 @@ async def unpack_archive(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
             digest.update(piece)
             await asyncio.sleep(0)
         if sums.get(name) != digest.hexdigest():
-            raise BrokenArchive(f'failed checking integrity of snapshot: hash check failed for "{name}"')
+            raise BrokenArchive(f'"{name}" in the snapshot does not match its checksum')
     try:
         meta = json.loads(files[META])
         written_by = meta.get("Format")
     except (ValueError, AttributeError, RecursionError) as error:
-        raise BrokenArchive(f"failed to decode snapshot metadata: {error}") from error
+        raise BrokenArchive(f"the snapshot's metadata is malformed: {error}") from error
     if written_by != FORMAT:
         raise BrokenArchive(
             "it is a snapshot of HashiCorp's Consul, which uses another format. Move its keys with `consul "
@@ -146,11 +147,11 @@ async def _decompress(archive: bytes) -> bytes:
             if size > STATE_BYTES_MAX:
                 raise BrokenArchive(f"it has more than {STATE_BYTES_MAX} bytes")
     except zlib.error as error:
-        raise BrokenArchive(f"failed to decompress snapshot: {error}") from error
+        raise BrokenArchive(f"cannot unpack the snapshot: {error}") from error
     if not decompressor.eof:
-        raise BrokenArchive("failed to decompress snapshot: unexpected EOF: the file is truncated")
+        raise BrokenArchive("cannot unpack the snapshot: the file is truncated")
     if decompressor.unused_data:
-        raise BrokenArchive("failed to decompress snapshot: data follows its end")
+        raise BrokenArchive("cannot unpack the snapshot: data follows its end")
     return b"".join(pieces)
 
 
@@ -164,7 +165,7 @@ def _extract_files(tar: bytes) -> dict[str, bytes]:
                 is_plain = member.isreg() and not member.issparse()
                 content = archive.extractfile(member) if is_plain else None
                 if member.name not in (META, STATE, SUMS) or content is None:
-                    raise BrokenArchive(f'unexpected file "{member.name}" in snapshot')
+                    raise BrokenArchive(f'"{member.name}" does not belong in a snapshot')
                 files[member.name] = content.read()
     except (tarfile.TarError, ValueError, OSError) as error:
         raise BrokenArchive(f"failed reading snapshot: {error}") from error

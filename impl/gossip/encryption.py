@@ -14,7 +14,7 @@ Rules
 As in memberlist, there is no replay protection. Incarnations and Lamport clocks make replayed messages stale.
 
 Source: memberlist security.go, keyring.go, net.go (`encryptLocalState`, `readStream`); serf
-internal_query.go, from which the messages of `KeyringError` are taken.
+internal_query.go.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ class Keyring:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
         if not keys:
-            raise KeyringError("no keys present in keyring")
+            raise KeyringError("a keyring needs at least one key")
         if not all(len(key) in (16, 24, 32) for key in keys):
-            raise KeyringError("key size must be 16, 24 or 32 bytes")
+            raise KeyringError("an AES key has 16, 24 or 32 bytes")
         self.keys = tuple(dict.fromkeys(keys))
         """The keys, starting with the primary key."""
         self._random = random
@@ -67,13 +67,13 @@ class Keyring:
     def with_primary_key(self, key: bytes) -> Keyring:
         """Return a keyring with `key` as its primary key. Raises KeyringError if `key` is not installed."""
         if key not in self.keys:
-            raise KeyringError("Requested key is not in the keyring")
+            raise KeyringError("the key is not installed")
         return Keyring([key, *self.keys], self._random)
 
     def without_key(self, key: bytes) -> Keyring:
         """Return a keyring without `key`. Raises KeyringError if it is the primary key."""
         if key == self.keys[0]:
-            raise KeyringError("Removing the primary key is not allowed")
+            raise KeyringError("the key is primary: use another key before you remove it")
         return Keyring([one for one in self.keys if one != key], self._random)
 
     def encrypt(self, text: bytes, header: bytes = b"") -> bytes:

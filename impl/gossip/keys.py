@@ -80,5 +80,5 @@ def build_key_list_response(keyring: Keyring) -> KeyringResponse:
     keys = [b64encode(key).decode() for key in keyring.keys]
     message = ""
     if len(keys) > KEYS_PER_RESPONSE_MAX:
-        message = f"truncated key list response, showing first {KEYS_PER_RESPONSE_MAX} of {len(keys)} keys"
+        message = f"only {KEYS_PER_RESPONSE_MAX} of {len(keys)} keys fit into the response"
     return KeyringResponse(True, message, tuple(keys[:KEYS_PER_RESPONSE_MAX]), keys[0])

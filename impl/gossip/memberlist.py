@@ -354,7 +354,7 @@ class Memberlist(Swim):
                 old = self._is_stale_update(message.node, message)
                 rejected = {} if old else self._find_rejected_members([(message.node, message.meta)])
                 if message.node != self.name and message.node in rejected:
-                    self._warn(f"ignoring an alive message for {message.node}: {rejected[message.node]}")
+                    self._warn(f"{message.node} is not accepted as alive: {rejected[message.node]}")
                     self._declare_member_dead_if_replaced(message)
                 else:
                     self._handle_alive_update(message)

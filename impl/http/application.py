@@ -65,7 +65,7 @@ class Application:
         began_ns = agent.now_ns()
         try:
             if self._blocked and unquote_to_bytes(path).startswith(self._blocked):
-                raise HttpError(403, "Endpoint is blocked by agent configuration")
+                raise HttpError(403, "this path is in http_config.block_endpoints")
             pattern, route = self._find_route(path)
             if method not in route.methods:
                 return _respond_to_unsupported_method(method, route)
@@ -128,7 +128,7 @@ class Application:
             if path.startswith(prefix):
                 return prefix, route
         if path.startswith(b"/v1/"):
-            raise HttpError(404, "Invalid URL path: not a recognized HTTP API endpoint")
+            raise HttpError(404, "the API has no such path")
         raise HttpError(404, "404 page not found")
 
     def _is_client_allowed_to_write(self, client: str) -> bool:

@@ -58,4 +58,4 @@ def reject_enterprise_parameters(path: bytes, query: bytes, headers: Iterable[He
         elif parameters.get(parameter):
             what = f'query parameter: "{parameter}"'
         if what:
-            raise HttpError(400, f"Invalid {what} - {kind} are a Consul Enterprise feature")
+            raise HttpError(400, f"Invalid {what}: proconsul has no {kind}")

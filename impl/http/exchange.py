@@ -276,6 +276,5 @@ _encode = msgspec.json.Encoder().encode
 def _make_too_large_error(size: int, size_max: int) -> HttpError:
     return HttpError(
         413,
-        f"Request body({size} bytes) too large, max size: {size_max} bytes. "
-        "See https://developer.hashicorp.com/docs/agent/config/config-files#kv_max_value_size.",
+        f"the body is too large: it has {size} bytes, and may have {size_max}",
     )

@@ -57,7 +57,7 @@ class _Parser:
         return wanted
 
     def _make_syntax_error(self, why: str) -> HttpError:
-        return HttpError(400, f"Failed to create boolean expression evaluator: {why}")
+        return HttpError(400, f"invalid filter: {why}")
 
     def _peek(self) -> str:
         return self._tokens[self._at][1] if self._at < len(self._tokens) else ""
@@ -169,9 +169,7 @@ def _select_values(item: Any, path: tuple[str, ...], start: int = 0) -> list[Any
         if isinstance(item, Mapping) and (name in item or of in MAPS):
             item = item.get(name)
         elif item is not None or of not in MAPS:
-            raise HttpError(
-                400, f"Failed to create boolean expression evaluator: no selector {'.'.join(path)}"
-            )
+            raise HttpError(400, f"invalid filter: no selector {'.'.join(path)}")
         of = name
     return [item]
 
@@ -192,7 +190,7 @@ def _contains(value: Any, text: str) -> bool:
     if isinstance(value, str | Mapping):
         return text in value
     if value is not None and not isinstance(value, Sequence):
-        raise HttpError(400, f"Failed to create boolean expression evaluator: {value!r} is not a collection")
+        raise HttpError(400, f"invalid filter: {value!r} is not a collection")
     return text in map(_to_text, value or ())
 
 
@@ -203,7 +201,5 @@ def compile_expression(expression: str) -> Predicate:
     Raises HttpError 400 for a syntax error. The predicate raises it for an unknown selector.
     """
     if len(expression) > LENGTH_MAX:
-        raise HttpError(
-            400, f"Failed to create boolean expression evaluator: it is over {LENGTH_MAX} characters"
-        )
+        raise HttpError(400, f"invalid filter: it is over {LENGTH_MAX} characters")
     return _Parser(expression).parse()

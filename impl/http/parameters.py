@@ -60,15 +60,14 @@ def parse_parameters(query: bytes) -> Parameters:
 
 @_cache_short_query_strings
 def parse_options(query: bytes) -> Options:
-    """Parse the datacenter, consistency and blocking parameters. Raises HttpError 400 with Consul's
-    messages."""
+    """Parse the datacenter, consistency and blocking parameters. Raises HttpError 400."""
     parameters = parse_parameters(query)
     wait_ns = _parse_duration_parameter(parameters.get("wait", ""), "Invalid wait time")
     max_stale = parameters.get("max_stale", "")
     max_stale_ns = _parse_duration_parameter(max_stale, f'Invalid max_stale value "{max_stale}"')
     stale = "stale" in parameters or max_stale_ns > 0
     if stale and "consistent" in parameters:
-        raise HttpError(400, "Cannot specify ?stale with ?consistent, conflicting semantics.")
+        raise HttpError(400, "?stale and ?consistent exclude each other")
     consistency: Consistency = "default"
     if stale:
         consistency = "stale"

@@ -51,11 +51,11 @@ CLOSE_SECONDS = 1.0
 """How long a closing server waits for requests in progress, both before and after it aborts their
 connections."""
 
-_INVALID = encode_final_error(400, "Invalid HTTP request received.")
+_INVALID = encode_final_error(400, "the request is not valid HTTP")
 _HEAD_TOO_SLOW = encode_final_error(408, "Request Timeout")
 _HEAD_TOO_LARGE = encode_final_error(431, "Request Header Fields Too Large")
-_TOO_MANY_CONNECTIONS = encode_final_error(  # Consul's message (agent/http.go)
-    429, "Your IP is issuing too many concurrent connections, please rate limit your calls\n"
+_TOO_MANY_CONNECTIONS = encode_final_error(
+    429, "this address has too many connections (limits.http_max_conns_per_client)\n"
 )
 
 

@@ -386,7 +386,7 @@ class Agent:
         pool = self._pool
         if wan:
             if self.wan is None:
-                raise RequestFailed("Must be a server to join WAN cluster")
+                raise RequestFailed("only servers join the WAN pool")
             pool = self.wan.pool
         try:
             found, errors = await resolve_addresses(parse_address(text, pool.port) for text in addresses)
@@ -428,7 +428,7 @@ class Agent:
             )
             known = self.wan.pool.force_leave(wan_name, prune) or known
         if not known:
-            raise RequestFailed(f"agent: No node found with name '{name}'")
+            raise RequestFailed(f"no member is named '{name}'")
 
     def _find_server_address(self, server: str) -> Address | None:
         """Return a server's RPC address, from gossip or else from the Raft configuration."""

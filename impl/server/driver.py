@@ -86,7 +86,7 @@ class LeadershipLost(Exception):
     """Leadership ended while a proposal was pending. The proposal may or may not be committed."""
 
     def __init__(self) -> None:
-        super().__init__("leadership lost while committing log")
+        super().__init__("leadership lost before the entry was committed")
 
 
 @dataclass(slots=True)

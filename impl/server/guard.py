@@ -71,8 +71,9 @@ REAPED_AT_ONCE = 4096
 CACHED_TOKENS_MAX = 10 * 1024
 """The capacity of an agent's token cache (Consul: Identities of its cache)."""
 
+# Clients match this text of Consul's.
 NOT_FOUND = "ACL not found"
-NOT_BOOTSTRAPPED = "ACL system must be bootstrapped before making any requests that require authorization"
+NOT_BOOTSTRAPPED = "there are no tokens yet: run `proconsul acl bootstrap`"
 UNCHECKED = Authorizer((), False, "")
 
 FOR_PRIMARY = frozenset((*QUERIES, *ORDERS))
@@ -132,7 +133,7 @@ class AclGuard:
         now_ns = self._ports.clock.wall_ns()
         management = self._store[POLICIES].get(MANAGEMENT_ID)
         if management is None:
-            about = "Builtin Policy that grants unlimited access"
+            about = "Allows everything"
             policy = Policy(MANAGEMENT_ID, "global-management", about, MANAGEMENT_RULES)
             await leader.apply(PutPolicy(policy, is_new=True))
         elif management.rules != MANAGEMENT_RULES:  # written by another version
@@ -169,7 +170,7 @@ class AclGuard:
         """
         secret = secret or ANONYMOUS_SECRET
         if secret in ROOTS:
-            raise RequestFailed("Cannot resolve root ACL")
+            raise RequestFailed("the name of a default policy is not a token")
         recovery = self._tokens.agent_recovery_token
         if recovery and hmac.compare_digest(secret.encode(), recovery.encode()):
             authority = Authorizer(self._recovery, False, f"agent-recovery:{self._config.node_name}")
@@ -254,7 +255,7 @@ class AclGuard:
         if options.crossed:  # two datacenters that name each other would pass it back and forth
             raise RequestFailed(f"{own} keeps no tokens: ask the primary datacenter, {primary}")
         if isinstance(request, SetToken) and request.token.local:  # it would be local to the primary
-            raise RequestFailed("Local tokens are disabled")
+            raise RequestFailed("this datacenter keeps no local tokens")
         return msgspec.structs.replace(options, datacenter=primary)
 
     def _make_acl_context(self, authority: Authorizer, store: Store) -> AclContext:

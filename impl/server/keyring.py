@@ -30,8 +30,8 @@ FILES = {"lan": "serf/local.keyring", "wan": "serf/remote.keyring"}
 FORMAT_VERSION = 1
 """Version 1 is Consul's plain list of keys, which has no place for a number."""
 
-_NO_KEYRING = "No keyring to modify (encryption not enabled)"
-_NO_KEYS = "Keyring is empty (encryption not enabled)"
+_NO_KEYRING = "this agent has no keyring to change: gossip encryption is off"
+_NO_KEYS = "this agent has no keys: gossip encryption is off"
 
 
 class GossipKeyring:

@@ -357,9 +357,7 @@ class LocalState:
                 since_ns = self._critical_since_ns.get(id_, now_ns)
                 probe = self._probes.get(id_)
                 if probe is not None and 0 < probe.deregister_after_ns <= now_ns - since_ns:
-                    log.warning(
-                        "service %s has been critical for too long, and is deregistered", probe.service_id
-                    )
+                    log.warning("deregistering service %s: its check stayed critical", probe.service_id)
                     await self.deregister_service(probe.service_id)
 
     # --- Syncing to the catalog

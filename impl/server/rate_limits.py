@@ -17,7 +17,8 @@ from splitbrain.impl.raft import Role
 from splitbrain.impl.requests import CHANGES, FailureCode, Request, RequestFailed
 from splitbrain.impl.server.rpc import TOO_MANY_CALLS
 
-RETRY_ELSEWHERE = "rate limit exceeded, try again later or against a different server"
+RETRY_ELSEWHERE = "rate limit exceeded on this server: wait, or ask another one"
+# The Consul adapter matches this text of Consul's.
 RETRY_LATER = "rate limit exceeded for operation that can only be performed by the leader, try again later"
 
 BURST_SECONDS = 10
@@ -92,7 +93,7 @@ class RateLimits:
         if (self._writes if writes else self._reads).try_acquire():
             return
         self.counters["consul.rpc.rate_limit.exceeded"] += 1
-        log.debug("RPC exceeded allowed rate limit: %s (%s)", name, mode)
+        log.debug("a request is over the rate limit: %s (%s)", name, mode)
         if mode == "permissive":
             return
         if writes and role is Role.LEADER:

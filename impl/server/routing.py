@@ -65,6 +65,7 @@ from splitbrain.impl.server.wan import WanPool
 from splitbrain.impl.state import Command, Query, encode_command
 from splitbrain.impl.telemetry.samples import MetricAggregates
 
+# The Consul adapter matches these texts of Consul's.
 NO_LEADER = "No cluster leader"
 NO_SERVERS = "No known Consul servers"
 NO_PATH = "No path to datacenter"
@@ -160,7 +161,7 @@ class Router:
         self._clients.close()
 
     async def send_request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
-        """Route a request and return its reply. Raises RequestFailed with Consul's error text."""
+        """Route a request and return its reply. Raises RequestFailed."""
         self.requests += 1
         if self.guard is not None and self._config.server:
             options = self.guard.route_acl_request_to_primary(request, options)
@@ -446,8 +447,9 @@ class Router:
         try:
             return await self._clients.call(address, request, options, forwarded, timeout_ns, term)
         except ServerUnreachable as error:
-            raise _NoResponseError(f"rpc error getting client: failed to get conn: {error}") from error
+            raise _NoResponseError(f"cannot connect to the server: {error}") from error
         except ConnectionLost as error:
+            # Clients match Consul's "rpc error making call".
             text = f"rpc error making call: {error}"
             if has_side_effects(request):
                 raise RequestFailed(text, FailureCode.UNKNOWN) from error

@@ -60,6 +60,7 @@ WRITE_GRACE_NS = 100_000_000
 """How long a write still waits for an abandoned server. A leader that steps down gracefully responds in
 time."""
 
+# Clients match this text of Consul's.
 TOO_MANY_CALLS = "RPC rate limit exceeded"
 """The error for a call that exceeds a limit and is not executed (Consul: structs.ErrRPCRateExceeded)."""
 

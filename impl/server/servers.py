@@ -78,7 +78,7 @@ def find_reasons_to_reject_members(
 ) -> Mapping[str, str]:
     """Return the candidates that may not join a LAN pool with `members`, as a map from name to reason.
 
-    `candidates` maps each name to its gossip tags. The messages are Consul's (agent/consul/merge.go).
+    `candidates` maps each name to its gossip tags.
     """
     owners = {member.tags.get("id"): member.name for member in members if member.status == "alive"}
     found = {}
@@ -89,13 +89,13 @@ def find_reasons_to_reject_members(
         elif tags.get("pool") == "wan":
             found[name] = f"Member '{name}' is in the WAN pool, and this is the LAN's port"
         elif tags.get("dc") != datacenter:
-            found[name] = f"Member '{name}' part of wrong datacenter '{tags.get('dc')}'"
+            found[name] = f"Member '{name}' belongs to another datacenter, '{tags.get('dc')}'"
         elif why := describe_incompatibility(name, tags):
             found[name] = why
         elif role == "consul" and tags.get("flavor") != FLAVOR:
             found[name] = f"Member '{name}' is a server of another product (build {tags.get('build')})"
         elif id_ and owners.setdefault(id_, name) != name:
-            found[name] = f"Member '{name}' has conflicting node ID '{id_}' with member '{owners[id_]}'"
+            found[name] = f"Member '{name}' claims the node ID '{id_}' of '{owners[id_]}'"
     return found
 
 

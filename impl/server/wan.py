@@ -162,7 +162,7 @@ class WanPool:
         for name, tags in candidates.items():
             datacenter, cluster, id_ = (tags.get(key, "") for key in ("dc", "cluster", "id"))
             if tags.get("role") != "consul":
-                found[name] = f"Member '{name}' is not a server"
+                found[name] = f"Member '{name}' is a client, and the WAN pool has only servers"
             elif why := describe_incompatibility(name, tags):
                 found[name] = why
             elif tags.get("flavor") != FLAVOR:
@@ -170,7 +170,7 @@ class WanPool:
             elif tags.get("pool") != "wan":
                 found[name] = f"Member '{name}' is in a LAN pool, and this is the WAN's port"
             elif (owner := owners.setdefault((datacenter, id_), name)) != name:
-                found[name] = f"Member '{name}' has conflicting node ID '{id_}' with member '{owner}'"
+                found[name] = f"Member '{name}' claims the node ID '{id_}' of '{owner}'"
             elif (
                 cluster
                 and cluster not in clusters.setdefault(datacenter, {cluster})

@@ -430,9 +430,7 @@ def _read_gossip_key(reader: _SettingsReader) -> str:
             return key
     except ValueError:
         pass
-    raise BrokenConfig(
-        "encrypt has invalid key: it must be 16, 24 or 32 bytes in base64 (`proconsul keygen` makes one)"
-    )
+    raise BrokenConfig("encrypt: the key must be 16, 24 or 32 bytes in base64 (`proconsul keygen` makes one)")
 
 
 def _read_tls_config(reader: _SettingsReader) -> TlsConfig:

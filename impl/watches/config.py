@@ -49,6 +49,6 @@ def parse_watch(given: dict[str, Any]) -> Watch:
         raise ValueError("Handler type 'http' and 'http_handler_config' require each other")
     handlers = sum(map(bool, (watch.args, watch.handler, watch.http_handler_config)))
     if handlers != 1:
-        problem = "Only one watch handler allowed" if handlers else "Must define a watch handler"
+        problem = "a watch cannot have several handlers" if handlers else "a watch needs a handler"
         raise ValueError(f"{problem}: args, handler or http_handler_config")
     return watch

@@ -43,18 +43,18 @@ class WatchPlan(msgspec.Struct, frozen=True):
 
     def __post_init__(self) -> None:
         if not self.type:
-            raise ValueError("Watch type must be specified")
+            raise ValueError("a watch needs a type")
         if self.type not in PARAMETERS:
-            raise ValueError(f"Unsupported watch type: {self.type} (use {', '.join(PARAMETERS)})")
+            raise ValueError(f"unknown type of watch: {self.type} (use {', '.join(PARAMETERS)})")
         allowed = PARAMETERS[self.type]
         if self.type in ("key", "keyprefix", "service") and not getattr(self, allowed[0]):
-            raise ValueError(f"Must specify a single {allowed[0]} to watch")
+            raise ValueError(f"this watch needs a {allowed[0]}")
         if extra := [
             one for one in WatchPlan.__struct_fields__[1:] if getattr(self, one) and one not in allowed
         ]:
             raise ValueError(f"Invalid parameters: [{' '.join(extra)}]")
         if self.service and self.state:
-            raise ValueError("Cannot specify service and state")
+            raise ValueError("service and state exclude each other")
 
     def build_request(self) -> tuple[str, dict[str, Any]]:
         """Return the HTTP path and the query parameters that the watch polls."""

@@ -143,7 +143,7 @@ def test_a_wrong_flag_is_named(arguments: list[str], text: str) -> None:
         ('{\n"a": 1,\n oops}', "line 3"),
         ("[]", "a configuration is a JSON object"),
         ('{"bootstrap_expct": 3}', "invalid config key bootstrap_expct (did you mean bootstrap_expect?)"),
-        ('{"encrypt": "c2VjcmV0"}', "encrypt has invalid key: it must be 16, 24 or 32 bytes"),
+        ('{"encrypt": "c2VjcmV0"}', "encrypt: the key must be 16, 24 or 32 bytes"),
         ('{"encrypt": 123456}', "encrypt: it is not a text"),
         ('{"acl": {"default_policy": "maybe"}}', "acl.default_policy: 'maybe' is none of allow, deny"),
         ('{"auto_encrypt": {"tls": true}}', "auto_encrypt.tls: servers issue no certificates"),

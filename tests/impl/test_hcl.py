@@ -1,4 +1,4 @@
-"""HCL as Consul reads it. The expected values are those of github.com/hashicorp/hcl v1.0.0."""
+"""Each rule of the grammar in `formats/hcl.py`, and the errors."""
 
 from __future__ import annotations
 
@@ -44,15 +44,17 @@ def test_text_means_what_it_means_to_consul(text: str, value: dict[str, Any]) ->
 @pytest.mark.parametrize(
     ("text", "error"),
     [
-        ("a = 1\nb = ?", "At 2:5: illegal char"),
-        ("a = 1\nb = c", "At 2:5: Unknown token: IDENT c"),
-        ('a "b" = 1', "At 1:7: nested object expected: LBRACE got: ASSIGN"),
-        ("a {\n b = 1\n", "At 3:1: object expected closing RBRACE got: EOF"),
-        ("a = [1 2]", "At 1:8: error parsing list, expected comma or list end, got: NUMBER"),
-        ('a = "b', "At 1:7: literal not terminated"),
-        ('a = "\\q"', "At 1:6: illegal char escape"),
-        ("a = <<EOF\nb", "At 1:5: heredoc not terminated"),
-        ("a = 08", "At 1:5: illegal octal number"),
+        ("a = 1\nb = ?", "At 2:5: unexpected character '?'"),
+        ("a = 1\nb = c", "At 2:5: expected a value, found 'c'"),
+        ('a "b" = 1', "At 1:7: expected {, found '='"),
+        ("a {\n b = 1\n", "At 3:1: expected a key or }, found the end of the text"),
+        ("a = [1 2]", "At 1:8: expected a comma or ], found a value"),
+        ('a = "b', "At 1:7: the string has no closing quote"),
+        ('a = "\\q"', "At 1:6: unknown escape sequence"),
+        ("a = <<EOF\nb", "At 1:5: the heredoc has no closing line EOF"),
+        ("a = 08", "At 1:5: a leading 0 allows only octal digits"),
+        ("/* a", "At 1:1: the comment has no closing */"),
+        ("a = <b", "At 1:5: a heredoc starts with <<MARK and a line break"),
         ("a = 1\na {}", "At 2:1: 'a' is repeated with a different type"),
         ('{"a": 1,\n "b" 2}', "At 2:6: Expecting ':' delimiter"),
     ],

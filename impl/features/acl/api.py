@@ -39,6 +39,7 @@ from splitbrain.impl.http.parameters import decode_url_path
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import FailureCode, RequestFailed
 
+# Clients match this text of Consul's.
 NOT_FOUND = "ACL not found"
 
 Kind = TypeVar("Kind", bound=msgspec.Struct)
@@ -68,6 +69,7 @@ async def _bootstrap_acls(exchange: HttpExchange) -> Response:
         made = (await exchange.send_request(order, non_blocking=True)).result
     except RequestFailed as error:
         if "ACL bootstrap no longer allowed" in str(error):
+            # Clients match Consul's "Permission denied".
             raise RequestFailed(f"Permission denied: {error}", FailureCode.DENIED) from error
         raise
     return exchange.respond_with_json({"ID": made.token.secret, **token_to_json(made)})
@@ -77,7 +79,7 @@ async def _list_tokens(exchange: HttpExchange) -> Response:
     parameters = exchange.parameters
     filters = [parameters.get(name, "") for name in ("policy", "role", "authmethod")]
     if sum(map(bool, filters)) > 1:
-        raise RequestFailed("can only filter by one of policy, role, or methodName at a time")
+        raise RequestFailed("give at most one filter: a policy, a role or an auth method")
     reply = await exchange.send_request(queries.ListTokens(*filters[:2]))
     found = [] if filters[2] else reply.result
     return await exchange.respond_with_list(found, token_to_json, *make_query_headers(reply))
@@ -94,9 +96,9 @@ async def _create_or_update_token(
     exchange: HttpExchange, given: TokenBody, accessor: str, *, is_new: bool
 ) -> Response:
     if given.auth_method:
-        raise RequestFailed("AuthMethod field is disallowed outside of login")
+        raise RequestFailed("a token cannot be given an AuthMethod")
     if given.secret_id == HIDDEN:
-        raise RequestFailed("Changing a token's SecretID is not permitted")
+        raise RequestFailed("a token keeps its SecretID")
     secret = given.secret_id or (exchange.agent.generate_uuid() if is_new else "")
     token = given.to_row(accessor, secret)
     order = leader_requests.SetToken(token, given.policies, given.roles, given.ttl_ns, is_new)
@@ -112,7 +114,7 @@ async def _handle_token_request(exchange: HttpExchange) -> Response:
             return await _clone_token(exchange, accessor.removesuffix("/clone"))
         given = await _decode_request_body(exchange, TokenBody, "Token")
         if given.accessor_id not in ("", accessor):
-            raise HttpError(400, "Token Accessor ID in URL and payload do not match")
+            raise HttpError(400, "the path and the body have different accessor IDs")
         return await _create_or_update_token(
             exchange, given, accessor or exchange.agent.generate_uuid(), is_new=not accessor
         )
@@ -130,6 +132,7 @@ async def _handle_token_request(exchange: HttpExchange) -> Response:
 
 
 def _raise_token_not_found() -> NoReturn:
+    # The `model` workload matches Consul's "token does not exist".
     raise RequestFailed(f"token does not exist: {NOT_FOUND}", FailureCode.DENIED)
 
 
@@ -184,19 +187,20 @@ async def _fetch_expanded_token_fields(exchange: HttpExchange, view: TokenView) 
 
 async def _delete_acl_object(exchange: HttpExchange, request: Any, what: str) -> Response:
     if not (await exchange.send_request(request, non_blocking=True)).result:
+        # The `model` workload matches Consul's "Cannot find".
         raise HttpError(404, f"Cannot find {what} to delete")
     return exchange.respond_with_json(True)
 
 
 def _make_not_found_error(what: str, id_: str = "") -> HttpError:
-    """Return Consul's error for an ACL object that was not found. `what` is the kind of object, such as
+    """Return the error for an ACL object that was not found. `what` is the kind of object, such as
     "policy".
 
     Pass `id_` if the lookup was by id: an id of the wrong length gets a different error.
     """
     if id_ and len(id_) != 36:
-        return HttpError(500, f"failed acl {what} lookup: index error: UUID must be 36 characters")
-    return HttpError(404, f"Requested {what} does not exist: {NOT_FOUND}")
+        return HttpError(500, f"the ID of the {what} is not a UUID")
+    return HttpError(404, f"the {what} does not exist: {NOT_FOUND}")
 
 
 # --- Policies
@@ -210,7 +214,7 @@ async def _list_policies(exchange: HttpExchange) -> Response:
 async def _create_policy(exchange: HttpExchange) -> Response:
     given = await _decode_request_body(exchange, PolicyBody, "Policy")
     if given.id:
-        raise HttpError(400, "Cannot specify the ID when creating a new policy")
+        raise HttpError(400, "omit ID: the servers choose that of a new policy")
     return await _create_or_update_policy(exchange, given, "")
 
 
@@ -227,7 +231,7 @@ async def _handle_policy_request(exchange: HttpExchange) -> Response:
     if exchange.method == "PUT":
         given = await _decode_request_body(exchange, PolicyBody, "Policy")
         if given.id not in ("", id_):
-            raise HttpError(400, "Policy ID in URL and payload do not match")
+            raise HttpError(400, "the path and the body have different policy IDs")
         return await _create_or_update_policy(exchange, given, id_)
     if not id_:
         raise HttpError(400, "Missing policy ID")
@@ -265,7 +269,7 @@ async def _create_role(exchange: HttpExchange) -> Response:
 async def _create_or_update_role(exchange: HttpExchange, id_: str) -> Response:
     given = await _decode_request_body(exchange, RoleBody, "Role")
     if given.id not in ("", id_):
-        raise HttpError(400, "Role ID in URL and payload do not match")
+        raise HttpError(400, "the path and the body have different role IDs")
     role = given.to_row(id_ or exchange.agent.generate_uuid())
     made = (
         await exchange.send_request(
@@ -367,8 +371,8 @@ async def _login(exchange: HttpExchange) -> Response:
 
 async def _logout(exchange: HttpExchange) -> Response:
     if not exchange.token:
-        raise HttpError(401, "Supplied token does not exist")
-    raise RequestFailed("Permission denied: token wasn't created via login", FailureCode.DENIED)
+        raise HttpError(401, "the request's token does not exist")
+    raise RequestFailed("Permission denied: only a token from a login can log out", FailureCode.DENIED)
 
 
 def _make_acl_route(*methods: str, to: Callable[[HttpExchange], Awaitable[Response]]) -> Route:
@@ -376,6 +380,7 @@ def _make_acl_route(*methods: str, to: Callable[[HttpExchange], Awaitable[Respon
 
     async def handle_request(exchange: HttpExchange) -> Response:
         if not exchange.agent.config.acl.enabled:
+            # Clients match this text of Consul's.
             raise HttpError(401, "ACL support disabled")
         return await to(exchange)
 

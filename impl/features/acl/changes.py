@@ -1,7 +1,7 @@
 """The Raft commands that change tokens, policies and roles.
 
 Only the leader proposes them, after `leader_requests` has done the validation that needs no state. A command
-that stores a row returns that row, or Consul's error message.
+that stores a row returns that row, or an error message.
 """
 
 from __future__ import annotations
@@ -59,6 +59,7 @@ def _resolve_links(
         found = store[table].get(link.id) if link.id else find_by_name(store, link.name)
         if found is None:
             by, what = ("ID", link.id) if link.id else ("name", link.name)
+            # The `model` workload matches Consul's "No such ACL".
             raise InvalidChange(f'No such ACL {kind} with {by} "{what}"')
         ids[found.id] = None
     return tuple(ids)
@@ -83,8 +84,10 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
         if self.is_new:
             for name, id_ in (("AccessorID", token.accessor), ("SecretID", token.secret)):
                 if store[TOKENS].get(id_) is not None or store[SECRETS].get(id_) is not None:
-                    raise InvalidChange(f"Invalid Token: {name} is already in use")
+                    # The `model` workload matches Consul's "Invalid Token".
+                    raise InvalidChange(f"Invalid Token: another token has this {name}")
         elif old is None or old.is_expired(token.created_ns):
+            # The `model` workload matches Consul's "Cannot find".
             raise InvalidChange(f'Cannot find token "{token.accessor}"')
         else:
             token = _carry_over_immutable_fields(old, token)
@@ -103,11 +106,11 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
 def _carry_over_immutable_fields(old: Token, new: Token) -> Token:
     """Return `new` with the immutable fields of `old`. Raises InvalidChange if `new` tries to change one."""
     if new.secret not in ("", old.secret):
-        raise InvalidChange("Changing a token's SecretID is not permitted")
+        raise InvalidChange("a token keeps its SecretID")
     if new.local != old.local:
-        raise InvalidChange(f"Cannot toggle local mode of {old.accessor}")
+        raise InvalidChange(f"token {old.accessor} keeps its value of Local")
     if new.expires_ns not in (0, old.expires_ns):
-        raise InvalidChange(f"Cannot change expiration time of {old.accessor}")
+        raise InvalidChange(f"token {old.accessor} keeps its ExpirationTime")
     return msgspec.structs.replace(
         new, secret=old.secret, expires_ns=old.expires_ns, created_ns=old.created_ns
     )
@@ -147,14 +150,15 @@ class PutBootstrapToken(Command[TokenView | str], frozen=True, tag="acl-bootstra
 
 
 def format_already_bootstrapped_error(last: BootstrapRecord, reset_index: int) -> str:
-    """Return Consul's error message for an attempt to bootstrap ACLs again.
+    """Return an error message for an attempt to bootstrap ACLs again.
 
     `last` records the previous bootstrap. `reset_index` is the incorrect reset index that the operator
     supplied, or 0 for none.
     """
     if not reset_index:
+        # Clients match Consul's "ACL bootstrap no longer allowed".
         return f"ACL bootstrap no longer allowed (reset index: {last.index})"
-    return f"Invalid bootstrap reset index (specified {reset_index}, reset index: {last.index})"
+    return f"the reset file has index {reset_index}: write {last.index} into it"
 
 
 def _update_name_index(
@@ -179,8 +183,10 @@ class PutPolicy(Command[Policy | str], frozen=True, tag="acl-policy"):
     def apply(self, store: Store, index: int) -> Policy | str:
         policy, old = self.policy, store[POLICIES].get(self.policy.id)
         if old is None and not self.is_new:
+            # The `model` workload matches Consul's "cannot find policy".
             return f"cannot find policy {policy.id}"
-        taken = f'Invalid Policy: A {"Policy with N" if self.is_new else "policy with n"}ame "{policy.name}"'
+        # The `model` workload matches Consul's "Invalid Policy".
+        taken = f'Invalid Policy: the name "{policy.name}"'
         try:
             old_name = None if old is None else old.name
             _update_name_index(
@@ -204,8 +210,10 @@ class PutRole(Command[RoleView | str], frozen=True, tag="acl-role"):
     def apply(self, store: Store, index: int) -> RoleView | str:
         role, old = self.role, store[ROLES].get(self.role.id)
         if old is None and not self.is_new:
+            # The `model` workload matches Consul's "cannot find role".
             return f"cannot find role {role.id}"
-        taken = f'Invalid Role: A {"Role with N" if self.is_new else "role with n"}ame "{role.name}"'
+        # The `model` workload matches Consul's "Invalid Role".
+        taken = f'Invalid Role: the name "{role.name}"'
         try:
             linked = _resolve_links(self.policies, "policy", POLICIES, store, find_policy_by_name)
             old_name = None if old is None else old.name

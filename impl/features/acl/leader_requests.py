@@ -86,18 +86,19 @@ def _validate_and_merge_identities(
 
     Raises RequestFailed for an invalid identity. `where` names their owner in the message: "token" or "role".
     """
-    only = "Only lowercase alphanumeric characters, '-' and '_' are allowed"
+    only = "Use lower-case letters, digits, hyphens and underscores"
     known: dict[str, set[str]] = {}
     for one in services:
         if not one.service:
-            raise RequestFailed(f"Service identity is missing the service name field on this {where}")
+            raise RequestFailed(f"a service identity of the {where} needs a ServiceName")
         if not IDENTITY_NAME.fullmatch(one.service):
+            # The `model` workload matches Consul's "has an invalid name".
             raise RequestFailed(f'Service identity "{one.service}" has an invalid name. {only}')
         known.setdefault(one.service, set()).update(one.datacenters)
     for node in nodes:
         missing = "node name" if not node.node else "datacenter" if not node.datacenter else ""
         if missing:
-            raise RequestFailed(f"Node identity is missing the {missing} field on this {where}")
+            raise RequestFailed(f"a node identity of the {where} needs a {missing}")
         if not IDENTITY_NAME.fullmatch(node.node):
             raise RequestFailed(f"Node identity has an invalid name. {only}")
     joined = tuple(ServiceIdentity(name, tuple(sorted(some))) for name, some in known.items())
@@ -124,12 +125,12 @@ class SetToken(LeaderRequest[TokenView], frozen=True, tag="ACL.TokenSet"):
             _validate_token_id("SecretID", token.secret)
             token = msgspec.structs.replace(token, expires_ns=self._compute_expiration_ns(now_ns))
         elif not UUID.fullmatch(token.accessor):
-            raise RequestFailed("AccessorID is not a valid UUID")
+            raise RequestFailed("the AccessorID is not a UUID")
         elif self.ttl_ns:
-            raise RequestFailed(f"Cannot change expiration time of {token.accessor}")
+            raise RequestFailed(f"token {token.accessor} keeps its ExpirationTime")
         for one in token.services if token.local else ():
             if one.datacenters:
-                why = "cannot specify a list of datacenters on a local token"
+                why = "has datacenters, but the token is local"
                 raise RequestFailed(f'Service identity "{one.service}" {why}')
         services, nodes = _validate_and_merge_identities(token.services, token.nodes, "token")
         token = msgspec.structs.replace(token, services=services, nodes=nodes, created_ns=now_ns)
@@ -140,30 +141,34 @@ class SetToken(LeaderRequest[TokenView], frozen=True, tag="ACL.TokenSet"):
         range."""
         given_ns = self.token.expires_ns
         if self.ttl_ns < 0:
-            raise RequestFailed(f"Token Expiration TTL '{format_duration(self.ttl_ns)}' should be > 0")
+            raise RequestFailed(f"ExpirationTTL '{format_duration(self.ttl_ns)}' is negative")
         if self.ttl_ns and given_ns:
-            raise RequestFailed("Token Expiration TTL and Expiration Time cannot both be set")
+            raise RequestFailed("ExpirationTTL and ExpirationTime exclude each other")
         expires_ns = now_ns + self.ttl_ns if self.ttl_ns else given_ns
         if not expires_ns:
             return 0
         left_ns = expires_ns - now_ns
         if left_ns < 0:
-            raise RequestFailed("ExpirationTime cannot be before CreateTime")
+            # The `model` workload matches Consul's "ExpirationTime cannot".
+            raise RequestFailed("ExpirationTime cannot lie in the past")
         for limit_ns, wrong, word in (
             (TTL_NS_MAX, left_ns > TTL_NS_MAX, "more"),
             (TTL_NS_MIN, left_ns < TTL_NS_MIN, "less"),
         ):
             if wrong:
                 limit, was = format_duration(limit_ns), format_duration(left_ns)
-                raise RequestFailed(f"ExpirationTime cannot be {word} than {limit} in the future (was {was})")
+                raise RequestFailed(
+                    f"ExpirationTime cannot lie {word} than {limit} ahead, and lies {was} ahead"
+                )
         return expires_ns
 
 
 def _validate_token_id(name: str, id_: str) -> None:
     if id_.startswith(RESERVED):
-        raise RequestFailed(f'Invalid Token: {name} - UUIDs with the prefix "{RESERVED}" are reserved')
+        # The `model` workload matches Consul's "Invalid Token".
+        raise RequestFailed(f'Invalid Token: {name} starts with "{RESERVED}", as only built-in IDs may')
     if not UUID.fullmatch(id_):
-        raise RequestFailed(f"Invalid Token: {name} - not a valid UUID")
+        raise RequestFailed(f"Invalid Token: {name} is not a UUID")
 
 
 class CloneToken(LeaderRequest[TokenView | None], frozen=True, tag="ACL.TokenClone"):
@@ -198,9 +203,10 @@ class DeleteToken(LeaderRequest[bool], frozen=True, tag="ACL.TokenDelete"):
 
     async def execute(self, server: ServerContext) -> bool:
         if not UUID.fullmatch(self.accessor):
-            raise RequestFailed("Accessor ID is missing or an invalid UUID")
+            raise RequestFailed("give the accessor ID as a UUID")
         if self.accessor == ANONYMOUS_ID:
-            raise RequestFailed("Delete operation not permitted on the anonymous token")
+            # The `model` workload matches Consul's "operation not permitted on".
+            raise RequestFailed("operation not permitted on a built-in token: anonymous requests need it")
         if server.driver.machine.store[TOKENS].get(self.accessor) is None:
             return False
         return await _propose_command(server, RemoveTokens((self.accessor,)))
@@ -214,12 +220,11 @@ class BootstrapAcls(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapTok
 
     async def execute(self, server: ServerContext) -> TokenView:
         if not UUID.fullmatch(self.secret):
-            wrong = "string is wrong length" if len(self.secret) != 36 else "is improperly formatted"
-            raise RequestFailed(f"uuid {wrong}")
+            raise RequestFailed("the secret is not a UUID")
         store = server.driver.machine.store
         if find_token_by_secret(store, self.secret) is not None:
-            why = "a token with that secret already exists."
-            raise RequestFailed(f"Provided token cannot be used because {why}")
+            why = "the secret already exists"
+            raise RequestFailed(f"choose another bootstrap token: {why}")
         last, reset_index = store[BOOTSTRAP].get(""), 0
         if RESET_FILE in server.disk.list_file_names():
             text = server.disk.read(RESET_FILE).decode(errors="replace").strip()
@@ -230,6 +235,7 @@ class BootstrapAcls(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapTok
             raise RequestFailed(format_already_bootstrapped_error(last, reset_index))
         if reset_index:  # Remove the file before using it: a snapshot restored later may have the same index.
             server.disk.remove(RESET_FILE)
+        # Consul's values, which the API returns as data.
         token = Token(
             self.accessor, self.secret, "Bootstrap Token (Global Management)", created_ns=server.wall_ns()
         )
@@ -249,13 +255,13 @@ class SetPolicy(LeaderRequest[Policy], frozen=True, tag="ACL.PolicySet"):
         policy = self.policy
         _validate_name("Policy", policy.name, POLICY_NAME)
         if not UUID.fullmatch(policy.id):
-            raise RequestFailed("Policy ID invalid UUID")
+            raise RequestFailed("the ID of the policy is not a UUID")
         if policy.id == MANAGEMENT_ID:
-            builtin = "the builtin global-management policy is not permitted"
+            builtin = "global-management are fixed"
             if policy.datacenters:
-                raise RequestFailed(f"Changing the Datacenters of {builtin}")
+                raise RequestFailed(f"the datacenters of {builtin}")
             if policy.rules != MANAGEMENT_RULES:
-                raise RequestFailed(f"Changing the Rules for {builtin}")
+                raise RequestFailed(f"the rules of {builtin}")
         try:
             language.parse_policy(policy.rules)
         except language.PolicyError as error:
@@ -266,9 +272,9 @@ class SetPolicy(LeaderRequest[Policy], frozen=True, tag="ACL.PolicySet"):
 def _validate_name(what: str, name: str, pattern: re.Pattern[str]) -> None:
     """Raise RequestFailed if the name of a policy or role is empty or does not match `pattern`."""
     if not name:
-        raise RequestFailed(f"Invalid {what}: no Name is set")
+        raise RequestFailed(f"Invalid {what}: Name is required")
     if not pattern.fullmatch(name):
-        only = "Only alphanumeric characters, '-' and '_' are allowed"
+        only = "Use letters, digits, hyphens and underscores"
         raise RequestFailed(f"Invalid {what}: invalid Name. {only}")
 
 
@@ -279,7 +285,7 @@ class DeletePolicy(LeaderRequest[bool], frozen=True, tag="ACL.PolicyDelete"):
 
     async def execute(self, server: ServerContext) -> bool:
         if self.id == MANAGEMENT_ID:
-            raise RequestFailed("Delete operation not permitted on the builtin global-management policy")
+            raise RequestFailed("operation not permitted on a built-in policy: global-management must exist")
         return await _propose_command(server, RemovePolicy(self.id))
 
 
@@ -292,7 +298,7 @@ class SetRole(LeaderRequest[RoleView], frozen=True, tag="ACL.RoleSet"):
         role = self.role
         _validate_name("Role", role.name, ROLE_NAME)
         if not UUID.fullmatch(role.id):
-            raise RequestFailed("Role ID invalid UUID")
+            raise RequestFailed("the ID of the role is not a UUID")
         services, nodes = _validate_and_merge_identities(role.services, role.nodes, "role")
         role = msgspec.structs.replace(role, services=services, nodes=nodes)
         return await _propose_command(server, PutRole(role, self.policies, self.is_new))

@@ -58,6 +58,7 @@ def _deny_leader_only_command(request: Any, context: AclContext) -> None:
 
     The leader's own proposals skip the permission checks.
     """
+    # Clients match Consul's "Permission denied".
     raise PermissionDenied("Permission denied: only the leader does that, by itself")
 
 
@@ -175,7 +176,8 @@ def _authorize_check_write(
         of = catalog.get_service(context.store, one.node, one.service_id)
         name = registered.get((one.node.lower(), one.service_id.lower())) if of is None else of.name
         if name is None:
-            raise RequestFailed(f"Unknown service ID '{one.service_id}' for check ID '{one.id}'")
+            # The `model` workload matches Consul's "Unknown service".
+            raise RequestFailed(f"Unknown service '{one.service_id}' in the check '{one.id}'")
         context.authority.require_access(WRITE, "service", name)
 
 
@@ -205,9 +207,8 @@ def _authorize_register(request: catalog.Register, context: AclContext) -> None:
 
 def _validate_row_belongs_to_node(row: Service | Check, node: Node) -> None:
     if row.node.lower() != node.name.lower():
-        raise RequestFailed(
-            f"Node '{row.node}' for '{row.id}' doesn't match register request node '{node.name}'"
-        )
+        # The `model` workload matches Consul's "does not match node".
+        raise RequestFailed(f"the node '{row.node}' of '{row.id}' does not match node '{node.name}'")
 
 
 def _authorize_deregister(request: catalog.Deregister, context: AclContext) -> None:
@@ -222,6 +223,7 @@ def _authorize_deregister(request: catalog.Deregister, context: AclContext) -> N
     elif request.check_id:
         check = catalog.get_check(context.store, request.node, request.check_id)
         if check is None:
+            # The `model` workload matches Consul's "Unknown check".
             raise RequestFailed(f"Unknown check ID '{request.check_id}'")
         _authorize_check_write(check, context)
     else:
@@ -258,7 +260,7 @@ def _authorize_token_delete(request: leader_requests.DeleteToken, context: AclCo
         request.accessor == context.authority.accessor
         and context.store[TOKENS].get(request.accessor) is not None
     ):
-        raise RequestFailed("Deletion of the request's authorization token is not permitted")
+        raise RequestFailed("a token cannot delete itself: use another one")
 
 
 _READS_OPERATOR, _WRITES_OPERATOR = (

@@ -200,6 +200,7 @@ def _filter_prepared_query(result: PreparedQuery | None, context: AclContext) ->
     if is_named_query_or_template(result) and not (
         manages or context.authority.is_allowed(READ, "query", result.name)
     ):
+        # Clients match this text of Consul's.
         raise PermissionDenied("Permission denied")
     return _redact_prepared_query_token(result, context), False
 

@@ -37,7 +37,7 @@ TOO_DEEP = f"a value is nested more than {DEPTH_MAX} levels deep"
 
 
 class InvalidChange(Exception):
-    """A requested change to the state is invalid. The message is Consul's.
+    """A requested change to the state is invalid.
 
     The code that catches this error must roll back the changes that it has already made.
     """
@@ -101,9 +101,9 @@ def put_node(store: Store, index: int, new: Node) -> None:
         named = store[NODE_IDS].get(new.id)
         renames = named is not None and named.name != new.name.lower()
         if old is not None and old.id != new.id and (old.id or renames) and _is_node_alive(store, old.name):
-            taken = f"Node name {new.name} is reserved by node {old.id} with name {old.name} ({old.address})"
+            taken = f"the name {new.name} is taken: node {old.id} is called {old.name} ({old.address})"
             who = f'"{new.id}" ({new.address})' if renames else f'"{new.id}"'
-            raise InvalidChange(f"failed inserting node: Error while renaming Node ID: {who}: {taken}")
+            raise InvalidChange(f"cannot rename node {who}: {taken}")
         if named is not None and renames:
             remove_node(store, index, named.name)
     if old is not None:
@@ -129,6 +129,7 @@ def put_service(store: Store, index: int, new: Service) -> None:
     """Register or update a service. Raises InvalidChange if a name is invalid or the node is missing."""
     reject_names_with_nul(new.id, new.name)
     if store[NODES].get(new.node.lower()) is None:
+        # The `model` workload matches Consul's "Missing node".
         raise InvalidChange("Missing node registration")
     old = get_service(store, new.node, new.id)
     if old is not None:
@@ -158,6 +159,7 @@ def put_check(store: Store, index: int, new: Check) -> None:
     if new.service_id:
         of = get_service(store, new.node, new.service_id)
         if of is None:
+            # The `model` workload matches Consul's "Missing service".
             raise InvalidChange("Missing service registration")
         new = msgspec.structs.replace(new, service_name=of.name, service_tags=of.tags)
     old = get_check(store, new.node, new.id)
@@ -246,7 +248,7 @@ def remove_node(store: Store, index: int, name: str) -> None:
 
 
 class Register(Command[str], frozen=True, tag="register"):
-    """A command that registers a node, services and checks atomically. Returns Consul's error message or
+    """A command that registers a node, services and checks atomically. Returns an error message or
     ""."""
 
     node: Node
@@ -270,7 +272,8 @@ class Register(Command[str], frozen=True, tag="register"):
             for checked in self.checks:
                 of = checked.service_id
                 if of and get_service(store, checked.node, of) is None:
-                    raise InvalidChange(f"Unknown service ID '{of}' for check ID '{checked.id}'")
+                    # The `model` workload matches Consul's "Unknown service".
+                    raise InvalidChange(f"Unknown service '{of}' in the check '{checked.id}'")
                 put_check(store, index, checked)
         except InvalidChange as error:
             failure = str(error)

@@ -25,6 +25,7 @@ from splitbrain.impl.state import Command, Store
 
 log = logging.getLogger("agent.leader")
 
+# Consul's values, which the API returns as data.
 MEMBER_CHECK_NAME = "Serf Health Status"
 ALIVE_OUTPUT = "Agent alive and reachable"
 FAILED_OUTPUT = "Agent not live or unreachable"

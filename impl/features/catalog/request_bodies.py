@@ -61,7 +61,8 @@ class ServiceBody(msgspec.Struct, frozen=True, rename="pascal"):
         if self.kind not in KINDS:
             raise InvalidChange(f"Invalid service kind {self.kind!r}: expected one of {', '.join(KINDS[1:])}")
         if not self.service:
-            raise InvalidChange("Must provide service name (Service.Service) when service ID is provided")
+            # The `model` workload matches Consul's "Must provide".
+            raise InvalidChange("Must provide Service.Service together with Service.ID")
         if self.address in ("0.0.0.0", "::", "[::]"):
             raise InvalidChange("Invalid service address")
         return Service(
@@ -107,9 +108,10 @@ class CheckBody(msgspec.Struct, frozen=True, rename="pascal"):
     def to_row(self, node: str) -> Check:
         """Convert the body to a `Check` on `node`. Raises InvalidChange if it is invalid."""
         if self.node and self.node.lower() != node.lower():
-            raise InvalidChange(f'check node "{self.node}" does not match node "{node}"')
+            # The `model` workload matches Consul's "does not match node".
+            raise InvalidChange(f'''the check's node "{self.node}" does not match node "{node}"''')
         if not self.check_id and not self.name:
-            raise InvalidChange("Must provide check ID or name")
+            raise InvalidChange("Must provide CheckID or Name")
         return Check(
             node,
             self.check_id or self.name,
@@ -149,7 +151,8 @@ def _validate_node_name_and_id(name: str, id_: str) -> None:
     if not name:
         raise InvalidChange("Must provide node")
     if id_ and not _is_uuid(id_):
-        why = "uuid string is wrong length" if len(id_) != 36 else "uuid is improperly formatted"
+        why = "a UUID needs 36 characters" if len(id_) != 36 else "it is not a UUID"
+        # The `model` workload matches Consul's "Bad node ID".
         raise InvalidChange(f"Bad node ID: {why}")
 
 
@@ -176,7 +179,7 @@ class RegistrationBody(msgspec.Struct, frozen=True, rename="pascal"):
         """
         _validate_node_name_and_id(self.node, self.id)
         if not self.address and not self.skip_node_update:
-            raise InvalidChange("Must provide address if SkipNodeUpdate is not set")
+            raise InvalidChange("Must provide Address, or set SkipNodeUpdate")
         node = Node(self.node, self.id.lower(), self.address, self.tagged_addresses, self.node_meta)
         services = () if self.service is None else (self.service.to_row(self.node),)
         checks = (*self.checks, *([self.check] if self.check is not None else []))

@@ -29,6 +29,7 @@ from splitbrain.impl.http.parameters import decode_url_path
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import RequestFailed
 
+# Clients match this text of Consul's.
 NOT_FOUND = "Query not found"
 
 
@@ -38,7 +39,7 @@ async def _list_or_create_queries(exchange: HttpExchange) -> Response:
         return await exchange.respond_with_list(reply.result, lambda query: query, *make_query_headers(reply))
     query = await body.read_json_body(exchange, PreparedQuery)
     if query.id:
-        raise RequestFailed("ID must be empty when creating a new prepared query")
+        raise RequestFailed("omit ID: the servers choose that of a new query")
     query = msgspec.structs.replace(query, id=exchange.agent.generate_uuid())
     await _store_query(exchange, query, is_new=True)
     return exchange.respond_with_json({"ID": query.id})
@@ -58,7 +59,7 @@ async def _handle_query_request(exchange: HttpExchange) -> Response:
             return await handler(exchange, decode_url_path(exchange.path.removesuffix(ending)))
     id_ = decode_url_path(exchange.path).lower()
     if len(id_) != 36:  # probably a name instead of an id
-        raise RequestFailed("failed prepared query lookup: index error: UUID must be 36 characters")
+        raise RequestFailed("the ID of the query is not a UUID")
     if exchange.method == "GET":
         reply = await exchange.send_request(GetPreparedQuery(id_))
         if reply.result is None:
@@ -85,7 +86,7 @@ async def _execute_query(exchange: HttpExchange, name: str) -> Response:
         raise HttpError(400, "?connect: there is no service mesh")
     limit = parameters.get("limit") or "0"
     if not limit.removeprefix("-").isdecimal():
-        raise RequestFailed(f"Bad limit: {limit!r} is not a number")
+        raise RequestFailed(f"?limit: {limit!r} is not a number")
     near = parameters.get("near", "")
     node = agent.config.node_name if exchange.datacenter == agent.config.datacenter else ""
     asked = ExecutionParameters(

@@ -120,7 +120,8 @@ def find_query_by_id_or_name(store: Store, name: str) -> PreparedQuery | None:
     query = store[QUERIES].get(name.lower())
     if query is not None:
         if query.template.type:
-            raise ValueError("prepared query templates can only be resolved up by name, not by ID")
+            # The `model` workload matches Consul's "Invalid prepared query".
+            raise ValueError("Invalid prepared query: call a template by its name")
         return query
     longest = min(len(name), NAME_MAX)
     keys = [
@@ -133,24 +134,24 @@ def find_query_by_id_or_name(store: Store, name: str) -> PreparedQuery | None:
 
 
 def find_validation_error(query: PreparedQuery) -> str:
-    """Return Consul's error message if the prepared query is invalid, or "" if it is valid.
+    """Return an error message if the prepared query is invalid, or "" if it is valid.
 
     Checks that need the replicated state, such as whether the name is taken, are not made here.
     """
     service, failover = query.service, query.service.failover
     if not (query.name or query.template.type or query.session):
-        return "Invalid prepared query: Must be bound to a session"
+        return "Invalid prepared query: it needs a Name, a Template or a Session"
     if len(query.name) > NAME_MAX:
-        return f"Invalid prepared query: Name is too long (limit: {NAME_MAX} characters)"
+        return f"Invalid prepared query: Name has more than {NAME_MAX} characters"
     if query.token == HIDDEN_TOKEN:
-        why = "it looks like a query definition with a redacted token was submitted"
-        return f"Invalid prepared query: Bad Token '{HIDDEN_TOKEN}', {why}"
+        why = "which stands for a hidden token: send the real one"
+        return f"Invalid prepared query: Token is '{HIDDEN_TOKEN}', {why}"
     if not service.service:
-        return "Invalid prepared query: Must provide a Service name to query"
+        return "Invalid prepared query: Service.Service is required"
     if failover.nearest_n < 0:
-        return f"Invalid prepared query: Bad NearestN '{failover.nearest_n}', must be >= 0"
+        return f"Invalid prepared query: NearestN '{failover.nearest_n}' is negative"
     if (failover.nearest_n or failover.datacenters) and failover.targets:
-        return "Invalid prepared query: Targets cannot be populated with NearestN or Datacenters"
+        return "Invalid prepared query: Targets excludes NearestN and Datacenters"
     if service.connect or service.peer or any(target.peer for target in failover.targets or ()):
         return "Invalid prepared query: Connect, Peer: there is no service mesh, and there are no peers"
     wrong = _find_node_meta_error(service.node_meta or {}) or _find_ttl_error(query.dns.ttl)
@@ -159,23 +160,24 @@ def find_validation_error(query: PreparedQuery) -> str:
     try:
         query.expand_template(query.name)
     except ValueError as error:
+        # The `model` workload matches Consul's "failed compiling template".
         return f"raft apply failed: failed compiling template: {error}"
     return ""
 
 
 def _find_node_meta_error(meta: dict[str, str]) -> str:
     if len(meta) > META_PAIRS_MAX:
-        return f"Node metadata cannot contain more than {META_PAIRS_MAX} key/value pairs"
+        return f"NodeMeta has more than {META_PAIRS_MAX} entries"
     for key, value in meta.items():
         why = ""
         if not key:
-            why = "Key cannot be blank"
+            why = "the key is empty"
         elif not META_KEY.fullmatch(key):
-            why = "Key contains invalid characters"
+            why = "the key has a forbidden character"
         elif len(value) > META_VALUE_MAX:
-            why = f"Value is too long (limit: {META_VALUE_MAX} characters)"
+            why = f"the value has more than {META_VALUE_MAX} characters"
         if why:
-            return f"Couldn't load metadata pair ('{key}', '{value}'): {why}"
+            return f"NodeMeta '{key}' = '{value}': {why}"
     return ""
 
 
@@ -184,11 +186,11 @@ def _find_ttl_error(ttl: str) -> str:
         ttl_ns = parse_duration(ttl) if ttl else 0
     except ValueError as error:
         return f"Bad DNS TTL '{ttl}': {error}"
-    return f"DNS TTL '{ttl_ns}', must be >=0" if ttl_ns < 0 else ""
+    return f"DNS.TTL '{ttl_ns}' is negative" if ttl_ns < 0 else ""
 
 
 class PutPreparedQuery(Command[str], frozen=True, tag="put-query"):
-    """A command that creates or updates a prepared query. Returns Consul's error message, or ""."""
+    """A command that creates or updates a prepared query. Returns an error message, or ""."""
 
     query: PreparedQuery
     is_new: bool
@@ -211,7 +213,8 @@ class PutPreparedQuery(Command[str], frozen=True, tag="put-query"):
 
 
 def format_not_found_error(id_: str) -> str:
-    return f"Cannot modify non-existent prepared query: '{id_}'"
+    # The `model` workload matches Consul's "non-existent prepared query".
+    return f"'{id_}' is a non-existent prepared query"
 
 
 def _find_conflict_error(store: Store, query: PreparedQuery) -> str:
@@ -222,12 +225,13 @@ def _find_conflict_error(store: Store, query: PreparedQuery) -> str:
         return other is not None and other.name != query.id
 
     if query.name and is_used_by_other_query(_make_name_index_key(query.name)):
-        return f"name '{query.name}' aliases an existing query name"
+        return f"a query named '{query.name}' already exists"
     if not query.name and query.template.type and is_used_by_other_query(_make_template_prefix_key("")):
-        return "a query template with an empty name already exists"
+        return "a catch-all template already exists"
     if UUID.fullmatch(query.name) and store[QUERIES].get(query.name.lower()) is not None:
-        return f"name '{query.name}' aliases an existing query ID"
+        return f"a query with the ID '{query.name}' already exists: choose another name"
     if query.session and store[SESSIONS].get(query.session) is None:
+        # Patroni matches Consul's "invalid session".
         return f"invalid session {msgspec.json.encode(query.session).decode()}"
     return ""
 
@@ -239,7 +243,7 @@ def _remove_query(store: Store, index: int, query: PreparedQuery) -> None:
 
 
 class RemovePreparedQuery(Command[str], frozen=True, tag="remove-query"):
-    """A command that deletes a prepared query. Returns Consul's error message, or ""."""
+    """A command that deletes a prepared query. Returns an error message, or ""."""
 
     id: str
 

@@ -22,7 +22,7 @@ import pytest
 
 from tests.support import recordings
 from tests.support.addresses import subnet
-from tests.support.recordings import CONSUL, Exchange, needs_consul
+from tests.support.recordings import CONSUL, Exchange, classify_error, needs_consul
 
 PROCONSUL = [sys.executable, "-m", "splitbrain.impl"]
 RECORDED_ROUNDS = 15
@@ -74,7 +74,7 @@ class Side:
     def told(self, token: str, method: str, path: str, body: Any = None) -> Any:
         status, answer, filtered = self.ask(token, method, path, body)
         if isinstance(answer, str):
-            return status, UUID.sub("ID", answer.replace(self.address, "ADDRESS")), filtered
+            return status, classify_error(UUID.sub("ID", answer.replace(self.address, "ADDRESS"))), filtered
         return status, sorted(_told(answer)), filtered
 
     def await_entries(self, path: str, count: int) -> None:
@@ -100,7 +100,7 @@ def _told(answer: Any, name: str = "") -> Iterator[str]:
                 yield from _told(one, name) if isinstance(one, dict | list) else [str(one)]
         case _ if name in TOLD:
             text = UUID.sub("ID", str(answer))
-            yield f"{name}={re.sub(r'modify index [0-9]+', 'modify index', text)}"
+            yield f"{name}={classify_error(text)}"
 
 
 @contextlib.contextmanager

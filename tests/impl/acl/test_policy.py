@@ -25,8 +25,7 @@ def authority(*policies: str, default_allows: bool = False) -> Authorizer:
 
 
 def by_the_documentation(rules: Sequence[Rule], default_allows: bool, access: Access, key: str) -> bool:
-    """ "An exact match rule will only apply to the exact resource specified. ... the longest prefix match is
-    used ... deny overrides." """
+    """An exact rule comes first, then the longest prefix. Among equal rules, a denial wins."""
     deciding = [rule for rule in rules if not rule.is_prefix and rule.name == key]
     if not deciding:
         prefixes = [rule for rule in rules if rule.is_prefix and key.startswith(rule.name)]
@@ -79,22 +78,21 @@ def test_policies_are_read_in_hcl_and_in_json() -> None:
 @pytest.mark.parametrize(
     ("text", "error"),
     [
+        ("key", "At 1:4: expected = or {, found the end of the text"),
+        ('key "a" { polcy = "read" }', 'key "a": policy is missing: use one of deny, read, list, write'),
+        ('event "a" { policy = "list" }', "event \"a\": policy is 'list': use one of deny, read, write"),
+        ('operator = "list"', "operator is 'list': use one of deny, read, write"),
         (
-            "key",
-            "Failed to parse ACL rules: At 1:4: key 'key' expected start of object ('{') or assignment ('=')",
+            'service "a" { policy = "read", intentions = 1 }',
+            'service "a": intentions is 1: use one of deny, read, write',
         ),
-        (
-            'key "a" { polcy = "read" }',
-            'Invalid key policy: &acl.KeyRule{Prefix:"a", Policy:"", EnterpriseRule:acl.EnterpriseRule{}}',
-        ),
-        ('event "a" { policy = "list" }', 'Invalid event policy: &acl.EventRule{Event:"a", Policy:"list"}'),
-        ('operator = "list"', 'Invalid operator policy: "list"'),
+        ('node = "read"', 'node: expected a name and a block, as in node "x" { policy = "read" }'),
     ],
 )
-def test_a_wrong_policy_is_refused_in_consuls_words(text: str, error: str) -> None:
+def test_a_wrong_policy_is_refused_with_its_place(text: str, error: str) -> None:
     with pytest.raises(PolicyError) as raised:
         parse_policy(text)
-    assert str(raised.value) == error
+    assert str(raised.value) == f"Failed to parse ACL rules: {error}"
 
 
 def test_a_default_of_allow_does_not_allow_to_manage_access() -> None:
@@ -112,6 +110,5 @@ def test_a_denial_names_the_accessor_and_what_is_lacking() -> None:
     with pytest.raises(PermissionDenied) as raised:
         authority().require_access(Access.WRITE, "key", "a")
     assert str(raised.value) == (
-        "Permission denied: token with AccessorID '6a1253d2-1785-24fd-91c2-f8e78c745511' "
-        "lacks permission 'key:write' on \"a\""
+        "Permission denied: token '6a1253d2-1785-24fd-91c2-f8e78c745511' needs 'key:write' on \"a\""
     )

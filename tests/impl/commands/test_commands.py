@@ -36,9 +36,9 @@ def test_what_cannot_be_meant_ends_with_a_sentence_and_consuls_code(typed: Any, 
     assert typed()[:2] == (127, "")
     assert typed("kv", "explode")[:2] == (1, "")
     code, out, err = typed("kv", "get", "-colour=red", "key")
-    assert (code, out, err.splitlines()[0]) == (1, "", "flag provided but not defined: -colour")
-    assert typed("kv", "get", "a", "b").err.startswith("Too many arguments (expected 1, got 2)")
-    assert typed("kv", "put", "-flags").err.startswith("flag needs an argument: -flags")
+    assert (code, out, err.splitlines()[0]) == (1, "", "unknown flag -colour")
+    assert typed("kv", "get", "a", "b").err.startswith("too many arguments: the command takes 1, and got 2")
+    assert typed("kv", "put", "-flags").err.startswith("flag -flags needs a value")
     assert typed("kv", "get", "-http-addr=127.0.0.1:1", "a") == (
         1,
         "",
@@ -47,13 +47,13 @@ def test_what_cannot_be_meant_ends_with_a_sentence_and_consuls_code(typed: Any, 
 
 
 def test_keys_are_written_shown_and_removed(typed: Any, tmp_path: Path) -> None:
-    assert typed("kv", "put", "kv/a", "one") == (0, "Success! Data written to: kv/a\n", "")
+    assert typed("kv", "put", "kv/a", "one") == (0, "Wrote kv/a\n", "")
     (tmp_path / "file").write_bytes(b"\x00\xff")
     assert typed("kv", "put", "-flags=42", "kv/b", f"@{tmp_path / 'file'}").code == 0
     assert typed("kv", "get", "/kv/a").out == "one\n"
     assert typed("kv", "get", "-base64", "kv/b").out == "AP8=\n"
     assert typed("kv", "get", "-keys", "kv/").out == "kv/a\nkv/b\n"
-    assert typed("kv", "get", "kv/none") == (1, "", "Error! No key exists at: kv/none\n")
+    assert typed("kv", "get", "kv/none") == (1, "", "there is no key kv/none\n")
     detailed = dict(line.split() for line in typed("kv", "get", "-detailed", "kv/a").out.splitlines())
     assert detailed["Value"] == "one" and detailed["Session"] == "-"
     index = detailed["ModifyIndex"]
@@ -61,7 +61,7 @@ def test_keys_are_written_shown_and_removed(typed: Any, tmp_path: Path) -> None:
     assert typed("kv", "put", "-cas", f"-modify-index={index}", "kv/a", "three") == (
         1,
         "",
-        "Error! Did not write to kv/a: CAS failed\n",
+        "kv/a is unchanged: it does not have that -modify-index\n",
     )
     exported = typed("kv", "export", "kv/").out
     assert typed("kv", "delete", "-recurse", "kv/").code == 0
@@ -108,7 +108,7 @@ def test_a_service_comes_is_maintained_and_goes(typed: Any, tmp_path: Path) -> N
     assert tags == {"consul": [], "db": [], "web": ["a"]}
     assert typed("maint", "-enable", "-service=web", "-reason=why").code == 0
     assert typed("maint").out == "Service:\n  ID:     web\n  Reason: why\n\n"
-    assert typed("maint", "-disable", "-service=web").out == 'Service maintenance is now disabled for "web"\n'
+    assert typed("maint", "-disable", "-service=web").out == 'Maintenance of service "web" is disabled\n'
     assert typed("maint").out == ""
     assert typed("services", "deregister", "-id=web").code == 0
     assert typed("services", "deregister", str(tmp_path / "db.json")).code == 0
@@ -196,7 +196,7 @@ def test_a_state_is_saved_inspected_and_restored(typed: Any, tmp_path: Path) -> 
     file = str(tmp_path / "backup.snap")
     typed("kv", "put", "app/one", "before")
     saved = typed("snapshot", "save", file)
-    assert re.fullmatch(r"Saved and verified snapshot to index \d+\n", saved.out)
+    assert re.fullmatch(r"Saved the state at index \d+; its checksums match\n", saved.out)
     typed("kv", "put", "app/one", "after")
     assert typed("snapshot", "restore", file) == (0, "Restored snapshot\n", "")
     assert typed("kv", "get", "app/one").out == "before\n"
@@ -211,7 +211,7 @@ def test_a_state_is_saved_inspected_and_restored(typed: Any, tmp_path: Path) -> 
 def test_files_are_checked_before_an_agent_has_to_start_with_them(typed: Any, tmp_path: Path) -> None:
     file = tmp_path / "agent.json"
     file.write_text('{"data_dir": "/tmp/data", "bind_addr": "127.0.0.1"}')
-    assert typed("validate", str(file)) == (0, "Configuration is valid!\n", "")
+    assert typed("validate", str(file)) == (0, "The configuration has no errors\n", "")
     assert typed("validate", "-quiet", str(tmp_path)) == (0, "", "")
     file.write_text('{"data_dir": 1}')
     code, _, why = typed("validate", str(file))
@@ -239,12 +239,12 @@ def test_a_token_is_sent_from_where_it_is(
 def test_a_key_that_could_not_be_read_back_is_not_written(typed: Any) -> None:
     """`kv get` and `kv delete` drop the slash."""
     code, _, why = typed("kv", "put", "/slash", "1")
-    assert code == 1 and "must not begin with a '/'" in why
+    assert code == 1 and "remove the leading slash" in why
 
 
 def test_help_may_follow_other_flags(typed: Any) -> None:
     assert typed("kv", "get", "-recurse", "--help") == typed("kv", "get", "-h")
-    assert typed("kv", "put", "help", "-h").out == "Success! Data written to: help\n"
+    assert typed("kv", "put", "help", "-h").out == "Wrote help\n"
 
 
 def test_validate_takes_a_format_for_files_of_any_name(typed: Any, tmp_path: Path) -> None:

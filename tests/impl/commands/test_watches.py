@@ -157,11 +157,11 @@ def test_a_command_shows_why_a_large_body_is_refused(typed: Any, tmp_path: Path)
 @pytest.mark.parametrize(
     ("watch", "error"),
     [
-        ('args = ["x"]', "Watch type must be specified"),
-        ('type = "connect_roots"', "Unsupported watch type"),
-        ('type = "key", args = ["x"]', "Must specify a single key"),
-        ('type = "nodes"', "Must define a watch handler"),
-        ('type = "nodes", args = ["x"], handler = "x"', "Only one watch handler"),
+        ('args = ["x"]', "a watch needs a type"),
+        ('type = "connect_roots"', "unknown type of watch"),
+        ('type = "key", args = ["x"]', "needs a key"),
+        ('type = "nodes"', "a watch needs a handler"),
+        ('type = "nodes", args = ["x"], handler = "x"', "several handlers"),
         ('type = "nodes", args = ["x"], key = "a"', r"Invalid parameters: \[key\]"),
         ('type = "nodes", arg = ["x"]', "unknown field `arg`"),
         ('type = "nodes", handler_type = "http"', "http_handler_config"),

@@ -87,7 +87,7 @@ def test_keys_are_exchanged_while_agents_talk() -> None:
 def test_a_keyring_refuses_what_would_leave_it_without_a_key() -> None:
     with pytest.raises(KeyringError, match="16, 24 or 32 bytes"):
         ring(OLD).with_key(b"short")
-    with pytest.raises(KeyringError, match="not in the keyring"):
+    with pytest.raises(KeyringError, match="not installed"):
         ring(OLD).with_primary_key(NEW)
     with pytest.raises(KeyringError, match="primary key"):
         ring(OLD, NEW).without_key(OLD)

@@ -14,6 +14,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from tests.support.recordings import classify_error
+
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 OTHERWISE = frozenset(
@@ -36,16 +38,26 @@ COUNTED = ("CreateIndex", "ModifyIndex", "LTime", "LastTerm", "LastIndex")
 NULLS = ("/execute", "/v1/txn", "/v1/agent/health")
 """Lists are null there that are empty everywhere else."""
 
-PARSERS = re.compile(
-    r"(Request decode failed|Failed to parse body|Failed to create boolean expression evaluator|Bad limit"
-    r"|Invalid node filter|Error parsing autopilot config|Bad DNS TTL|Session TTL '.*?' invalid).*",
-    re.DOTALL,
-)
-"""Whoever cannot read something says so in words of his own."""
+PARSERS = {
+    "request": "Request decode failed",
+    "transaction": "Failed to parse body|cannot read the transaction",
+    "filter": "Failed to create boolean|invalid filter",
+    "limit": r"Bad limit|\?limit:",
+    "node filter": "Invalid node filter",
+    "autopilot": "Error parsing autopilot|cannot read the autopilot",
+    "DNS TTL": "Bad DNS TTL",
+}
+"""The start of each parser's errors. The rest comes from a library, and is not compared."""
 
 HEADERS = ("content-type", "allow", "x-consul-reason", "x-consul-contenthash", "x-consul-default-acl-policy")
 PRESENT = ("x-consul-index", "x-consul-knownleader", "x-consul-lastcontact")
 """Only whether they are there."""
+
+
+def shorten_parser_error(text: str) -> str:
+    for subject, start in PARSERS.items():
+        text = re.sub(f"(?:{start}).*", f"<unreadable {subject}>", text, flags=re.DOTALL)
+    return re.sub(r"(Session TTL '.*?' invalid).*", r"\1", text, flags=re.DOTALL)
 
 
 class Step(NamedTuple):
@@ -157,7 +169,7 @@ class Side:
                 value = re.sub(
                     r"modify index \d+ != \d+", "modify index", value.replace(self.address, "ADDRESS")
                 )
-                return self._named(PARSERS.sub(r"\1", value))
+                return classify_error(self._named(shorten_parser_error(value)))
         return bool(value) if name in COUNTED else value
 
     def _named(self, text: str) -> str:

@@ -76,16 +76,16 @@ def test_an_agent_may_block_paths_and_writers_and_say_something_in_every_answer(
     api.agent.config = replace(api.agent.config, http=rules)
     for path in ("/v1/kv/secret/a", "/v1/kv/%73ecret"):
         answer = api("GET", path)
-        assert (answer.status, answer.body) == (403, b"Endpoint is blocked by agent configuration")
+        assert (answer.status, answer.body) == (403, b"this path is in http_config.block_endpoints")
     assert api("PUT", "/v1/kv/a", b"1").body == b"Access is restricted"
     assert (api("GET", "/v1/kv/a").status, api("GET", "/v1/kv/a").headers["x-site"]) == (404, "a")
 
 
 def test_who_asks_for_a_namespace_is_not_given_everything(api: Any) -> None:
-    refused = b'Invalid query parameter: "ns" - Namespaces are a Consul Enterprise feature'
+    refused = b'Invalid query parameter: "ns": proconsul has no Namespaces'
     assert (api("GET", "/v1/kv/a?ns=team").status, api("GET", "/v1/kv/a?ns=team").body) == (400, refused)
     answer = api("PUT", "/v1/kv/a", b"1", **{"x-consul-partition": "east"})
-    assert answer.body == b'Invalid header: "X-Consul-Partition" - Partitions are a Consul Enterprise feature'
+    assert answer.body == b'Invalid header: "X-Consul-Partition": proconsul has no Partitions'
     assert api("GET", "/v1/catalog/nodes?partition=east").status == 400
     # Where it would choose nothing, it is overheard: the official client always has it.
     assert api("GET", "/v1/status/leader?ns=team").status == 200

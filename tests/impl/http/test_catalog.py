@@ -138,7 +138,7 @@ def test_a_node_may_be_renamed_and_keeps_its_name_while_it_lives(api: Any) -> No
     register(api, "old", ID=one, Service=WEB, Check=alive)
     taken = register(api, "old", ID=another)
     assert taken.status == 500
-    assert b"Node name old is reserved by node" in taken.body
+    assert b"the name old is taken" in taken.body
     register(api, "new", ID=one)
     assert [node["Node"] for node in get(api, "/v1/catalog/nodes")] == ["new"]
 
@@ -147,16 +147,16 @@ def test_a_node_may_be_renamed_and_keeps_its_name_while_it_lives(api: Any) -> No
     ("content", "status", "text"),
     [
         ({"Node": ""}, 500, "Must provide node"),
-        ({"Node": "a"}, 500, "Must provide address if SkipNodeUpdate is not set"),
+        ({"Node": "a"}, 500, "Must provide Address, or set SkipNodeUpdate"),
         ({"Node": "a", "Address": "b", "ID": "x"}, 500, "Bad node ID"),
-        ({"Node": "a", "Address": "b", "Service": {"ID": "x"}}, 500, "Must provide service name"),
+        ({"Node": "a", "Address": "b", "Service": {"ID": "x"}}, 500, "Must provide Service.Service"),
         (
             {"Node": "a", "Address": "b", "Check": {"Name": "x", "ServiceID": "y"}},
             500,
-            "Unknown service ID 'y'",
+            "Unknown service 'y'",
         ),
-        ({"Node": "a", "Address": "b", "Check": {"Status": "passing"}}, 500, "Must provide check ID or name"),
-        ({"Node": "a", "Address": "b", "Service": {}}, 500, "Must provide service name"),
+        ({"Node": "a", "Address": "b", "Check": {"Status": "passing"}}, 500, "Must provide CheckID or Name"),
+        ({"Node": "a", "Address": "b", "Service": {}}, 500, "Must provide Service.Service"),
         ({"Node": "a\0b", "Address": "b"}, 500, "cannot be a name"),
         ({"Node": "a", "Address": "b", "Service": {"Service": "c", "Port": 10**30}}, 400, "Request decode"),
         ({"Nodes": "a"}, 400, 'Request decode failed: json: unknown field "Nodes"'),

@@ -57,7 +57,7 @@ def test_an_expression_chooses(expression: str, chosen: bool) -> None:
     ],
 )
 def test_a_mistake_is_told(expression: str) -> None:
-    with pytest.raises(HttpError, match="Failed to create boolean expression evaluator") as told:
+    with pytest.raises(HttpError, match="invalid filter") as told:
         compile_expression(expression)(SHOWN)
     assert told.value.status == 400
 

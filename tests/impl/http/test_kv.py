@@ -114,7 +114,7 @@ def test_options_reach_whoever_answers(api: Any, query: str, options: Options) -
         ("GET", "/v1/kv/", 400, "Missing key name"),
         ("PUT", "/v1/kv/", 400, "Missing key name"),
         ("DELETE", "/v1/kv/", 400, "Missing key name"),
-        ("GET", "/v1/kv/a?stale&consistent", 400, "Cannot specify ?stale with ?consistent"),
+        ("GET", "/v1/kv/a?stale&consistent", 400, "?stale and ?consistent exclude"),
         ("GET", "/v1/kv/a?index=x", 400, "Invalid index"),
         ("GET", "/v1/kv/a?index=1&wait=fast", 400, "Invalid wait time"),
         ("PUT", "/v1/kv/a?cas=1&acquire=s", 400, "Conflicting flags"),
@@ -123,7 +123,7 @@ def test_options_reach_whoever_answers(api: Any, query: str, options: Options) -
         ("GET", "/v1/kv/%ff", 400, "not UTF-8"),
         ("GET", "/v1/kv/%0", 400, "two hexadecimal digits"),
         ("POST", "/v1/kv/a", 405, "method POST not allowed"),
-        ("GET", "/v1/nothing", 404, "Invalid URL path: not a recognized HTTP API endpoint"),
+        ("GET", "/v1/nothing", 404, "the API has no such path"),
         ("GET", "/elsewhere", 404, "not found"),
     ],
 )
@@ -138,7 +138,7 @@ def test_what_is_wrong_is_said(api: Any, method: str, target: str, status: int, 
 def test_a_value_that_is_too_large_is_refused_before_it_is_read(api: Any) -> None:
     answer = api("PUT", "/v1/kv/a", b"v" * 101, **{"content-length": "101"})
     assert answer.status == 413
-    assert b"Request body(101 bytes) too large, max size: 100 bytes" in answer.body
+    assert b"too large: it has 101 bytes, and may have 100" in answer.body
     assert api("PUT", "/v1/kv/a", b"v" * 101).status == 413  # and if its length was not announced
     assert api("PUT", "/v1/kv/a", b"v" * 100).body == b"true"
 

@@ -26,7 +26,7 @@ def test_there_are_no_config_entries_and_deleting_one_is_no_error(api: Any) -> N
 )
 def test_connect_says_that_it_is_off(api: Any, path: str) -> None:
     answer = api("GET", path)
-    assert (answer.status, answer.body) == (500, b"Connect must be enabled in order to use this endpoint")
+    assert (answer.status, answer.body) == (500, b"this endpoint needs connect.enabled")
 
 
 def test_a_cluster_with_connect_has_one_root_certificate_for_good(api: Any) -> None:

@@ -129,7 +129,7 @@ def test_a_query_is_changed_and_removed_by_its_id(web: Api) -> None:
     answer = web("DELETE", f"/v1/query/{id_}")
     assert (answer.status, answer.body.decode()) == (
         500,
-        f"Cannot modify non-existent prepared query: '{id_}'",
+        f"'{id_}' is a non-existent prepared query",
     )
 
 
@@ -180,16 +180,16 @@ def test_the_longest_beginning_decides_and_a_whole_name_before_that(web: Api) ->
 @pytest.mark.parametrize(
     ("query", "text"),
     [
-        ({"ID": "x"}, "ID must be empty when creating a new prepared query"),
-        ({"Name": ""}, "Invalid prepared query: Must be bound to a session"),
-        ({"Service": {}}, "Invalid prepared query: Must provide a Service name to query"),
-        ({"Token": "<hidden>"}, "Invalid prepared query: Bad Token '<hidden>'"),
+        ({"ID": "x"}, "omit ID: the servers choose that of a new query"),
+        ({"Name": ""}, "Invalid prepared query: it needs a Name"),
+        ({"Service": {}}, "Invalid prepared query: Service.Service is required"),
+        ({"Token": "<hidden>"}, "Invalid prepared query: Token is '<hidden>'"),
         ({"DNS": {"TTL": "x"}}, "Invalid prepared query: Bad DNS TTL 'x'"),
-        ({"DNS": {"TTL": "-1s"}}, "Invalid prepared query: DNS TTL '-1000000000', must be >=0"),
-        ({"Service": {"Service": "web", "Failover": {"NearestN": -1}}}, "Bad NearestN '-1', must be >= 0"),
+        ({"DNS": {"TTL": "-1s"}}, "Invalid prepared query: DNS.TTL '-1000000000' is negative"),
+        ({"Service": {"Service": "web", "Failover": {"NearestN": -1}}}, "NearestN '-1' is negative"),
         ({"Service": {"Service": "web", "Connect": True}}, "there is no service mesh"),
-        ({"Service": {"Service": "web", "NodeMeta": {"a b": "c"}}}, "Key contains invalid characters"),
-        ({"Name": "TAKEN"}, "raft apply failed: name 'TAKEN' aliases an existing query name"),
+        ({"Service": {"Service": "web", "NodeMeta": {"a b": "c"}}}, "the key has a forbidden character"),
+        ({"Name": "TAKEN"}, "raft apply failed: a query named 'TAKEN' already exists"),
         ({"Session": "x"}, 'raft apply failed: invalid session "x"'),
         ({"Template": {"Type": "x"}}, "failed compiling template: Bad Template.Type 'x'"),
         ({"Template": {"Type": "name_prefix_match", "Regexp": "("}}, "Bad Regexp: missing )"),

@@ -88,7 +88,7 @@ def test_a_transaction_happens_as_a_whole_or_not_at_all(client: consul.Consul) -
     client.kv.put("txn/other", "1")
     done = client.txn.put([operation("set", "txn/a", Value=one), operation("get-or-empty", "txn/b")])
     assert [result["KV"]["Key"] for result in done["Results"]] == ["txn/a", "txn/b"]
-    with pytest.raises(consul.ConsulException, match="failed index check"):
+    with pytest.raises(consul.ConsulException, match="has another index"):
         client.txn.put([operation("delete", "txn/a"), operation("check-index", "txn/other", Index=1)])
     assert client.kv.get("txn/a")[1]["Value"] == b"1"
 

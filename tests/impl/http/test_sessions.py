@@ -83,7 +83,7 @@ def test_a_key_of_an_ended_session_is_not_locked_at_once(node: Any) -> None:
     assert put(node, f"/v1/kv/lock?acquire={next_}", 1) is False
     verb = [{"KV": {"Verb": "lock", "Key": "lock", "Session": next_}}]
     answer = node("PUT", "/v1/txn", json.dumps(verb).encode())
-    assert json.loads(answer.body)["Errors"][0]["What"] == 'failed to lock key "lock" due to lock delay'
+    assert json.loads(answer.body)["Errors"][0]["What"] == 'key "lock" is still in its lock delay'
 
 
 def test_a_lock_in_a_transaction_fences_what_is_written_with_it(node: Any) -> None:
@@ -117,7 +117,7 @@ def test_a_removed_key_is_nobodys(node: Any) -> None:
         ({"Node": "nobody"}, 500, "Missing node registration"),
         ({"NodeChecks": ["none"]}, 500, "Missing check 'none' registration"),
         ({"Behavior": "keep"}, 500, "Invalid Behavior setting 'keep'"),
-        ({"TTL": "5s"}, 500, "Invalid Session TTL '5000000000', must be between [10s=24h0m0s]"),
+        ({"TTL": "5s"}, 500, "Invalid Session TTL '5000000000': the allowed range is [10s=24h0m0s]"),
         ({"TTL": "soon"}, 500, "Session TTL 'soon' invalid"),
         ({"LockDelay": "soon"}, 400, "Request decode failed"),
         ({"Lock": 1}, 400, "Request decode failed"),

@@ -110,7 +110,7 @@ def test_parts_of_somebody_who_is_gone_are_forgotten_and_not_those_that_come_slo
 def test_a_restore_whose_last_step_may_have_happened_is_not_said_to_have_failed() -> None:
     async def apply(command: Any) -> Any:
         if isinstance(command, snapshot.RestoreSnapshot):
-            raise RequestFailed("leadership lost while committing log", FailureCode.UNKNOWN)
+            raise RequestFailed("leadership lost before the entry was committed", FailureCode.UNKNOWN)
 
     async def restore() -> None:
         await snapshot.restore_from_archive(
@@ -124,7 +124,7 @@ def test_a_restore_whose_last_step_may_have_happened_is_not_said_to_have_failed(
         asyncio.run(restore())
     assert (caught.value.code, str(caught.value)) == (
         FailureCode.UNKNOWN,
-        "leadership lost while committing log",
+        "leadership lost before the entry was committed",
     )
 
 
@@ -181,15 +181,15 @@ def _tar(**files: bytes) -> bytes:
 @pytest.mark.parametrize(
     ("archive", "why"),
     [
-        (b"", "unexpected EOF"),
-        (b"not a snapshot", "failed to decompress snapshot"),
+        (b"", "truncated"),
+        (b"not a snapshot", "cannot unpack the snapshot"),
         (gzip.compress(b"a text"), "failed reading snapshot"),
-        (_tar(passwd=b"root"), 'unexpected file "passwd" in snapshot'),
-        (_strange(tarfile.SYMTYPE, "meta.json"), 'unexpected file "meta.json"'),
-        (_strange(tarfile.LNKTYPE, "/etc/passwd"), 'unexpected file "meta.json"'),
-        (_strange(pax=ENDLESS), 'unexpected file "meta.json"'),
+        (_tar(passwd=b"root"), '"passwd" does not belong in a snapshot'),
+        (_strange(tarfile.SYMTYPE, "meta.json"), '"meta.json" does not belong'),
+        (_strange(tarfile.LNKTYPE, "/etc/passwd"), '"meta.json" does not belong'),
+        (_strange(pax=ENDLESS), '"meta.json" does not belong'),
         (_tar(meta_json=b"{}"), "there is no SHA256SUMS in it"),
-        (_tar(meta_json=b"{}", state_bin=b"", SHA256SUMS=b""), "hash check failed"),
+        (_tar(meta_json=b"{}", state_bin=b"", SHA256SUMS=b""), "does not match its checksum"),
     ],
     ids=(
         "nothing",

@@ -47,7 +47,7 @@ def test_a_conflict_is_409_with_every_failure_and_its_number(api: Any) -> None:
     assert json.loads(answer.body) == {
         "Results": None,
         "Errors": [
-            {"OpIndex": 1, "What": 'failed to set key "a", index is stale'},
+            {"OpIndex": 1, "What": 'key "a" is not set: the index is stale'},
             {"OpIndex": 2, "What": 'key "a" doesn\'t exist'},
         ],
     }
@@ -96,28 +96,36 @@ ONE = b'{"KV":{"Verb":"get","Key":"a"}}'
 @pytest.mark.parametrize(
     ("body", "status", "text"),
     [
-        (b"", 400, "Failed to parse body: "),
-        (b"{}", 400, "Failed to parse body: "),
-        (b"[" * 5000, 400, "Failed to parse body: "),
-        (b'[{"KV":{"Verb":"set","Key":"a","Value":"?"}}]', 400, "Failed to parse body: "),
-        (b'[{"KV":{"Verb":"cas","Key":"a","Index":-1}}]', 400, "Failed to parse body: "),
-        (b'[{"KV":{"Verb":"set","Key":"a","Flags":18446744073709551616}}]', 400, "Failed to parse body: "),
-        (b'[{"KV":{"Verb":"cas","Key":"a","Index":18446744073709551616}}]', 400, "Failed to parse body: "),
-        (b'[{"Service":{"Verb":"set"}}]', 409, "Must provide service name"),
+        (b"", 400, "cannot read the transaction: "),
+        (b"{}", 400, "cannot read the transaction: "),
+        (b"[" * 5000, 400, "cannot read the transaction: "),
+        (b'[{"KV":{"Verb":"set","Key":"a","Value":"?"}}]', 400, "cannot read the transaction: "),
+        (b'[{"KV":{"Verb":"cas","Key":"a","Index":-1}}]', 400, "cannot read the transaction: "),
+        (
+            b'[{"KV":{"Verb":"set","Key":"a","Flags":18446744073709551616}}]',
+            400,
+            "cannot read the transaction: ",
+        ),
+        (
+            b'[{"KV":{"Verb":"cas","Key":"a","Index":18446744073709551616}}]',
+            400,
+            "cannot read the transaction: ",
+        ),
+        (b'[{"Service":{"Verb":"set"}}]', 409, "Must provide Service.Service"),
         (
             b'[{"KV":{"Verb":"set","Key":"a","Value":"' + base64.b64encode(bytes(101)) + b'"}}]',
             413,
-            'Value for key "a" is too large (101 > 100 bytes)',
+            'the value of "a" is too large: it has 101 bytes, and may have 100',
         ),
         (
             b"[" + b",".join([ONE] * 129) + b"]",
             413,
-            "Transaction contains too many operations (129 > 128)",
+            "too many operations: 129, and a transaction may have 128",
         ),
-        (b" " * 20_001, 413, "Request body too large, max size: 20000 bytes"),
+        (b" " * 20_001, 413, "the transaction is too large: limits.txn_max_req_len allows 20000 bytes"),
     ],
 )
-def test_what_cannot_be_done_is_refused_in_consuls_words_and_changes_nothing(
+def test_what_cannot_be_done_is_refused_with_a_reason_and_changes_nothing(
     api: Any, body: bytes, status: int, text: str
 ) -> None:
     answer = api("PUT", "/v1/txn", body)
@@ -173,9 +181,9 @@ def test_nodes_services_and_checks_change_with_keys_all_or_none(api: Any) -> Non
 def test_a_row_of_the_catalog_is_compared_and_set_by_its_index(api: Any) -> None:
     on_catalog(api, ("Node", {"Verb": "set", "Node": NODE}))
     old, new = {**NODE, "ModifyIndex": 7}, {**NODE, "ModifyIndex": 1, "Address": "10.0.0.2"}
-    for verb, what in (("cas", "set"), ("delete-cas", "delete")):
+    for verb, what in (("cas", "set"), ("delete-cas", "deleted")):
         status, failed = on_catalog(api, ("Node", {"Verb": verb, "Node": old}))
-        assert (status, failed["Errors"][0]["What"]) == (409, f'failed to {what} node "n1", index is stale')
+        assert (status, failed["Errors"][0]["What"]) == (409, f'node "n1" is not {what}: the index is stale')
     assert on_catalog(api, ("Node", {"Verb": "cas", "Node": new}))[0] == 200
     assert on_catalog(api, ("Node", {"Verb": "delete-cas", "Node": {**new, "ModifyIndex": 4}}))[0] == 200
 
@@ -187,14 +195,14 @@ def test_a_row_of_the_catalog_is_compared_and_set_by_its_index(api: Any) -> None
         (
             "Node",
             {"Verb": "set", "Node": {"Node": "n1", "ID": "7"}},
-            "Bad node ID: uuid string is wrong length",
+            "Bad node ID: a UUID needs 36 characters",
         ),
         ("Node", {"Verb": "explode", "Node": NODE}, 'unknown Node verb "explode"'),
         ("Service", WEB, "Missing node registration"),
         (
             "Check",
             {"Verb": "cas", "Check": {**CHECK, "ModifyIndex": 3}},
-            'failed to set check "alive" on node "n1"',
+            'check "alive" on node "n1" is not set',
         ),
     ],
 )
@@ -220,4 +228,4 @@ def test_a_node_is_read_by_its_id_and_changed_by_its_name(api: Any) -> None:
 def test_numbers_that_no_server_has_are_a_mistake(api: Any) -> None:
     service = {"Verb": "set", "Node": "n1", "Service": {"Service": "web", "Port": 2**70}}
     answer = api("PUT", "/v1/txn", json.dumps([{"Service": service}]).encode())
-    assert (answer.status, answer.body[:21]) == (400, b"Failed to parse body:")
+    assert (answer.status, answer.body[:28]) == (400, b"cannot read the transaction:")

@@ -14,7 +14,7 @@ GET = b"GET /v1/kv/a?raw HTTP/1.1\r\n\r\n"
 CHUNKED = b"PUT /v1/kv/a HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n"
 BLOCKING = b"GET /v1/kv/a?index=9 HTTP/1.1\r\n\r\n"
 STORED = [b"200 true", b"200 hi"]
-INVALID = [b"400 Invalid HTTP request received."]
+INVALID = [b"400 the request is not valid HTTP"]
 
 
 def list_responses(wire):

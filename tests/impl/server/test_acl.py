@@ -42,8 +42,8 @@ async def test_nobody_gets_in_without_a_token_or_with_one_that_was_deleted(
         await make_token(server, 'key "a" { policy = "read" }')
         for node in (server, client):
             assert (await ask(node, kv.Get("a"), SECRET)).value == b"1"
-            assert "lacks permission 'key:write' on \"a\"" in await refused(node, kv.Set("a", b""), SECRET)
-            assert "anonymous token lacks permission" in await refused(node, kv.Get("a"), "")
+            assert "needs 'key:write' on \"a\"" in await refused(node, kv.Set("a", b""), SECRET)
+            assert "anonymous token needs" in await refused(node, kv.Get("a"), "")
             assert (await refused(node, kv.Get("a"), ACCESSOR)).endswith("ACL not found")
         await ask(client, DeleteToken(ACCESSOR))
         for node in (server, client):
@@ -124,7 +124,7 @@ async def test_a_snapshot_is_not_even_looked_at_for_who_may_not_restore_it(
     async with cluster(1, 1, acl=DENY) as running:
         await ready(running, eventually)
         await make_token(running["s1"], 'operator = "write"')
-        for token, answer in ((SECRET, (403, b"lacks permission 'acl:write'")), (ROOT, (500, b"decompress"))):
+        for token, answer in ((SECRET, (403, b"needs 'acl:write'")), (ROOT, (500, b"unpack"))):
             headers = {"x-consul-token": token}
             refusal = await Api(cast(Any, running["c1"].agent)).ask("PUT", "/v1/snapshot", b"a bomb", headers)
             assert (refusal.status, answer[1] in refusal.body) == (answer[0], True), refusal.body

@@ -82,7 +82,7 @@ async def hears(agent: Any, names: list[str]) -> bool:
     ("target", "status", "text"),
     [
         ("", 400, "Missing name"),
-        ("a?tag=x", 500, "Cannot provide tag filter without service filter"),
+        ("a?tag=x", 500, "?tag needs ?service"),
         ("a?node=(", 500, "Invalid node filter: missing )"),
         ("a?service=x&tag=*", 500, "Invalid tag filter"),
     ],

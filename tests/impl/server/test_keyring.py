@@ -80,28 +80,31 @@ async def test_a_key_that_cannot_be_installed_everywhere_is_said_to_be_missing(c
             500,
             "4 errors occurred:\n"
             "\t* WAN error: 1/1 nodes reported failure\n"
-            "\t* s1.dc1: Removing the primary key is not allowed\n"
+            "\t* s1.dc1: the key is primary: use another key before you remove it\n"
             "\t* dc1 (LAN) error: 1/1 nodes reported failure\n"
-            "\t* s1: Removing the primary key is not allowed\n\n",
+            "\t* s1: the key is primary: use another key before you remove it\n\n",
         )
 
 
 async def test_without_encryption_there_are_no_keys_to_list_or_to_change(cluster: Any) -> None:
     async with cluster(1, 0, serf_wan_port=None) as c:
         await c.leader()
-        for method, word in (("GET", "Keyring is empty"), ("POST", "No keyring to modify")):
+        for method, word in (("GET", "no keys"), ("POST", "no keyring to change")):
             answer = await Api(c["s1"].agent).ask(method, KEYS, json.dumps({"Key": NEW}).encode())
-            assert answer.status == 500 and f"s1: {word} (encryption not enabled)" in answer.body.decode()
+            assert (
+                answer.status == 500
+                and f"s1: this agent has {word}: gossip encryption is off" in answer.body.decode()
+            )
         assert not (c["s1"].directory / "serf").exists()
 
 
 @pytest.mark.parametrize(
     ("query", "text"),
     [
-        ("?relay-factor=6", "Invalid relay-factor: Relay factor must be in range: [0, 5]"),
-        ("?relay-factor=x", "Error parsing relay factor: 'x' is not a number"),
-        ("?local-only=true", "Invalid use of local-only: local-only can only be set for list requests"),
-        ("?local-only=x", "Error parsing local-only: 'x' is neither true nor false"),
+        ("?relay-factor=6", "?relay-factor: expected 0 to 5"),
+        ("?relay-factor=x", "?relay-factor: 'x' is not a number"),
+        ("?local-only=true", "?local-only applies only to listing the keys"),
+        ("?local-only=x", "?local-only: 'x' is neither true nor false"),
     ],
 )
 async def test_a_parameter_that_makes_no_sense_is_refused(query: str, text: str) -> None:

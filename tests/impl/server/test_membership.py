@@ -144,10 +144,10 @@ async def test_a_clone_is_refused_and_both_sides_say_why(cluster: Any, caplog: A
         clone = c.add_node("clone", server=True, bootstrap_expect=0, join=())
         clone.config = replace(clone.config, node_id=original.config.node_id)
         await clone.start()
-        with pytest.raises(RequestFailed, match=f"conflicting node ID '{original.config.node_id}'"):
+        with pytest.raises(RequestFailed, match=f"claims the node ID '{original.config.node_id}'"):
             await clone.agent.join([leader.host])
         assert "clone" not in leader.statuses()
-        assert sum("conflicting node ID" in record.getMessage() for record in caplog.records) >= 1
+        assert sum("claims the node ID" in record.getMessage() for record in caplog.records) >= 1
         assert leader.agent.raft.configuration.get(original.config.node_id).address == f"{original.host}:8300"
 
 
@@ -156,7 +156,7 @@ async def test_another_datacenter_and_another_product_are_refused(cluster: Any) 
         server = await c.leader()
         far = c.add_node("far", server=False, datacenter="dc2", join=())
         await far.start()
-        with pytest.raises(RequestFailed, match="part of wrong datacenter"):
+        with pytest.raises(RequestFailed, match="belongs to another datacenter"):
             await far.agent.join([server.host])
         assert list(server.statuses()) == ["s1"]
 
@@ -204,7 +204,7 @@ async def test_the_operator_removes_the_dead_and_nobody_whom_the_quorum_needs(
         for peer, why in (
             (leader.config.node_id, "is the leader: run transfer-leader"),
             (asked.config.node_id, "is alive, and would be added again"),
-            ("nobody", "was not found"),
+            ("nobody", "is not found"),
         ):
             with pytest.raises(RequestFailed, match=why):
                 await asked.agent.send_request(RemovePeer(peer))

@@ -302,7 +302,7 @@ def test_a_command_runs_on_one_machine_at_a_time_and_ends_with_its_lock(
     running = [lock("job", script) for _ in range(3)]
     assert [ended(one)[0] for one in running] == [0, 0, 0]
     assert counted.read_text() == "3\n"
-    assert ended(lock("job", "exit", "7")) == (0, "Error running handler: exit status 7\n")
+    assert ended(lock("job", "exit", "7")) == (0, "the command failed: exit status 7\n")
     assert ended(lock("-child-exit-code", "job", "exit 7"))[0] == 2
 
     held = lock("job", f"echo in >{counted}; exec sleep 1000")
@@ -338,7 +338,7 @@ def test_configuration_files_are_read_again_and_wrong_ones_change_nothing(
     assert server.request("PUT", "/v1/agent/service/register", b'{"Name": "own"}')[0] == 200
     assert server.request("PUT", "/v1/agent/check/pass/service:both")[0] == 200
     write("warn", "both", "new", session_ttl_min="1s")
-    told = "Configuration reload triggered\nRestart the agent to apply the changes to session_ttl_min\n"
+    told = "The configuration is reloaded\nRestart the agent to apply the changes to session_ttl_min\n"
     assert main(["reload", f"-http-addr={server.host}:8500"]) == 0
     assert capsys.readouterr().out == told
     assert services() == {"both", "new", "own"}

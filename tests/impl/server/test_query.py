@@ -36,4 +36,4 @@ async def test_whichever_agent_is_asked_the_leader_knows_the_query(cluster: Any,
             assert (await api.ask("GET", "/v1/query/other/execute")).status == 404
         id_ = json.loads(defined.body)["ID"]
         refused = await client.ask("GET", f"/v1/query/{id_}/execute")
-        assert refused.status == 500 and b"can only be resolved up by name" in refused.body
+        assert refused.status == 500 and b"call a template by its name" in refused.body

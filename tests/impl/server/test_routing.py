@@ -223,7 +223,7 @@ async def test_a_leader_that_cannot_commit_does_not_know_what_became_of_a_write(
     async with cluster(3) as c:
         leader = await c.leader()
         await c.isolate(leader)
-        with pytest.raises(RequestFailed, match=r"^leadership lost while committing log$"):
+        with pytest.raises(RequestFailed, match=r"^leadership lost before the entry was committed$"):
             await leader.put("key", b"value")
 
 

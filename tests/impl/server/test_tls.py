@@ -141,7 +141,7 @@ async def test_nobody_is_taken_for_a_server_without_a_servers_certificate(
         agent = c.add_node("c1", server=False, tls=ours.mutual("client.dc1.consul"), rpc_hold_timeout_ns=1)
         await agent.start()
         await eventually(lambda: len(agent.statuses()) == 2, "it knows the server")
-        with pytest.raises(RequestFailed, match="failed to get conn"):
+        with pytest.raises(RequestFailed, match="cannot connect to the server"):
             await agent.put("secret", b"")
 
 

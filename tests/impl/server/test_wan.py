@@ -263,9 +263,9 @@ async def test_a_pool_refuses_the_members_of_another_kind(datacenters: Any) -> N
             await dc2["s1"].agent.join([f"{dc1['s1'].host}:8301"], wan=True)
         with pytest.raises(RequestFailed, match="'s1' is in a LAN pool, and this is the WAN's port"):
             await dc2["s1"].agent.join([f"{dc1['s1'].host}:8302"])
-        with pytest.raises(RequestFailed, match="'c1' is not a server"):
+        with pytest.raises(RequestFailed, match="'c1' is a client"):
             await lonely["c1"].agent.join([f"{dc2['s1'].host}:8302"])
-        with pytest.raises(RequestFailed, match="Must be a server to join WAN cluster"):
+        with pytest.raises(RequestFailed, match="only servers join the WAN pool"):
             await dc1["c1"].agent.join([dc2["s1"].host], wan=True)
         assert set(seen(dc1["s1"])) == {"s1.dc1"}
         assert set(seen(dc2["s1"])) == {"s1.dc2"}
@@ -278,7 +278,7 @@ async def test_a_copy_of_a_server_does_not_take_its_place(datacenters: Any) -> N
         copy = dc2.add_node("s2", server=True, join=())
         copy.config = replace(copy.config, node_id=dc2["s1"].config.node_id)
         await copy.start()
-        with pytest.raises(RequestFailed, match=r"'s2\.dc2' has conflicting node ID .* 's1\.dc2'"):
+        with pytest.raises(RequestFailed, match=r"'s2\.dc2' claims the node ID .* 's1\.dc2'"):
             await copy.agent.join([dc1["s1"].host], wan=True)
         assert set(seen(dc1["s1"])) == {"s1.dc1", "s1.dc2"}
 
@@ -401,7 +401,7 @@ async def test_tokens_are_managed_through_a_secondary_datacenter(datacenters: Ca
         assert "acl:write" in await refused(client, DeleteToken(ACCESSOR), SECRET)
         assert await ask(client, DeleteToken(ACCESSOR))
         assert await refused(primary, Set("a", b"3"), SECRET) == "ACL not found"
-        with pytest.raises(RequestFailed, match="Local tokens are disabled"):
+        with pytest.raises(RequestFailed, match="this datacenter keeps no local tokens"):
             await ask(client, SetToken(Token(ACCESSOR, SECRET, local=True), is_new=True))
         with pytest.raises(RequestFailed, match="ask the primary datacenter, dc1"):
             await ask(primary, DeleteToken(ACCESSOR), datacenter="dc2")

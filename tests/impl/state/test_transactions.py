@@ -46,25 +46,25 @@ def keys(pairs: Sequence[Pair]) -> list[str]:
 
 
 FAILING = [
-    (Operation("cas", "a", b"new", index=9), 'failed to set key "a", index is stale'),
-    (Operation("cas", "a", b"new", index=0), 'failed to set key "a", index is stale'),
-    (Operation("cas", "c", b"new", index=1), 'failed to set key "c", index is stale'),
+    (Operation("cas", "a", b"new", index=9), 'key "a" is not set: the index is stale'),
+    (Operation("cas", "a", b"new", index=0), 'key "a" is not set: the index is stale'),
+    (Operation("cas", "c", b"new", index=1), 'key "c" is not set: the index is stale'),
     (Operation("get", "c"), 'key "c" doesn\'t exist'),
-    (Operation("check-index", "a", index=9), 'failed index check for key "a", current modify index 1 != 9'),
-    (Operation("check-index", "c", index=0), 'failed to check index, key "c" doesn\'t exist'),
+    (Operation("check-index", "a", index=9), 'key "a" has another index: modify index 1 != 9'),
+    (Operation("check-index", "c", index=0), 'key "c" doesn\'t exist, so it has no index'),
     (
         Operation("check-session", "a", session="s"),
-        'failed session check for key "a", current session "" != "s"',
+        'key "a" has another session: "", not "s"',
     ),
-    (Operation("check-session", "c"), 'failed to check session, key "c" doesn\'t exist'),
+    (Operation("check-session", "c"), 'key "c" doesn\'t exist, so it has no session'),
     (Operation("check-not-exists", "a"), 'key "a" exists'),
-    (Operation("delete-cas", "a", index=9), 'failed to delete key "a", index is stale'),
+    (Operation("delete-cas", "a", index=9), 'key "a" is not deleted: the index is stale'),
     (Operation("explode", 'a"b'), 'unknown KV verb "explode"'),
 ]
 
 
 @pytest.mark.parametrize(("operation", "what"), FAILING)
-def test_an_operation_fails_in_consuls_words_and_nothing_of_the_transaction_is_left(
+def test_an_operation_fails_with_a_reason_and_nothing_of_the_transaction_is_left(
     state: StateMachine, operation: Operation, what: str
 ) -> None:
     before = contents(state)
