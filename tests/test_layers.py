@@ -24,9 +24,11 @@ LAYERS = {
         simulation
         index
         options
-        assembly.py run trust
+        assembly.py
+        run trust
         report /nemesis /workloads
-        /checkers registry.py store test.py
+        registry.py store test.py
+        /checkers
         faults systems
         generator text_files.py worlds
         __init__.py history

@@ -28,7 +28,15 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "impl/simulation": ("impl",),
     "impl/bugs": ("impl",),
     "impl/program.py": ("impl",),  # names the simulator's watch, which it does not load itself
-    "harness/history": ("harness.history", "harness.kernels", "harness.limits"),
+    "harness/history": (
+        "harness.history",
+        "harness.kernels",
+        "harness.limits",
+        "harness.errors",
+        "harness.old_messages",
+    ),
+    "harness/errors.py": (),
+    "harness/old_messages.py": ("harness.errors",),
     "harness/limits.py": (),
     "harness/terminal.py": (),
     "harness/verdict.py": (),
@@ -38,7 +46,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/faults/timeline.py": ("harness.history", "harness.faults.kinds"),
     "checkers": (
         *("checkers", "harness.kernels", "harness.history", "harness.verdict"),
-        *("harness.limits", "harness.terminal"),
+        *("harness.limits", "harness.terminal", "harness.errors", "harness.old_messages"),
         *("harness.faults.timeline", "harness.faults.kinds"),
     ),
     "nemesis": ("nemesis", "harness"),

@@ -28,21 +28,19 @@ from splitbrain.harness.history import History
 from splitbrain.harness.kernels.dispatch import extend_interpreter_budget
 from splitbrain.harness.run.checking import (
     check_history_and_decide_outcome,
-    decide_outcome,
-    downgrade_unreliable_verdict,
+    check_history_on_shared_machine,
     needs_rerun_at_normal_speed,
     write_results_and_report,
 )
 from splitbrain.harness.run.compilation_progress import show_compilation_progress
-from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
+from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder, ProgressDisplay
 from splitbrain.harness.run.recorder import UnwritableHistory
-from splitbrain.harness.store import ProblemRecord, Results, TestRecord
+from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.systems import client_program
 from splitbrain.harness.test import Test, get_online_checkers
-from splitbrain.harness.verdict import CONTROLLED
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld, SetupError, World
 
 _INTERPRETER_SECONDS = 15.0
@@ -124,7 +122,9 @@ def execute_run(
             history = History.read(directory / "history.jsonl", keep=not is_trial)
             if is_trial:
                 with hold_compilation_lock_if_needed(record.workload):
-                    results = _check_trial_history(test, history, problems, crowding)
+                    results = check_history_on_shared_machine(
+                        history, build_in_process_checkers(test), problems, test.nemesis.safety_only, crowding
+                    )
                 if results.outcome in store.KEPT:
                     store.write_results(directory, results)
                     return directory, results
@@ -171,32 +171,6 @@ def copy_record_at_normal_speed(record: TestRecord) -> TestRecord:
     """Return a copy of the record for repeating its run without `--speed`. The copy's start time is now."""
     command = [word for word in record.command if not word.startswith("--speed=")]
     return msgspec.structs.replace(record, speed=1, command=command, started=store.format_current_time())
-
-
-def _check_trial_history(
-    test: Test, history: History, problems: Sequence[Problem], crowding: CpuLoadMonitor | None
-) -> Results:
-    """Check the history of a hunt's trial. The history is short, so all checkers run in this process."""
-    has_never_recovered = any(problem.kind == "recovery" for problem in problems)
-    if has_never_recovered:  # a late recovery in another phase does not excuse that
-        problems = [problem for problem in problems if problem.kind != "crowded"]
-    results = check_history_and_decide_outcome(
-        history, build_in_process_checkers(test), problems, test.nemesis.safety_only
-    )
-    if has_never_recovered or crowding is None or not crowding.was_saturated():
-        return results
-    # The recovery has repeated its wait. A checker's bound, such as that of availability, was not extended.
-    crowded = ProblemRecord(kind="crowded", message=CROWDED)
-    verdicts = [downgrade_unreliable_verdict(verdict, [crowded]) for verdict in results.verdicts]
-    failed = [verdict for verdict in results.verdicts if verdict.valid == "invalid"]
-    if failed and all(verdict.details.get(CONTROLLED) for verdict in failed):
-        return results
-    if results.outcome == "no liveness" or verdicts != results.verdicts:
-        results.verdicts, results.problems = verdicts, [*results.problems, crowded]
-        results.outcome, results.summary = decide_outcome(
-            verdicts, results.problems, test.nemesis.safety_only
-        )
-    return results
 
 
 def _run_with_progress(

@@ -16,7 +16,6 @@ Rules
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from random import Random
@@ -34,7 +33,6 @@ from splitbrain.harness.options import Options, get_option_value, parse_options,
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 from splitbrain.harness.systems import Promise
 from splitbrain.harness.test import Test, Workload
-from splitbrain.nemesis.schedule import LEAD_IN, compute_min_seconds_per_fault
 
 Settings = Literal["none", "all", "some"]
 
@@ -187,12 +185,11 @@ def _make_room_for_long_fault(
     is_fixed = get_option_value(given, "interval") or get_option_value(given, "fault-duration")
     if not bound or is_fixed or faults.nemesis == "none":
         return None
-    usual = workload.time_limit
     is_brief = faults.anomaly is not None or Random(f"{seed}/long").random() >= _LONG_FAULT_CHANCE
     if is_brief and workload.time_limit <= Workload.time_limit:
         return None
     # Without an interval and a duration, the nemesis makes every second fault long enough.
-    seconds = max(usual, math.ceil(LEAD_IN + 2 * compute_min_seconds_per_fault(bound)), test.time_limit)
+    seconds = max(assembly.compute_default_time_limit(workload, test.system, test.options), test.time_limit)
     return [*(word for word in words if not word.startswith(_OF_TIMING)), f"--time-limit={seconds:g}"]
 
 

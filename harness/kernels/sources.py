@@ -16,6 +16,7 @@ from pathlib import Path
 SOURCES = (
     *("checkers", "harness/history", "harness/kernels", "harness/verdict.py"),
     *("harness/faults/timeline.py", "harness/faults/kinds.py", "harness/limits.py", "harness/terminal.py"),
+    *("harness/errors.py", "harness/old_messages.py"),
 )
 """The files and directories that a kernel may depend on."""
 

@@ -18,6 +18,7 @@ _HEADLINES: Mapping[str, str] = {
     "stream/vanished": "The stream has vanished",
     "set-full/lost": _LOST,
     "set/lost": _LOST,
+    "balances/lost": _LOST,
     "stream/lost": _LOST,
     "offsets/lost-message": _LOST,
     "linearizable/lost-write": _LOST,
@@ -66,6 +67,7 @@ _HEADLINES: Mapping[str, str] = {
     "offsets": "Messages of the log are wrong",
     "gossip": "Membership is wrong",
     "total-availability": "Nodes did not serve",
+    "evidence/not-recovered": "Operations did not work again",
 }
 """The headline for "checker/kind", or else for the checker, the most serious first: permanent damage, then
 wrong responses, then late ones. Any other anomaly is named by its kind, and ranks at `_UNLISTED`."""

@@ -58,6 +58,8 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
         allowed = [one for one in results.verdicts if one.valid == "allowed"]
         words = next((_format_allowed_anomaly_headline(one) for one in allowed), words)
     why = remove_quoted_evidence(_choose_summary_for_headline(results), results.verdicts)
+    for note in results.untested if tone in ("good", "kept") else ():  # the page lists them
+        why = why.replace(f" {note}", "")
     for verdict in results.verdicts:
         why = why.removeprefix(f"{verdict.checker}: ")
         if why == f"{verdict.checker}.":  # the summary consisted only of the evidence

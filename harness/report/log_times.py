@@ -57,8 +57,9 @@ def list_skewed_periods(faults: Sequence[Fault], node: str) -> Iterator[ClockSke
         clocks = fault.value.get("clocks") if isinstance(fault.value, Mapping) else None
         if isinstance(clocks, Mapping) and isinstance(clock := clocks.get(node), Mapping):
             offset, drift, strobe = (float(clock.get(name) or 0) for name in ("offset", "drift", "strobe"))
+            end = math.inf if fault.value.get("constant") else fault.end_ns / 1e9
             for one in {offset, offset + strobe}:
-                yield ClockSkewPeriod(fault.begin_ns / 1e9, fault.end_ns / 1e9, one, drift)
+                yield ClockSkewPeriod(fault.begin_ns / 1e9, end, one, drift)
 
 
 class LogClock:

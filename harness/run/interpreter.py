@@ -118,6 +118,8 @@ class Interpreter:
         self._overdue: set[int | str] = set()
         """The processes whose operations continue although their threads have stopped waiting for them."""
         self._sleeps: dict[ThreadState, asyncio.TimerHandle] = {}
+        self.has_unusable_client = False
+        """Whether a client has raised SetupError, which further operations would only repeat."""
         # The state of the current call of `run`:
         self._generator: Generator = EXHAUSTED
         self._is_reactive = False
@@ -456,6 +458,7 @@ class Interpreter:
             message = f"no answer within {self._operation_timeout:g} s"
             return ("info", value, message, ErrorCode.TIMEOUT, None), False
         if isinstance(error, SetupError):  # its message has the remedy
+            self.has_unusable_client = True
             self._on_bug(str(error))
             return ("info", value, str(error), ErrorCode.CLIENT_BUG, None), False
         # A client's bug must be reported, and not blamed on the system.
@@ -478,6 +481,7 @@ class Interpreter:
         except (Refused, Indeterminate, OSError) as error:
             return None, f"no client: {str(error) or type(error).__name__}"
         except Exception as bug:  # as in `_classify_client_error`
+            self.has_unusable_client |= isinstance(bug, SetupError)
             self._on_bug(f"opening a client of {node}: {describe_exception(bug)}")
             return None, f"no client: bug: {type(bug).__name__}: {bug}"
 

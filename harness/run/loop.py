@@ -60,9 +60,9 @@ from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.declared import get_packages
 from splitbrain.harness.test import OnlineChecker, Test
 from splitbrain.harness.worlds import (
-    DEFAULT_PACKAGES,
     Cluster,
     Exit,
     InjectionError,
@@ -204,7 +204,7 @@ class _TestRunner:
             if isinstance(self.world, WorldWithLazyFaultSetup):
                 self.world.needed = self.test.nemesis.capabilities
             if isinstance(self.world, PackageInstallingWorld):
-                self.world.packages = getattr(self.test.system, "packages", DEFAULT_PACKAGES)
+                self.world.packages = get_packages(self.test.system)
             if isinstance(self.world, WorldWithSystemOptions):
                 self.world.system_options = self.test.options
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
@@ -319,6 +319,8 @@ class _TestRunner:
         self.observer.on_event(event)
         if event.type != "invoke" and self.phases is not None:
             self.phases.on_event(event)
+            if self.phase == "main" and self.phases.driver.interpreter.has_unusable_client:
+                self.phases.stop()
         if event.error is not None and self._error_codes.get(event.f) != ErrorCode.UNSUPPORTED:
             self.errors[event.f], self._error_codes[event.f] = event.error, event.code
         for follower in self.followers:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
 from splitbrain.harness.errors import ErrorCode
@@ -24,6 +24,7 @@ ProblemKind = Literal[
     "crowded",
     "speed",
     "client",
+    "clock",
 ]
 
 
@@ -48,18 +49,19 @@ class Problem:
         crowded      a time bound was missed on a saturated machine (`harness.run.crowding`)
         speed        a higher speed excuses a missed time bound (`harness.run.speed`)
         client       the program of `--client` broke, which excuses every missed time bound
+        clock        the heal set a clock back, which excuses a missed time bound
         interrupted  the user pressed Ctrl-C; the history so far is checked
     """
     message: str
     at: float | None = None
     """When an agent first crashed in this way, in seconds since the first operation."""
-    code: str | None = None
+    code: str | None = field(default=None, compare=False)
     """The case within the kind, in lower-case words joined by hyphens, such as "not-serving"."""
-    node: str | None = None
+    node: str | None = field(default=None, compare=False)
     """The node that the problem concerns, if there is one."""
-    status: str | None = None
+    status: str | None = field(default=None, compare=False)
     """For a crash, how the process ended, such as "exit status 1"."""
-    detail: str | None = None
+    detail: str | None = field(default=None, compare=False)
     """What tells problems of one code apart: a crashed node's last log line, the name of a violated property,
     or the function that never succeeded."""
 

@@ -21,13 +21,14 @@ from collections.abc import Collection, Iterator, Mapping
 
 from splitbrain.harness.old_messages import UNCLASSIFIED
 from splitbrain.harness.store import KEPT, ProblemRecord, Results
-from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.verdict import LIVENESS_EXCUSES, Verdict
 
 BROKEN: Mapping[str, str] = {
     "stream vanished": "The stream has vanished",
     "set-full lost": "Acknowledged writes were lost",
     "linearizable Lost write": "Acknowledged writes were lost",
     "linearizable Lost update": "Acknowledged writes were lost",
+    "balances": "Acknowledged writes were lost",
     "stream lost": "Acknowledged writes were lost",
     "replicas": "Replicas have diverged",
     "stream divergent": "Replicas have diverged",
@@ -59,6 +60,7 @@ LACKS_EVIDENCE = "Too little evidence for a pass"
 _INCONCLUSIVE = {
     "crowded": "A time bound was missed on saturated processors",
     "speed": "A time bound was missed at a higher speed",
+    "clock": "A time bound was missed after a clock was set back",
     "client": "The client program broke",
     "store": "The store could not be written",
     "interrupted": "The run was interrupted",
@@ -134,13 +136,12 @@ def _get_violation_name(problem: ProblemRecord) -> str:
 def _list_crash_and_recovery_failures(results: Results) -> Iterator[str]:
     """Yield a short failure name for each crash in the run, and one if the system did not recover.
 
-    A failure to recover is ignored if the machine was overloaded, the cluster ran faster than normal, or the
-    client program broke.
+    A failure to recover is ignored if a problem excuses it (`harness.run.lateness`).
     """
     for problem in results.problems:
         if problem.kind == "crash":
             yield f"{CRASHED}: {_describe_exit(problem)}"
-    if any(problem.kind in ("crowded", "speed", "client") for problem in results.problems):
+    if any(problem.kind in LIVENESS_EXCUSES for problem in results.problems):
         return
     if any(problem.kind == "recovery" for problem in results.problems) or any(
         verdict.valid == "invalid" and verdict.outcome == "liveness" for verdict in results.verdicts

@@ -126,7 +126,7 @@ def record_outcome(
                     *notes,
                     *_format_speed_factor_lines(directory),
                     *allowed,
-                    *format_coverage_lines(results),
+                    *format_coverage_lines(results, follows_summary=bool(allowed)),
                     *_format_warnings(results),
                     *_format_fault_lines(results),
                     *_format_disk_usage_warning(directory),
@@ -217,10 +217,11 @@ def _format_warnings(results: Results) -> list[str]:
     """Return warnings about events that the user should know of, even if they do not change the outcome."""
     lines = [problem.message for problem in results.problems if problem.kind in ("recovery", "crash")]
     for verdict in results.verdicts:
-        lines += [str(verdict.details[name]) for name in ("moment", "untested") if name in verdict.details]
+        if "moment" in verdict.details:
+            lines.append(str(verdict.details["moment"]))
         if idle := verdict.details.get("faults without effect"):
             lines.append(f"{idle} of the faults had no effect")
-    return [line for line in lines if line not in results.untested]
+    return lines
 
 
 def _format_disk_usage_warning(directory: Path) -> list[str]:

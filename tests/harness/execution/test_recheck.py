@@ -181,5 +181,7 @@ def test_a_run_of_each_format_keeps_its_verdict(sample, tmp_path, capsys) -> Non
 
 def test_a_newer_format_is_refused_with_the_remedy(tmp_path) -> None:
     (tmp_path / "test.json").write_text(json.dumps({"format": store.FORMAT + 1, "nodes": 5}))
-    with pytest.raises(store.StoreError, match=r"format 3 is newer than 2.*upgrade"):
+    with pytest.raises(
+        store.StoreError, match=rf"format {store.FORMAT + 1} is newer than {store.FORMAT}.*upgrade"
+    ):
         store.read_test_record(tmp_path)

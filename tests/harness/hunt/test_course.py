@@ -18,6 +18,9 @@ from splitbrain.harness.index.hunt import format_names_grouped_by_reason, summar
 from splitbrain.harness.night.work import EntryJob, EntryRunner
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import RunRecord, TrialRecord
+from splitbrain.harness.store.signatures import LACKS_EVIDENCE
+from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.worlds.errors import SLOW_START
 from tests.support.night_command import last
 
 HUNT = ["hunt", "--system=memory", "--budget=1h", "--seed=3"]
@@ -37,9 +40,13 @@ class Scripted(EntryRunner):
         self.stdout = os.fdopen(reading, "rb")
 
     def _run_once(self, test_record, failed=None):
-        outcome, symptom = self._script.pop(0) if self._script else ("valid", "")
+        outcome, symptom, *codes = self._script.pop(0) if self._script else ("valid", "")
         trial = TrialRecord(
-            symptoms=symptom.split("; ") if symptom else [], faults={"kill": 2}, aimed=0, events=[]
+            symptoms=symptom.split("; ") if symptom else [],
+            faults={"kill": 2},
+            aimed=0,
+            events=[],
+            problems=codes,
         )
         self.entry.runs.append(
             RunRecord(outcome=outcome, trial=trial, folder=f"run/20260101T{next(RUNS):06}")
@@ -221,7 +228,7 @@ def test_settings_that_the_system_rejects_stop_the_hunt(script, capsys):
 
 
 def test_one_slow_start_is_not_blamed_on_the_settings(script, tmp_path):
-    script += [VALID, ("setup failed", "n1 did not become ready within 60 s: it has not settled")]
+    script += [VALID, ("setup failed", "n1 took its time", SLOW_START)]
     main(["hunt", "--world=sim", "--workload=set", "--trials=4"])
     assert [entry.outcome for entry in last(tmp_path).entries] == ["valid", "setup failed", "valid", "valid"]
 
@@ -322,13 +329,53 @@ def test_a_mistake_in_a_planned_hunt_is_one_line_before_anything_runs(wrong, tmp
     assert not Path("store").exists()
 
 
-def test_the_stored_sample_opens_whole_and_is_extended(tmp_path):
+@pytest.mark.parametrize("sample", [SAMPLE, SAMPLE.parents[1] / "format-3" / "night.json"])
+def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
     directory = Path("store/nights/20260101T000000")
     directory.mkdir(parents=True)
-    shutil.copy(SAMPLE, directory)
-    assert msgspec.to_builtins(store.read(SAMPLE, record.NightRecord)) == json.loads(SAMPLE.read_text())
+    shutil.copy(sample, directory)
+    expected = json.loads(sample.read_text())
+    for entry in expected["entries"] if expected["format"] < 3 else ():
+        entry |= {"reason_code": "", "priority": ""}
+        for run in entry["runs"]:
+            run["trial"]["problems"] = []
+    assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected
     before = summarize(last(tmp_path))
     assert main(["hunt", "--resume", "--budget=1h", "--trials=1"]) == 1
     after = summarize(last(tmp_path))
     assert after.failures == before.failures
     assert after.outcomes.total() == before.outcomes.total() + 1
+
+
+def test_a_trial_without_evidence_tries_nothing_and_does_not_stop_the_hunt(script, tmp_path):
+    script += [("unknown", LACKS_EVIDENCE)] * 5
+    main([*HUNT, "--workload=set", "--nemesis=kill", "--trials=5"])
+    summary = summarize(last(tmp_path))
+    assert (summary.outcomes, summary.failures) == ({"unknown": 5}, [])
+    assert (summary.untried_promises, summary.untried_faults) == (["set"], ["kill"])
+
+
+def test_the_headline_names_what_was_not_tried(tmp_path, capfd):
+    assert main([*HUNT, "--workload=set,register", "--nemesis=kill,pause", "--trials=1", "--json"]) == 0
+    [other] = {"set", "register"} - {last(tmp_path).entries[0].workload}
+    printed = capfd.readouterr().out
+    [hunt] = json.loads(printed[printed.index("{\n") :])["hunts"]
+    assert (hunt["untried_promises"], hunt["untried_faults"]) == ([other], ["pause"])
+    assert f"Not tried: 1 of 2 promises ({other}) and 1 of 2 faults (pause)." in hunt["headline"]
+
+
+def test_the_page_shows_a_trial_without_evidence_as_untried(script, tmp_path):
+    script += [("unknown", LACKS_EVIDENCE)]
+    main([*HUNT, "--workload=set", "--nemesis=kill", "--trials=1"])
+    hunt, [directory] = last(tmp_path), record.list_nights(Path("store"))
+    hunt.entries[0].runs[0].folder = name = f"run/{directory.name}"
+    store.write(directory / "night.json", hunt)
+    run = shutil.copytree(SAMPLE.parents[3] / "execution" / "stored" / "replay-format-3", Path("store", name))
+    results = store.read_results(run)
+    results.problems = []
+    results.verdicts = [Verdict(checker="evidence", valid="unknown", outcome="test", summary="No reads.")]
+    store.write_results(run, results)
+    main(["index"])
+    page = Path("store/index.html").read_text()
+    assert "Nothing failed, but 1 of 1 promise and 1 of 1 fault went untried" in page
+    assert LACKS_EVIDENCE in page and "What went wrong" not in page

@@ -11,6 +11,7 @@ from types import ModuleType, SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from splitbrain.harness.assembly import build_test
 from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.faults import draw_faults
 from splitbrain.harness.hunt.obstacles import IN_A_ROW_MAX, HuntAborted, StartFailureDetector
@@ -25,6 +26,7 @@ from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.nemesis import list_unsurvivable_fault_factories
+from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 from tests.support.privileges import require_fuse, require_syscall_faults
 
 SIMULATED = ["--world=sim"]
@@ -592,3 +594,17 @@ def test_the_removal_of_a_failed_server_is_never_the_only_maintenance():
     drawn = (draw_faults(space, given, 3, TrialStatistics(), Random(seed)).names for seed in range(300))
     others = [set(names) - removals for names in drawn if removals & set(names)]
     assert others and all(any(name.startswith("maintenance:") for name in names) for names in others)
+
+
+@pytest.mark.parametrize("nodes", [3, 7])
+def test_gossip_gets_a_fault_that_outlasts_its_bound(nodes, tmp_path):
+    space = build_trial_space([*SIMULATED, "--workload=gossip", "--nemesis=kill", f"--nodes={nodes}"])
+    for seed in range(4):
+        options = parse_entry_options(draw_trial(space, seed), tmp_path)
+        record = resolve.build_test_record(options, "gossip", "kill")
+        test = build_test(record)
+        bound = test.workload.long_fault_seconds(test.system, test.options)
+        assert (record.interval, record.fault_duration) == (None, None)
+        timing = FaultTiming(record.time_limit, long_fault_seconds=bound)
+        *_, start, stop = schedule_faults("kill", ["one"], timing, Random(seed))
+        assert (stop.time - start.time) / 1e9 > test.system.membership_bounds(test.options).detect

@@ -11,7 +11,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.report import embedded_run
 from splitbrain.harness.store import formats, night
 
-SAMPLE = Path(__file__).parents[1] / "execution" / "stored" / "replay-format-2"
+SAMPLE = Path(__file__).parents[1] / "execution" / "stored" / "replay-format-3"
 RUN = "store/register-scenario/20260101T000000"
 NIGHT = "store/nights/20260102T000000"
 

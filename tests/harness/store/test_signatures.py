@@ -91,3 +91,17 @@ def test_a_doubt_is_told_only_where_nothing_is_known_to_have_failed() -> None:
 )
 def test_what_differs_from_run_to_run_is_no_part_of_a_name(one: str, other: str) -> None:
     assert strip_run_specific_details(one) == strip_run_specific_details(other)
+
+
+@pytest.mark.parametrize("nodes", [("etcd1", "etcd2"), ("east", "west"), ("api-1", "api-2"), ("a", "b")])
+def test_a_crash_has_one_name_whatever_the_nodes_are_called(nodes: tuple[str, str]) -> None:
+    def crashed(node: str) -> list[str]:
+        log = f"(log: /x/log)   {node}| panic: {node} cannot open /data/{node}/wal"
+        return list_failure_signatures(
+            results("crashed", problem=("crash", f"{node} ended on its own: exit status 2 {log}"))
+        )
+
+    one, other = nodes
+    assert crashed(one) == crashed(other)
+    lines = f"{one} lost {other}", f"{other} lost {one}"
+    assert len({strip_run_specific_details(line, nodes) for line in lines}) == 1

@@ -1,0 +1,62 @@
+"""Shrinking on a machine that is too busy to start clusters."""
+
+from concurrent.futures import Future
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain.harness.cli import main
+from splitbrain.harness.hunt import script_runs
+from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep
+from splitbrain.harness.simulation.scenario import Scenario, write
+from splitbrain.harness.simulation.search import TrialResult
+
+STEPS = [ScriptStep(0.3, "start-pause", {"nodes": ["n1"]}), ScriptStep(0.05, "stop-pause")]
+SCRIPT = Scenario(
+    system="memory", world="memory", workload="set", time_limit=1.0, script=FaultScript("Lost", STEPS)
+)
+
+
+@pytest.fixture
+def machine(monkeypatch):
+    """Two cores, whose trials end with the fields in `result`, or never."""
+    state = SimpleNamespace(is_idle=False, result=None)
+
+    def submit(function, scenario, *_):
+        future = Future()
+        if state.result is not None:
+            future.set_result(TrialResult(scenario, False, 1.0, "a timeout", **state.result))
+        return future
+
+    pool = SimpleNamespace(submit=submit, shutdown=lambda **_: None)
+    monkeypatch.setattr(script_runs.pool, "start_pool", lambda *_: pool)
+    monkeypatch.setattr(script_runs.capacity, "count_usable_cores", lambda: 2)
+    monkeypatch.setattr(script_runs.LoadGate, "has_spare_capacity", lambda _: state.is_idle)
+    return state
+
+
+def test_trials_are_admitted_as_the_load_allows(machine, tmp_path):
+    with closing(script_runs.ParallelTrialRunner(4, tmp_path, follows_load=True)) as runner:
+        runner.start(SCRIPT)
+        runner.start(SCRIPT)
+        for machine.is_idle, slots in ((False, 2), (True, 3)):
+            runner.wait(0)
+            assert runner.slots == slots
+
+
+def test_a_failed_start_on_a_busy_machine_leaves_one_trial_at_a_time(machine, tmp_path):
+    machine.result = {"has_started": False}
+    with closing(script_runs.ParallelTrialRunner(4, tmp_path, follows_load=True)) as runner:
+        runner.start(SCRIPT)
+        runner.wait(0)
+        assert runner.slots == 1
+
+
+@pytest.mark.parametrize(("field", "code"), [("has_started", 5), ("has_verdict", 2)])
+def test_a_failure_is_not_called_fixed_without_a_verdict(field, code, machine, tmp_path, capsys):
+    machine.result = {field: False}
+    write(SCRIPT, tmp_path / "script.json")
+    assert main(["shrink", "--jobs=2", "--runs=1", str(tmp_path / "script.json")]) == code
+    last = capsys.readouterr().err.splitlines()[-1]
+    assert "no trial ran" in last and "--jobs=1" in last and "fixed" not in last
