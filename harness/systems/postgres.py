@@ -132,6 +132,8 @@ class Postgres(System):
                 promised["long-fork"] = ONE_ORDER
         if level == "read-committed":
             promised |= dict.fromkeys(("bank", "long-fork"), UNISOLATED)
+        if _has_asynchronous_commits(options):
+            promised["bank"] = replace(promised["bank"], model="constant-total")
         return {name: replace(one, unless=_list_exemptions(options, name)) for name, one in promised.items()}
 
     def find_setup_problem(self, options: Options) -> str | None:
@@ -267,16 +269,19 @@ def _is_parameter_off(options: Options, parameter: str) -> bool:
     )
 
 
+def _has_asynchronous_commits(options: Options) -> bool:
+    return (
+        _is_parameter_off(options, "synchronous_commit")
+        or get_setting(options, "synchronous_commit") == "mixed"
+    )
+
+
 def _list_exemptions(options: Options, workload: str) -> tuple[Exemption, ...]:
     """Return the faults after which PostgreSQL may violate the workload's promise, because the run has turned
     off a durability parameter such as `fsync`."""
     found = []
-    is_asynchronous = (
-        _is_parameter_off(options, "synchronous_commit")
-        or get_setting(options, "synchronous_commit") == "mixed"
-    )
     # A crash loses only the last commits, each as a whole, so the total of a bank stays the same.
-    if is_asynchronous and workload != "bank":
+    if _has_asynchronous_commits(options) and workload != "bank":
         found.append(Exemption("crash", ASYNCHRONOUS, nodes=options.nodes[:1]))
     if _is_parameter_off(options, "fsync") or _is_parameter_off(options, "full_page_writes"):
         found.append(Exemption("power cut", NON_DURABLE, recovers=False))  # the files may be corrupt
