@@ -39,6 +39,7 @@ def test_faults(cluster):
     with pytest.raises(Indeterminate):
         cluster.client("n3").read("x")
     cluster.resume("n3")
+    cluster.wait_for_recovery()
 
     cluster.kill("n1")
     cluster.kill("n2")
