@@ -197,12 +197,14 @@ def _list_workload_nemesis_pairs(config: pytest.Config) -> list[tuple[str, str]]
 
 def _list_selected_workloads(config: pytest.Config) -> list[str]:
     from splitbrain import workloads
+    from splitbrain.harness import registry
 
     asked = get_option_value(config.option, "workload")
     if asked is not None:
         return workloads.named(asked)
     description = resolve.read_system_file(config.option)
-    return list((description and description.promises) or workloads.DEFAULT)
+    built_in = registry.DEFAULT_WORKLOADS.get(get_option_value(config.option, "system"), workloads.DEFAULT)
+    return list((description and description.promises) or built_in)
 
 
 def _check_options(config: pytest.Config) -> None:

@@ -50,6 +50,8 @@ SYSTEMS: Mapping[str, str] = {
 
 DEFAULT_NODES: Mapping[str, int] = {"redis-cluster": 6}
 """The default of `--nodes` for the built-in systems that cannot run with the general one."""
+DEFAULT_WORKLOADS: Mapping[str, Sequence[str]] = {"rabbitmq": ("queue",)}
+"""The default of `--workload` for the built-in systems that promise none of the general ones."""
 
 _OPTIONAL = frozenset({"list_requirements", "packages"})
 """Members that a class written for an earlier release lacks, if it does not inherit from the protocol."""

@@ -2,6 +2,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from splitbrain import workloads
 from splitbrain.harness import options, registry
 from splitbrain.harness.options import resolve
 from splitbrain.harness.simulation.topologies import list_topologies
@@ -41,7 +42,7 @@ def test_every_built_in_system_accepts_its_defaults(name):
         )
         return spec.build_system_options(spec.nodes)
 
-    assert system.promises(build_options())
+    assert system.promises(build_options()).keys() & registry.DEFAULT_WORKLOADS.get(name, workloads.DEFAULT)
     # A missing program is a problem at every size.
     problem = system.find_setup_problem(build_options())
     assert problem is None or all(
