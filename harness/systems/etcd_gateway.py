@@ -9,6 +9,7 @@ import msgspec
 
 from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient, HttpResponse
+from splitbrain.harness.worlds import SetupError
 
 ROOT = "root"
 """The name of the administrator and of its role. etcd requires both before it enables authentication."""
@@ -22,13 +23,19 @@ _NEEDS_LOGIN = (
     "revision in header is old",
 )
 """Errors for a request that was rejected because its token is missing or out of date."""
+_NO_GATEWAY = "404 page not found"
+"""The response of Go's HTTP server. The gateway answers an unknown route with "Not Found"."""
 _LOGINS_MAX = 3
 _NO_SUCH_REVISION = "mvcc: required revision"
 """In the errors for a compacted and for a future revision."""
 _DENIED = ("permission denied", "authentication failed")
 
 
-class LeaseExpired(Refused):
+class NotFound(Refused):
+    """The error for a request whose route or object, such as a member, does not exist."""
+
+
+class LeaseExpired(NotFound):
     """The error for a request that names a lease which no longer exists."""
 
 
@@ -96,6 +103,11 @@ def _get_body_or_raise(response: HttpResponse) -> bytes:
     if response.status == 200:
         return response.body
     text = response.text()
+    if response.status == 404 and text.strip() == _NO_GATEWAY:
+        raise SetupError(
+            "etcd serves no JSON gateway at /v3: it needs version 3.4 or later, and with --config-file also "
+            "`enable-grpc-gateway: true`"
+        )
     if response.status == 404:
         raise LeaseExpired(text, code=ErrorCode.CONFLICT, status=response.status)
     if any(error in text for error in _DENIED):
