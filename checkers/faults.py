@@ -2,11 +2,13 @@
 
 Verifies
     - that at least one fault of every requested kind took effect;
+    - that some partition dropped a packet of the system, if there was no other fault and the world counts;
     - that the moment which faults waited for occurred at least once;
     - that some client was served during some fault, if the faults left a majority of the servers connected
       for long enough.
     Otherwise the verdict is `unknown`: the run is evidence neither for nor against the system. The summary
-    also reports if no fault aimed at the leader caused a failover.
+    also reports if no fault aimed at the leader caused a failover, the partitions that dropped nothing, and
+    the services that were spared.
 
 Does not verify
     any promise, or that a majority serves during every fault: a system may give up availability. The details
@@ -23,6 +25,7 @@ Complexity
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -32,7 +35,9 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
+    DROPPED,
     LEADER_TARGETS,
+    SPARED_SERVICES,
     ClusterFaultState,
     Fault,
     describe_target,
@@ -44,7 +49,7 @@ from splitbrain.harness.faults.timeline import (
     parse_links,
 )
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.verdict import SAFETY_ONLY_FROM, Evidence, Verdict
+from splitbrain.harness.verdict import SAFETY_ONLY_FROM, TESTED, UNTESTED, Evidence, Verdict
 
 FAULTS_MAX = 200
 """The maximum number of faults that the details list individually."""
@@ -72,6 +77,8 @@ class FaultEffectiveness:
     earlier."""
     safety_only: bool = False
     """Whether the run has faults that no system has to survive. The verdict then says when they began."""
+    needs_traffic: bool = True
+    """Whether a partition must drop a packet. False if working without messages is a correct solution."""
 
     @property
     def name(self) -> str:
@@ -111,6 +118,15 @@ class FaultEffectiveness:
         if not effective:
             summary = "The run was ended before the first fault." if missing else "There was no fault."
             return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
+        idle = [fault for fault in effective if _get_recorded(fault, DROPPED) == 0]
+        spared = _describe_spared_services(effective)
+        if len(idle) == len(effective) and self.asked and self.needs_traffic and not cut_short:
+            advice = spared or "If they talk only rarely, raise --rate or --fault-duration."
+            return self._build_inadequate_test_verdict(
+                "No partition dropped a packet: the separated nodes sent each other nothing, so no fault was "
+                f"tested. {advice} Otherwise choose another fault, such as --nemesis=kill.",
+                details,
+            )
         during = [
             clients.count_in_interval(begin_ns, end_ns)
             for begin_ns, end_ns in _merge_fault_intervals(effective)
@@ -140,11 +156,19 @@ class FaultEffectiveness:
             details["moment"] = moment
         faults_ = "1 fault" if len(effective) == 1 else f"{len(effective):,} faults"
         summary = f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded."
+        if acting := Counter(one.kind for one in effective if _get_recorded(one, DROPPED) != 0):
+            listed = ", ".join(f"{kind} ({count:,})" for kind, count in acting.items())
+            details[TESTED] = f"Faults that took effect: {listed}."
         notes = [self._describe_missing_failover(effective), _describe_unverified_faults(effective)]
+        if idle:
+            cuts = sum(fault.kind_definition.cuts for fault in effective)
+            which = "The partition" if cuts == 1 else f"{len(idle):,} of {cuts:,} partitions"
+            notes.append(f"{which} dropped no packet: the separated nodes sent each other nothing.")
+        notes.append(spared)
         if self.safety_only:
             notes.append("Only safety was checked: the nodes that were hit may exit, and need not recover.")
         if untested := " ".join(filter(None, notes)):
-            details["untested"] = untested
+            details[UNTESTED] = untested
             summary += f" {untested}"
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
 
@@ -152,8 +176,10 @@ class FaultEffectiveness:
         """Return a warning if faults separated the leader from a majority, but no new leader was ever
         seen."""
         aimed = [(fault, others) for fault in effective if (others := self._find_leader_candidates(fault))]
-        if not aimed or any(node in others for fault, others in aimed for _, node in fault.leaders):
+        if not aimed or any(_has_new_leader(fault, others) for fault, others in aimed):
             return None
+        if not any(fault.leaders or _get_recorded(fault, "lookups") for fault in effective):
+            return None  # the history's release did not record leaders
         longest = max(fault.end_ns - fault.begin_ns for fault, _ in aimed) / 1e9
         which = (
             "the fault that hit the leader" if len(aimed) == 1 else f"{len(aimed)} faults that hit the leader"
@@ -164,7 +190,7 @@ class FaultEffectiveness:
         )
 
     def _find_leader_candidates(self, fault: Fault) -> frozenset[str]:
-        """Return the servers that can elect a new leader while this fault isolates the old one.
+        """Return the nodes among which a new leader can be elected while this fault isolates the old one.
 
         The set is empty if the fault is not aimed at the leader, or leaves no majority connected.
         """
@@ -176,10 +202,9 @@ class FaultEffectiveness:
         ):
             return frozenset()
         left = ClusterFaultState(0, 0, cut=parse_links(value, "cut") or frozenset(), dead=fault.nodes)
-        groups = [group.intersection(self.servers) for group in left.find_connected_components(self.nodes)]
-        largest = max(groups, key=len, default=frozenset())
+        largest = next(filter(self._is_majority, left.find_connected_components(self.nodes)), frozenset())
         # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
-        return largest if self._is_majority(largest) and len(largest) < len(self.servers) else frozenset()
+        return frozenset() if largest.issuperset(self.servers) else largest
 
     def _build_inadequate_test_verdict(
         self, summary: str, details: dict[str, Any], *evidence: Evidence
@@ -224,6 +249,7 @@ class FaultEffectiveness:
             "fault": fault.kind,
             **({"target": target} if target is not None else {}),
             **({"clocks": value["clocks"]} if "clocks" in value else {}),
+            **({DROPPED: value[DROPPED]} if DROPPED in value else {}),
             "at": round(fault.begin_ns / 1e9, 3),
             "seconds": round((fault.end_ns - fault.begin_ns) / 1e9, 3),
             "sides": sides,
@@ -311,6 +337,26 @@ class FaultEffectiveness:
                         ),
                     )
         return None
+
+
+def _get_recorded(fault: Fault, name: str) -> Any:
+    return fault.value.get(name) if isinstance(fault.value, dict) else None
+
+
+def _has_new_leader(fault: Fault, candidates: frozenset[str]) -> bool:
+    """Return whether the leaders that the details list for the fault show a failover."""
+    named = {node for _, node in fault.leaders if node is not None}
+    return len(named) > 1 or not named.isdisjoint(candidates)
+
+
+def _describe_spared_services(effective: Sequence[Fault]) -> str | None:
+    for fault in effective:
+        if isinstance(spared := _get_recorded(fault, SPARED_SERVICES), list):
+            return (
+                f"These services and the links to them got no faults: {', '.join(map(str, spared))}. "
+                "Add them to --services, or to `services` in the system file."
+            )
+    return None
 
 
 def _explain_ineffective_faults(done: Sequence[Fault]) -> str:

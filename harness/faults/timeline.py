@@ -28,9 +28,16 @@ from splitbrain.harness.history import COMPARE, History, Op
 Link = tuple[str, str]
 """A directed link, as (sender, receiver)."""
 
-STOP_FIELDS = ("fell", "lacked", "done", "refused", "fired")
+DROPPED = "dropped"
+"""The field with the number of the system's packets that a partition dropped. The operation that ends the
+partition has it, which may be the start of the next one."""
+SPARED_SERVICES = "spared services"
+"""The field of a fault's start that names the Compose services which are not nodes."""
+
+STOP_FIELDS = ("fell", "lacked", "done", "refused", "fired", DROPPED)
 """Fields that the stop of a fault adds to its value: the nodes that reached a crash point, hit a limit,
-completed or refused an operator's action, or made the system call that the fault waited for."""
+completed or refused an operator's action, or made the system call that the fault waited for; and
+`DROPPED`."""
 
 PLANNED = "planned"
 """The field that lists, as [seconds since its invocation, f, value], what an operation was doing when it
@@ -284,9 +291,10 @@ def list_injected_faults(history: History) -> list[Fault]:
             continue
         if verb == "start":
             lasting[kind] = len(found)
-            found.append(
-                Fault(kind, get_effect_time_ns(begun, completed), int(history.time[-1]), completed.value)
-            )
+            value = completed.value
+            if isinstance(value, dict) and DROPPED in value:  # that of the previous partition
+                value = {name: one for name, one in value.items() if name != DROPPED}
+            found.append(Fault(kind, get_effect_time_ns(begun, completed), int(history.time[-1]), value))
         else:
             leaders += _read_leader_changes(completed.value)
     leaders.sort(key=lambda one: one[0])

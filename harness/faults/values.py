@@ -125,7 +125,7 @@ _EXAMPLE_TARGETS = {
     "clocks": '{"n1": {"offset": 60}}',
 }
 
-OBSERVED = frozenset({"restarted", "lookups", "unverified"})
+OBSERVED = frozenset({"restarted", "lookups", "unverified", "dropped", "spared services"})
 """Fields that the run adds to the value of any fault. They are no part of an order."""
 _OF_MOMENT = frozenset({"moment", "waited", "missed", "deposed"})
 

@@ -32,6 +32,7 @@ from splitbrain.harness.worlds import (
     InjectionError,
     Link,
 )
+from splitbrain.harness.worlds.cluster import PacketCountingCluster
 
 LINKS_MAX = 210
 """The maximum number of links to probe: all links of 15 nodes. A larger cluster is sampled, because more
@@ -47,6 +48,8 @@ JUMP_SECONDS_MIN = 3.0
 _FALSE_ALARM = 1e-9
 """The highest accepted probability that a lossy link passes every probe."""
 _RETRY_SECONDS = 0.02
+_COUNT_SECONDS = 2.0
+"""How long the count of a cut's packets may delay its heal."""
 
 
 class FaultVerifier:
@@ -113,6 +116,20 @@ class FaultVerifier:
         if kind is NETWORK and starts:
             await self._verify_traffic_shaping(value)
         return self._unverified if starts else ""
+
+    async def count_dropped_packets(self, f: str) -> int | None:
+        """Return how many of the system's packets were dropped by the cut that the operation `f` will end.
+
+        Return None if it ends no cut, or if the world cannot count.
+        """
+        ends_cut = self._cut and get_fault_kind(parse_fault_name(f)).cuts
+        if not (ends_cut and isinstance(self._cluster, PacketCountingCluster)):
+            return None
+        try:
+            async with asyncio.timeout(_COUNT_SECONDS):
+                return await self._cluster.count_dropped_packets()
+        except (InjectionError, TimeoutError):
+            return None  # the heal must still be tried, and reports a broken world
 
     async def _verify_process_states(self, kind: FaultKind, starts: bool, nodes: Collection[str]) -> None:
         cluster = self._cluster

@@ -10,7 +10,9 @@ import msgspec
 
 from splitbrain.harness.faults.kinds import KINDS, get_fault_kind
 from splitbrain.harness.faults.timeline import (
+    DROPPED,
     PLANNED,
+    SPARED_SERVICES,
     faults,
     find_last_heal_time_ns,
     is_fault_operation,
@@ -26,6 +28,7 @@ from splitbrain.harness.run.leaders import LeaderPoller
 from splitbrain.harness.systems.lookups import LeaderLookup
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError
+from splitbrain.harness.worlds.cluster import ClusterWithSparedServices
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 
 
@@ -45,6 +48,10 @@ class FaultInjector:
             environment.system, environment.cluster, environment.options, now, on_bug
         )
         self._audit = FaultVerifier(environment.cluster)
+        cluster = environment.cluster
+        self._spared = (
+            cluster.list_spared_services() if isinstance(cluster, ClusterWithSparedServices) else ()
+        )
         self._events: list[Op] = []
         self._began = 0.0
         self._repeating: asyncio.Task[None] | None = None
@@ -66,11 +73,14 @@ class FaultInjector:
         """
         self._environment.plans.clear()
         self._began = asyncio.get_running_loop().time()
+        dropped = await self._audit.count_dropped_packets(operation.f)
         try:
             async with asyncio.timeout(timeout) as limit:
                 value = await self._package.nemesis.invoke(self._environment, operation)
                 if is_fault_operation(operation.f) and isinstance(value, dict):
                     value = {**value, **await self._verify_injected_fault(operation.f, value)}
+                    if dropped is not None:
+                        value[DROPPED] = dropped
         except TimeoutError as error:
             if not limit.expired():  # a command on a node has a timeout and a message of its own
                 raise InjectionError(str(error) or "one of its steps timed out") from error
@@ -106,6 +116,7 @@ class FaultInjector:
             ],
             "lookups": self._environment.lookups.drain_recorded_lookups(),
             "unverified": unverified,
+            SPARED_SERVICES: self._spared if is_fault_start(f) else (),
         }
         return {name: found for name, found in observed.items() if found}
 
@@ -113,6 +124,10 @@ class FaultInjector:
         """Remember a nemesis event, so that the injector can tell which faults are unfinished or had no
         effect."""
         self._events.append(msgspec.structs.replace(event, index=len(self._events)))
+
+    def build_history(self) -> History:
+        """Return the nemesis's events so far."""
+        return History(list(self._events))
 
     def get_unfinished_operation(self) -> Operation | None:
         """Return the nemesis operation in progress, or None. Its value describes what it has done so far."""
@@ -144,7 +159,7 @@ class FaultInjector:
 
     def find_fault_free_time_ns(self) -> int | None:
         """Return the time since which no fault has been active, or None if one may still be active."""
-        history = History(list(self._events))
+        history = self.build_history()
         heal_ns = find_last_heal_time_ns(history)
         if heal_ns is None:
             return None
@@ -162,7 +177,7 @@ class FaultInjector:
         A type is left out if it cannot be injected again, or if a second attempt could not work either. Call
         this method after all faults are healed, when their outcomes are known.
         """
-        history = History(list(self._events))
+        history = self.build_history()
         effective = {fault.kind for fault in list_effective_faults(history)}
         # A disk that the system does not use stays unused.
         futile = {

@@ -361,6 +361,25 @@ class FaultVerifyingCluster(Protocol):
 
 
 @runtime_checkable
+class PacketCountingCluster(Protocol):
+    """A cluster that can tell whether a cut has stopped any traffic."""
+
+    async def count_dropped_packets(self) -> int:
+        """Return how many packets the last `cut` has dropped so far. Raises InjectionError.
+
+        The harness's probes, ARP, ICMP and IGMP do not count.
+        """
+        ...
+
+
+@runtime_checkable
+class ClusterWithSparedServices(Protocol):
+    """A cluster that runs parts of the system which are not nodes, and so get no faults."""
+
+    def list_spared_services(self) -> Sequence[str]: ...
+
+
+@runtime_checkable
 class SyscallFaultCluster(Protocol):
     """A cluster that can delay or fail a system call on a node's file, or kill the node at that call.
 

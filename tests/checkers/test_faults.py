@@ -187,3 +187,34 @@ def test_all_nodes_together_are_no_minority() -> None:
 
 def test_faults_without_effect_are_counted() -> None:
     assert judge(CUT, HEAL, (8.0, "start-kill", {"nodes": []})).details["faults without effect"] == 1
+
+
+def heal(**fields: Any) -> tuple[float, str, Any]:
+    return (*HEAL[:2], {**HEAL[2], **fields})
+
+
+def test_partitions_that_dropped_nothing_are_unknown_unless_there_was_another_fault() -> None:
+    alone = judge(CUT, heal(dropped=0), served=NODES)
+    assert (alone.valid, alone.outcome) == ("unknown", "test")
+    assert "--nemesis=kill" in alone.summary
+    kill = [(8.0, "start-kill", {"nodes": ["n2"]}), (9.0, "stop-kill", {"nodes": ["n2"]})]
+    mixed = judge(CUT, heal(dropped=0), *kill, served=NODES)
+    assert mixed.valid == "valid"
+    assert "dropped no packet" in mixed.details["untested"]
+    assert "untested" not in judge(CUT, heal(dropped=1), served=NODES).details
+
+
+def test_the_count_in_a_start_belongs_to_the_partition_that_it_replaces() -> None:
+    verdict = judge(CUT, (4.0, "start-partition", {**HALVES, "dropped": 0}), HEAL, served=NODES)
+    assert [one.get("dropped") for one in verdict.details["faults"]] == [0, None]
+    assert verdict.valid == "valid"
+
+
+def test_a_new_leader_in_the_details_is_a_failover_even_if_it_is_not_among_the_servers() -> None:
+    assert "failover" not in judge(CUT, heal(leaders=[[2.1, "n1"], [5.8, "n6"]]), served=NODES).summary
+
+
+def test_a_failover_is_missed_only_in_a_history_that_records_leaders() -> None:
+    assert "failover" not in judge(CUT, heal(leaders=[]), served=NODES).summary
+    asked = (*CUT[:2], {**CUT[2], "lookups": [[2.0, "n1", None]]})
+    assert "No failover was seen" in judge(asked, heal(leaders=[]), served=NODES).summary

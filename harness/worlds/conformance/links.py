@@ -6,6 +6,7 @@ import asyncio
 import statistics
 
 from splitbrain.harness.worlds import InjectionError, Link, Shape
+from splitbrain.harness.worlds.cluster import PacketCountingCluster
 from splitbrain.harness.worlds.conformance import suite
 from splitbrain.harness.worlds.conformance.suite import (
     ALL_LINKS,
@@ -32,6 +33,18 @@ async def a_cut_drops_the_named_directions_and_no_other(probes: ProbeClient) -> 
     cut = {("n1", "n2"), ("n3", "n1")}
     await probes.cluster.cut(cut)
     await probes.assert_only_links_work(set(ALL_LINKS) - cut)
+
+
+@check("cut")
+async def a_cut_counts_its_own_packets_if_the_world_counts(probes: ProbeClient) -> None:
+    if not isinstance(counting := probes.cluster, PacketCountingCluster):
+        return
+    await probes.start()
+    await probes.cluster.cut([("n1", "n2")])
+    await probes.assert_only_links_work(set(ALL_LINKS) - {("n1", "n2")})
+    assert await counting.count_dropped_packets() > 0
+    await probes.cluster.cut([])
+    assert await counting.count_dropped_packets() == 0
 
 
 @check("cut")

@@ -16,6 +16,7 @@ one creates the rules:
     {"op": "boot", "run": name, "ports": [[[number, address], ...], for each node]}
                                   the index of the node's bridge port, and the node's MAC address
     {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
+    {"op": "dropped"}                         returns the cut's count of packets, except for its "probe ports"
     {"op": "shape", "shapes": [[{...}, [[0, 1], ...]], ...]}     shape these links, and unshape others
     {"op": "expect", "node": 0}               the node is about to start, with new interfaces
     {"op": "found", "node": 0, "pid": pid}    the node has this process's interfaces; 0 if it did not start
@@ -96,6 +97,7 @@ def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None
     bridge: Bridge | None = None
     while message := _receive_request(control):
         request = json.loads(message)
+        answer: dict[str, object] = {"ok": True}
         try:
             match request["op"]:
                 case "boot":
@@ -105,7 +107,9 @@ def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None
                     ]
                     bridge = Bridge(_TABLE + request["run"], ports, switch)
                 case "cut" if bridge is not None:
-                    bridge.cut(request["links"])
+                    bridge.cut(request["links"], request.get("probe ports", ()))
+                case "dropped" if bridge is not None:
+                    answer["told"] = bridge.count_dropped_packets()
                 case "shape" if bridge is not None:
                     bridge.shape(request["shapes"])
                 case "expect" if bridge is not None:
@@ -117,9 +121,7 @@ def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None
                 case op:
                     raise OSError(f"unknown request {op!r}")
         except (NftablesError, OSError) as error:
-            answer: dict[str, object] = {"error": str(error)}
-        else:
-            answer = {"ok": True}
+            answer = {"error": str(error)}
         try:
             control.send(json.dumps(answer).encode())
         except OSError:

@@ -7,7 +7,7 @@ it. Its rules identify a link by the input and output ports, regardless of addre
 change is one transaction. The rules apply in this order:
 
 1. ARP passes. It carries no payload, and neighbour entries that expired during a cut would delay the heal.
-2. Packets on cut links are dropped.
+2. Packets on cut links are dropped, and counted.
 3. Packets on shaped links go to a queue of the output port, if the kernel has netem (`netem`). Otherwise
    they are dropped, because the user-space switch forwards them (`switch`).
 4. The kernel forwards all other packets at full speed.
@@ -23,7 +23,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds.links import netem
-from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
+from splitbrain.harness.worlds.links.nft import Nftables, NftablesError, format_dropping_chain
 from splitbrain.harness.worlds.links.switch import Route, UserspaceSwitch
 
 Link = tuple[int, int]
@@ -80,29 +80,34 @@ class Bridge:
             f"""
             add table {self._table}
             add set {self._table} cut {{ type ifname . ifname; }}
+            add chain {self._table} dropping
             add chain {self._table} carried
             add chain {self._table} queued
             add chain {self._table} new
             add chain {self._table} forward {{ type filter hook forward priority 0; policy accept; }}
             add rule {self._table} forward ether type arp accept
-            add rule {self._table} forward iifname . oifname @cut counter drop
+            add rule {self._table} forward iifname . oifname @cut jump dropping
             add rule {self._table} forward jump carried
             add rule {self._table} forward jump queued
             add rule {self._table} forward jump new
             """
         )
 
-    def cut(self, links: Sequence[Link]) -> None:
+    def cut(self, links: Sequence[Link], probe_ports: Sequence[int] = ()) -> None:
         """Drop all packets on `links`, and heal all other links. If this raises NftablesError, nothing
-        changed."""
+        changed. Datagrams between `probe_ports` are not counted."""
         before, self._cut = self._cut, [(sender, receiver) for sender, receiver in links]
         try:
-            self._apply_nftables_rules()
+            self._apply_nftables_rules(format_dropping_chain(f"{self._table} dropping", probe_ports))
         except NftablesError:
             self._cut = before
             raise
         if self._queues is None:
             self._configure_userspace_switch()
+
+    def count_dropped_packets(self) -> int:
+        """Return how many of the system's packets were dropped since the last `cut`. Raises NftablesError."""
+        return self._nft.read_packet_count(f"{self._table} dropping")
 
     def shape(self, shapes: Shapes) -> None:
         """Apply loss, delay and the like to the links in `shapes`, and return all other links to normal.
@@ -197,8 +202,8 @@ class Bridge:
 
     # --- The rules
 
-    def _apply_nftables_rules(self) -> None:
-        commands = "".join(f"flush chain {self._table} {name}\n" for name in ("carried", "queued", "new"))
+    def _apply_nftables_rules(self, commands: str = "") -> None:
+        commands += "".join(f"flush chain {self._table} {name}\n" for name in ("carried", "queued", "new"))
         commands += f"flush set {self._table} cut\n"
         if pairs := _format_port_pairs(self._list_bridge_routes(self._cut)):
             commands += f"add element {self._table} cut {{ {pairs} }}\n"

@@ -11,7 +11,9 @@ libnftables1.
 from __future__ import annotations
 
 import ctypes
+import re
 import threading
+from collections.abc import Collection
 
 
 class NftablesError(Exception):
@@ -53,3 +55,19 @@ class Nftables:
         if failed:
             raise NftablesError(error.decode(errors="replace").strip() or "nftables gave no reason")
         return output.decode(errors="replace")
+
+    def read_packet_count(self, chain: str) -> int:
+        """Return the sum of the counters in a chain, which is named with its family and table."""
+        return sum(map(int, re.findall(r"counter packets (\d+)", self.run(f"list chain {chain}"))))
+
+
+def format_dropping_chain(chain: str, probe_ports: Collection[int]) -> str:
+    """Return the commands that make a chain drop all packets, and count the system's from zero.
+
+    Two kinds are not the system's: the harness's probes, and the kernel's discovery of neighbours and groups.
+    """
+    rules = ["meta l4proto { 1, 2, 58 } drop"]  # ICMP, IGMP and ICMPv6; an image may lack /etc/protocols
+    if probe_ports:
+        ports = ", ".join(map(str, set(probe_ports)))
+        rules.append(f"udp sport {{ {ports} }} udp dport {{ {ports} }} drop")
+    return f"flush chain {chain}\n" + "".join(f"add rule {chain} {one}\n" for one in (*rules, "counter drop"))

@@ -314,7 +314,13 @@ class NetnsCluster(DiskFaultCluster):
         return await self._hosts[node].run(argv, dict(os.environ), timeout, user)
 
     async def cut(self, links: Iterable[Link]) -> None:
-        await self._send_request_to_hub({"op": "cut", "links": to_numbered_links(links, self._index)})
+        numbered, ports = to_numbered_links(links, self._index), list(self._probe_ports.values())
+        await self._send_request_to_hub({"op": "cut", "links": numbered, "probe ports": ports})
+
+    async def count_dropped_packets(self) -> int:
+        if self._hub is None:
+            raise InjectionError("the netns world is closed")
+        return int(await self._hub.send_request_for_result({"op": "dropped"}))
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         encoded = encode_shapes(self._scale_shapes_to_real_time(links), self._index)

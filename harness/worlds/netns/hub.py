@@ -25,6 +25,7 @@ Requests are JSON, as in `node.init`. The first one creates the world:
      "hosts": path of the file to mount over /etc/hosts}
     {"op": "socket"}                          returns a TCP socket in the hub's network
     {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
+    {"op": "dropped"}                         returns the cut's count of packets, except for its "probe ports"
     {"op": "shape", "shapes": [[{...}, [[0, 1], ...]], ...]}     shape these links, and unshape others
     {"op": "clients", "at": node or null, "argv": [...], "env": {...}}
         + two file descriptors: start a client host in the node's network, or in the hub's. The first
@@ -401,7 +402,10 @@ class Hub:
                             socket.send_fds(control, [b'{"ok": true}'], [made.fileno()])
                         continue
                     case "cut":
-                        self.bridge.cut(request["links"])
+                        self.bridge.cut(request["links"], request.get("probe ports", ()))
+                    case "dropped":
+                        control.send(json.dumps({"told": self.bridge.count_dropped_packets()}).encode())
+                        continue
                     case "shape":
                         with _suspend_auto_reaping():
                             self.bridge.shape(request["shapes"])

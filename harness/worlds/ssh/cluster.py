@@ -593,13 +593,19 @@ class SshCluster(DiskFaultCluster):
             if isinstance(one, BaseException):
                 raise one
 
+    async def count_dropped_packets(self) -> int:
+        counts = (self._hosts[node].send_request_for_result({"op": "dropped"}) for node in self.nodes)
+        return sum(map(int, await asyncio.gather(*counts)))
+
     async def _drop_incoming_packets(self, node: str, cut: Set[Link]) -> None:
         """Have the node's firewall drop packets from every sender for which `(sender, node)` is in `cut`."""
         senders = sorted(
             {one for sender, to in cut if to == node for one in self._list_all_addresses(sender)}
         )
         try:
-            await self._hosts[node].request({"op": "cut", "from": senders})
+            await self._hosts[node].request(
+                {"op": "cut", "from": senders, "probe ports": list(self._probe_ports.values())}
+            )
         except InjectionError as error:
             raise InjectionError(f"{self._remotes[node]}: {self._lines[node].why or error}") from error
 

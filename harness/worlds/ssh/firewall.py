@@ -15,7 +15,7 @@ import subprocess
 from collections.abc import Sequence
 from typing import Protocol
 
-from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
+from splitbrain.harness.worlds.links.nft import Nftables, NftablesError, format_dropping_chain
 from splitbrain.harness.worlds.ssh import iptables
 
 _NAME = "splitbrain_"
@@ -29,11 +29,15 @@ _SILENCING = (("_deaf", _PLACE, "-i"), ("_dumb", ("raw", "OUTPUT"), "-o"))
 class Firewall(Protocol):
     """The packet filter rules with which one run cuts the links to this host."""
 
-    def drop_packets_from(self, senders: Sequence[str]) -> None:
+    def drop_packets_from(self, senders: Sequence[str], probe_ports: Sequence[int] = ()) -> None:
         """Drop incoming packets from the addresses `senders`, and stop dropping those from all others.
 
-        If this raises OSError, nothing changed.
+        If this raises OSError, nothing changed. Datagrams from `probe_ports` are not counted.
         """
+        ...
+
+    def count_dropped_packets(self) -> int:
+        """Return how many of the system's packets the last `drop_packets_from` dropped. Raises OSError."""
         ...
 
     def set_disconnected(self, is_disconnected: bool) -> None:
@@ -83,21 +87,28 @@ class _NftablesFirewall:
             add table {self._table}
             add set {self._table} deaf4 {{ type ipv4_addr; }}
             add set {self._table} deaf6 {{ type ipv6_addr; }}
+            add chain {self._table} dropping
             add chain {self._table} arriving {{ type filter hook prerouting priority -300; policy accept; }}
             add rule {self._table} arriving tcp dport {{ {ssh} }} accept
             add rule {self._table} arriving tcp sport {{ {ssh} }} accept
-            add rule {self._table} arriving ip saddr @deaf4 counter drop
-            add rule {self._table} arriving ip6 saddr @deaf6 counter drop
+            add rule {self._table} arriving ip saddr @deaf4 jump dropping
+            add rule {self._table} arriving ip6 saddr @deaf6 jump dropping
             """
         )
 
-    def drop_packets_from(self, senders: Sequence[str]) -> None:
-        commands = ""
+    def drop_packets_from(self, senders: Sequence[str], probe_ports: Sequence[int] = ()) -> None:
+        commands = format_dropping_chain(f"{self._table} dropping", probe_ports)
         for name, six in (("deaf4", False), ("deaf6", True)):
             commands += f"flush set {self._table} {name}\n"
             if addresses := [one for one in senders if (":" in one) == six]:
                 commands += f"add element {self._table} {name} {{ {', '.join(addresses)} }}\n"
         self._run(commands)
+
+    def count_dropped_packets(self) -> int:
+        try:
+            return self._nft.read_packet_count(f"{self._table} dropping")
+        except NftablesError as error:
+            raise OSError(f"nftables refuses: {error}") from error
 
     def set_disconnected(self, is_disconnected: bool) -> None:
         commands = ""
@@ -140,8 +151,14 @@ class _IptablesFirewall:
         self._chain = iptables.Chain(f"{_NAME}{run}", *_PLACE, ports)
         self._silencing: list[iptables.Chain] = []
 
-    def drop_packets_from(self, senders: Sequence[str]) -> None:
-        self._chain.set_rules([(address, f"-s {address} -j DROP") for address in senders])
+    def drop_packets_from(self, senders: Sequence[str], probe_ports: Sequence[int] = ()) -> None:
+        uncounted = [" -p 1", " -p 2", " -p 58", *(f" -p udp --sport {port}" for port in probe_ports)]
+        self._chain.set_rules(
+            [(address, f"-s {address}{match} -j DROP") for address in senders for match in (*uncounted, "")]
+        )
+
+    def count_dropped_packets(self) -> int:
+        return sum(count for rule, count in self._chain.read_packet_counts() if "-p" not in rule)
 
     def set_disconnected(self, is_disconnected: bool) -> None:
         if not self._silencing:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 _PORTS_MAX = 15
@@ -47,6 +47,13 @@ class Chain:
             raise
         self._rules = rules
 
+    def read_packet_counts(self) -> Iterator[tuple[list[str], int]]:
+        """Yield the words of each rule, and the packets that it matched since `set_rules`. Raises OSError."""
+        for program in self._programs:
+            for line in _run_command([program, "-w", "-t", self._table, "-v", "-S", self._name]).splitlines():
+                if "-c" in (words := line.split()):
+                    yield words, int(words[words.index("-c") + 1])
+
     def _replace_rules(self, program: str, rules: Sequence[tuple[str, str]]) -> None:
         ssh = [self._ports[start : start + _PORTS_MAX] for start in range(0, len(self._ports), _PORTS_MAX)]
         wanted = [f"-p tcp -m multiport --ports {','.join(map(str, some))} -j RETURN" for some in ssh]
@@ -73,10 +80,11 @@ def _try_command(program: str, table: str, *words: str) -> bool:
     return done.returncode == 0
 
 
-def _run_command(command: Sequence[str], text: str = "") -> None:
+def _run_command(command: Sequence[str], text: str = "") -> str:
     try:
         done = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
     except FileNotFoundError:
         raise OSError(f"{command[0]} is not installed") from None
     if done.returncode:
         raise OSError(f"{command[0]} refuses: {done.stderr.strip()}")
+    return done.stdout

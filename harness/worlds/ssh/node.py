@@ -4,6 +4,7 @@ It runs `node.init` in a new pid namespace, but in the host's own network. A kil
 that the system has started, and nothing else on the host. It adds these requests:
 
     {"op": "cut", "from": [address, ...]}                          drop all packets from these addresses
+    {"op": "dropped"}                                              count them, except the cut's "probe ports"
     {"op": "shape", "shapes": [...]}                               see `shaping.Shapes`
     {"op": "date", "offset": seconds}                              offset the host's own clock
     {"op": "knock", "doors": [[address, port], ...]}               fails with the unreachable addresses
@@ -75,7 +76,9 @@ class _HostFaultHandler:
     def handle_request(self, request: dict[str, Any]) -> object:
         match request["op"]:
             case "cut":
-                self._firewall.drop_packets_from(request["from"])
+                self._firewall.drop_packets_from(request["from"], request.get("probe ports", ()))
+            case "dropped":
+                return self._firewall.count_dropped_packets()
             case "shape":
                 if self._shaper is None:
                     self._shaper = shaping.TrafficShaper(self._ports)
