@@ -60,8 +60,13 @@ class WrongOption(Exception):
     """An error for an invalid command-line option. The message names the option and gives the reason."""
 
 
-def get_default_node_count(datacenters: int) -> int:
+def get_default_node_count(datacenters: int, system: str | None = None) -> int:
     """Return the default number of nodes in each datacenter."""
+    if system is not None:
+        from splitbrain.harness.registry import DEFAULT_NODES
+
+        if system in DEFAULT_NODES:
+            return DEFAULT_NODES[system]
     return 5 if datacenters == 1 else 3
 
 
@@ -154,7 +159,8 @@ TABLE: Sequence[Option] = (
     ),
     Option(
         "compose",
-        "start this Compose file's project for each run, test it, and remove it",
+        "start this Compose project for each run, test it, and remove it: a file, several (comma-separated), "
+        "or their directory",
         field="compose",
         commands=_IN_ANY_WORLD,
         metavar="FILE",
@@ -167,6 +173,16 @@ TABLE: Sequence[Option] = (
         "all, if they have the same image)",
         field="services",
         commands=_IN_ANY_WORLD,
+        world="docker",
+        group="world",
+    ),
+    Option(
+        "share",
+        "let the Compose project use these of your paths, volumes, devices or networks (comma-separated), "
+        "and write to them (default: it gets private copies and empty volumes)",
+        field="share",
+        commands=_IN_ANY_WORLD,
+        metavar="NAMES",
         world="docker",
         group="world",
     ),
@@ -256,7 +272,7 @@ TABLE: Sequence[Option] = (
     Option(
         "nodes",
         f"how many nodes in each datacenter (default: {get_default_node_count(1)}; with several datacenters: "
-        f"{get_default_node_count(2)})",
+        f"{get_default_node_count(2)}; redis-cluster: 6)",
         field="nodes",
         parse=parse_count,
         group="system",

@@ -66,7 +66,7 @@ def _apply_system_file(options: Options) -> None:
         get_option_value(options, name) for name in ("compose", "containers", "image", "hosts")
     )
     for option in TABLE:
-        is_replaced = has_own_nodes and option.name in ("compose", "image")
+        is_replaced = has_own_nodes and option.name in ("compose", "image", "share")
         is_replaced |= option.name == "services" and get_option_value(options, "containers") is not None
         if (
             option.name in description.options
@@ -152,7 +152,8 @@ def list_node_names(options: Options) -> list[str]:
     if there is None and (description := read_system_file(options)) is not None:
         return generate_node_names(description.nodes * datacenters, datacenters)
     if there is None:
-        return generate_node_names(get_default_node_count(datacenters) * datacenters, datacenters)
+        number = get_default_node_count(datacenters, get_option_value(options, "system"))
+        return generate_node_names(number * datacenters, datacenters)
     if len(there) % datacenters:
         raise SetupError(
             f"--datacenters={datacenters}: {len(there)} nodes cannot be divided evenly among them"
@@ -187,7 +188,10 @@ def build_spec(options: Options, workload: str, nemesis: str) -> Spec:
         "workload": workload,
         "nemesis": nemesis,
     }
-    return Spec(**complete)
+    spec = Spec(**complete)
+    if get_option_value(options, "time-limit") is None:
+        return msgspec.structs.replace(spec, time_limit=assembly.find_default_time_limit(spec))
+    return spec
 
 
 def build_test_record(options: Options, workload: str, nemesis: str) -> TestRecord:

@@ -83,7 +83,9 @@ def _check_limits(options: Options) -> None:
     )
     given = [f"--nodes={nodes}"] * (nodes is not None) + [f"--datacenters={datacenters}"] * (datacenters > 1)
     try:
-        total = (nodes or get_default_node_count(datacenters)) * datacenters
+        total = (
+            nodes or get_default_node_count(datacenters, get_option_value(options, "system"))
+        ) * datacenters
         run_limits.check_node_count(total, get_option_value(options, "world"), " ".join(given) or "--nodes")
         limits.CLIENTS.check(clients, f"--concurrency={clients}")
         if _list_nemeses(options) != {"none"}:
@@ -145,6 +147,7 @@ def _check_settings(options: Options) -> None:
 def _check_ports(options: Options) -> None:
     """Raise WrongOption if the adapter would ignore `--ports` or `--tls`."""
     from splitbrain.harness import registry
+    from splitbrain.harness.systems.declared import get_ports
     from splitbrain.harness.worlds.endpoints import parse_endpoints
 
     name, ports = get_option_value(options, "system"), get_option_value(options, "ports")
@@ -152,7 +155,7 @@ def _check_ports(options: Options) -> None:
         return
     if get_option_value(options, "client") is not None:
         return
-    if not (usual := getattr(registry.create_system(name), "ports", ())):
+    if not (usual := get_ports(registry.create_system(name))):
         raise WrongOption(
             f"--{'ports' if ports else 'tls'}: the adapter of {name} cannot change how it connects: "
             "write a system file"
@@ -200,11 +203,13 @@ def _check_system_file(options: Options) -> None:
     if (compose := get_option_value(options, "compose")) is not None:
         from splitbrain.harness.worlds.docker.compose_file import read_project
 
-        project = read_project(compose, {})
+        services = get_option_value(options, "services")
+        project = read_project(compose, {}, services)
         if description.via not in (None, *project.services):
             raise WrongOption(f"{file}: http.via: {compose} has only {', '.join(project.services)}")
         for name in description.settings:
-            if read_project(compose, {name: "1"}).model == read_project(compose, {name: "2"}).model:
+            first, second = (read_project(compose, {name: value}, services) for value in "12")
+            if first.model == second.model:
                 raise WrongOption(
                     f"{file}: settings.{name}: it would have no effect; use ${{{name}}} in {compose}"
                 )

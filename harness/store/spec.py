@@ -102,9 +102,11 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
     containers: str | None = None
     """The running containers that serve as nodes in the docker world."""
     compose: str | None = None
-    """The Compose file whose project the docker world starts."""
+    """The Compose files, or their directory, whose project the docker world starts."""
     services: str | None = None
     """The Compose services that are nodes."""
+    share: str | None = None
+    """The user's paths, volumes and the like that the Compose project may use instead of private ones."""
     ports: str | None = None
     """The containers' ports that differ from the usual ones (`worlds.endpoints`)."""
     tls: str | None = None
@@ -117,7 +119,7 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
 IDLE = "splitbrain.workloads._idle:Idle"
 """The built-in workload that only scripted tests have."""
 
-PLACEMENT_FIELDS = ("image", "compose", "services", "ports", "tls")
+PLACEMENT_FIELDS = ("image", "compose", "services", "share", "ports", "tls")
 """The fields of `Spec` with which the docker world creates equal nodes for any number of runs."""
 
 

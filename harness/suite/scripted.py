@@ -162,7 +162,9 @@ def _format_keyword(name: str, value: Any, directory: Path) -> list[str]:
         raise WrongOption(
             f"the marker has no keyword {name!r}; there are {', '.join(options).replace('-', '_')}"
         )
-    if name == "compose" or (name == "system" and is_system_file(str(value))):
+    if name == "compose" and isinstance(value, list | tuple):
+        value = [os.path.relpath(directory / one) for one in value]
+    elif name == "compose" or (name == "system" and is_system_file(str(value))):
         value = os.path.relpath(directory / value)
     if isinstance(value, dict):
         value = [f"{key}={one}" for key, one in value.items()]

@@ -25,8 +25,9 @@ clean
 --machines` finds them by their label (`leftovers`).
 
 Existing containers in which the system is already running can serve as nodes too (`adopted`). So can those of
-a Compose project, which is started for the run (`compose_file`, `compose`).
+a Compose project, which is started for the run (`compose_file`, `compose`) and kept away from the user's
+data (`isolation`, `storage`).
 
-The modules that run in containers (`node`, `hub`, `supervisor`, `relay`) import only the standard library and
-splitbrain.
+The modules that run in containers (`node`, `hub`, `supervisor`, `relay`, `copier`) import only the standard
+library and splitbrain.
 """

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 import subprocess
@@ -33,9 +32,9 @@ def build(engine: Engine, name: str, dockerfile: Path, report: Callable[[str], N
     """
     if (docker := shutil.which("docker")) is None:
         raise BuildKitUnavailable("there is no docker command")
-    environment = {**os.environ, "DOCKER_BUILDKIT": "1"}
+    environment = {**engine.environment, "DOCKER_BUILDKIT": "1"}
     environment.pop("BUILDX_BUILDER", None)  # another builder would not leave the image in this engine
-    if "DOCKER_HOST" in environment or engine.url.startswith("unix://"):
+    if engine.url.startswith("unix://"):
         environment.pop("DOCKER_CONTEXT", None)
         environment["DOCKER_HOST"] = engine.url
     dockerfile = dockerfile.absolute()

@@ -81,7 +81,7 @@ class Docker(metaclass=KeepsOldNames):
 
     def __init__(self) -> None:
         self.options: dict[str, str | None] = dict.fromkeys(
-            ("image", "containers", "compose", "services", "ports", "tls")
+            ("image", "containers", "compose", "services", "share", "ports", "tls")
         )
         """`image` is an image name, a Dockerfile or its directory; by default, an image is built from this
         project. `containers` is a comma-separated list of containers to adopt; by default, new ones are
@@ -108,7 +108,10 @@ class Docker(metaclass=KeepsOldNames):
         """Return the existing containers or the services that the user chose as nodes, or else None."""
         self._check_options()
         if self.options["compose"] is not None:
-            return list(self._read_project().select_nodes(self.options["services"]))
+            project = self._read_project()
+            nodes = list(project.select_nodes(self.options["services"]))
+            project.isolate()  # so that a refusal comes before any container
+            return nodes
         if (named := self.options["containers"]) is None:
             return None
         containers = [name.strip() for name in named.split(",")]
@@ -124,8 +127,9 @@ class Docker(metaclass=KeepsOldNames):
             raise SetupError(f"{given[0]} and {given[1]} exclude each other: containers have their own image")
         if (image := self.options["image"] or "").endswith((".yml", ".yaml")):
             raise SetupError(f"--image={image}: this looks like a Compose file; use --compose={image}")
-        if self.options["services"] is not None and self.options["compose"] is None:
-            raise SetupError("--services: it has no effect without --compose")
+        for name in ("services", "share"):
+            if self.options.get(name) is not None and self.options["compose"] is None:
+                raise SetupError(f"--{name}: it has no effect without --compose")
         for name in ("ports", "tls"):
             if self.options[name] is not None and not self.adopts:
                 raise SetupError(f"--{name}: it has no effect without --compose or --containers")
@@ -140,7 +144,10 @@ class Docker(metaclass=KeepsOldNames):
     def _read_project(self) -> Project:
         assert self.options["compose"] is not None
         return read_project(
-            self.options["compose"], (self.system_options and self.system_options.extra) or {}
+            self.options["compose"],
+            (self.system_options and self.system_options.extra) or {},
+            self.options["services"],
+            self.options.get("share"),
         )
 
     def _prepare_compose_cluster(

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import json
-import stat
 import subprocess
 import tempfile
 import time
@@ -18,18 +17,19 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.worlds import Exit, SetupError
-from splitbrain.harness.worlds.docker import images
+from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.docker import images, storage
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
 from splitbrain.harness.worlds.docker.compose_file import (
-    ASSERTIONS_FILE,
     Project,
     Replica,
     find_compose_command,
     format_project_name,
 )
-from splitbrain.harness.worlds.docker.engine import RUN, Engine
+from splitbrain.harness.worlds.docker.engine import Engine
+from splitbrain.harness.worlds.docker.isolation import Isolation
 from splitbrain.harness.worlds.guarded import start_guarded
+from splitbrain.harness.worlds.node.assertion_files import AssertionFiles
 from splitbrain.harness.worlds.real import dial_guard
 from splitbrain.harness.worlds.real.threads import run_on_thread
 
@@ -64,24 +64,27 @@ class ComposeCluster(AdoptedCluster):
         self._replicas = replicas
         self._others: dict[str, str] = {}
         """The container of each service that is not a node."""
+        self._spared: list[str] = []
         self._contacted: set[str] = set()
         """The nodes and services to which the harness has connected."""
         self._lock = ExitStack()
-        self._assertion_directories = {
-            node: self._directory / node / "assertions" for node in replicas if has_assertions
-        }
+        self._has_assertions = has_assertions
+        self._assertions: dict[str, AssertionFiles] = {}
+        """The SDKs' output of each service."""
 
     # --- Up and down
 
     async def boot(self) -> None:
         self._make_directories()
-        for directory in self._assertion_directories.values():
-            directory.mkdir()
-            directory.chmod(0o777)  # the container may run as any user
+        if self._has_assertions:
+            self._keep_assertions()
         await self._await_exclusive_use()
-        await run_on_thread(self._check_outside_storage)
+        isolation = await run_on_thread(self._project.isolate)
+        if shared := isolation.shared_storage:
+            await run_on_thread(storage.check_storage_is_idle, self._engine, self._project.file, shared)
         await self._start_hub_with_engine_socket((), self.run_name)
-        await self._start_project()
+        await run_on_thread(self._copy_and_report, isolation)
+        await self._start_project(isolation)
         containers = await self._await_healthy_containers()
         self._named = [containers.pop(replica)["Id"] for replica in self._replicas.values()]
         await self._find_containers()
@@ -96,7 +99,7 @@ class ComposeCluster(AdoptedCluster):
         """Wait until no other run uses the project, if two runs would share files or addresses."""
         if (shared := self._project.find_shared_resource()) is None:
             return
-        file = self._lock.enter_context(Path(self._project.file).open("rb"))  # noqa: ASYNC230, SIM115
+        file = self._lock.enter_context(self._project.files[0].open("rb"))
         has_told = False
         while True:
             with suppress(BlockingIOError):
@@ -107,27 +110,28 @@ class ComposeCluster(AdoptedCluster):
                 has_told = True
             await asyncio.sleep(_POLL_SECONDS)
 
-    def _check_outside_storage(self) -> None:
-        """Raise SetupError if the project could write to files that one of the user's containers is using."""
-        if not (storage := self._project.list_outside_storage()):
-            return
-        with self._engine.translate_errors("list containers"):
-            running = [one for one in self._engine.api.containers() if RUN not in (one["Labels"] or {})]
-        for container in running:
-            for mount in container["Mounts"]:
-                if used := {mount.get("Source"), mount.get("Name")} & set(storage):
-                    raise SetupError(
-                        f"{self._project.file} can write to {used.pop()}, which the container "
-                        f"{container['Names'][0].removeprefix('/')} is using: stop that, or mount "
-                        "it read-only"
-                    )
-        self.tell(f"the project can write to {', '.join(storage)}, and what it writes there outlasts the run")
+    def _copy_and_report(self, isolation: Isolation) -> None:
+        """Make the private copies. Say what the run uses, on the terminal and in `isolation.txt`."""
+        notes = [f"Compose files: {', '.join(map(str, self._project.files))}", *isolation.notes]
+        if isolation.copies:
+            directory, copied = storage.make_private_copies(
+                self._engine, self._own, self.run_name, isolation.copies, self._find_store()
+            )
+            isolation.redirect_mounts(directory)
+            notes += copied
+        (self._directory / "isolation.txt").write_text("".join(f"{note}\n" for note in notes))
+        for note in notes:
+            self.tell(note)
 
-    async def _start_project(self) -> None:
+    def _find_store(self) -> Path:
+        """Return the directory with the harness's own output, which is often beside the Compose file."""
+        nodes = self._directory.resolve()
+        store = nodes.parents[2] if (nodes.parent / "test.json").exists() else nodes  # STORE/NAME/TIME/nodes
+        return nodes if self._project.directory.resolve().is_relative_to(store) else store
+
+    async def _start_project(self, isolation: Isolation) -> None:
         """Run `docker compose up`, and report its progress."""
-        assertions = {
-            self._replicas[node].service: path for node, path in self._assertion_directories.items()
-        }
+        assertions = {service: files.output_directory for service, files in self._assertions.items()}
         command = [
             *find_compose_command(),
             *("--ansi=never", f"--project-name={format_project_name(self.run_name)}"),
@@ -136,9 +140,11 @@ class ComposeCluster(AdoptedCluster):
         log = self._directory / "compose.log"
         # The model may hold secrets, so its file has no name.
         with tempfile.TemporaryFile() as model, log.open("wb") as output:
-            model.write(json.dumps(self._project.adapt_to_run(self.run_name, assertions)).encode())
+            model.write(json.dumps(self._project.adapt_to_run(self.run_name, assertions, isolation)).encode())
             model.seek(0)
-            with start_guarded(command, stdin=model, stdout=output, stderr=subprocess.STDOUT) as compose:
+            with start_guarded(
+                command, env=self._engine.environment, stdin=model, stdout=output, stderr=subprocess.STDOUT
+            ) as compose:
                 told = time.monotonic()
                 while compose.poll() is None:
                     await asyncio.sleep(_POLL_SECONDS)
@@ -217,6 +223,8 @@ class ComposeCluster(AdoptedCluster):
     def _add_other_service(self, service: str, container: Any) -> None:
         """Make a service that is not a node known to `address` and `connect`, such as a proxy."""
         self._others[service] = container["Id"]
+        if container["State"]["Running"]:
+            self._spared.append(service)
         networks = sorted(
             container["NetworkSettings"]["Networks"].values(),
             key=lambda one: one["NetworkID"] != self._network,
@@ -225,6 +233,10 @@ class ComposeCluster(AdoptedCluster):
             self._addresses[service] = networks[0]["IPAddress"]
             self._located.add(service)
             dial_guard.forbid_connections(f"{self._addresses[service]}.")
+
+    def list_spared_services(self) -> Sequence[str]:
+        """Return the running services that are not nodes."""
+        return sorted(self._spared)
 
     def _check_has_address(self, node: str) -> None:
         if node not in self._found and node not in self._located:
@@ -256,17 +268,25 @@ class ComposeCluster(AdoptedCluster):
     def enable_assertions(self) -> None:
         """Do nothing: the containers got their variable when they were created."""
 
-    def _handle_exit(self, record: Exit) -> None:
-        # A container keeps its environment, and some SDKs truncate their file at each start.
-        if (directory := self._assertion_directories.get(record.node)) is not None:
-            with suppress(FileNotFoundError):
-                (directory / ASSERTIONS_FILE).rename(directory / f"{len(self.exits)}.jsonl")
-        super()._handle_exit(record)
+    def _keep_assertions(self) -> None:
+        for service in self._project.services:
+            try:
+                files = AssertionFiles(self._directory / service / "assertions")
+            except OSError as error:
+                raise SetupError(f"--assertions: those of {service} cannot be collected: {error}") from error
+            self._assertions[service] = files
+            self._lock.callback(files.close)
+
+    async def _prepare_assertion_output(self, node: str) -> Mapping[str, str]:
+        return {}
 
     async def read_assertion_output(self, node: str) -> Sequence[bytes]:
-        # The container could have put a link to any of this machine's files there.
-        files = sorted(self._assertion_directories[node].glob("*.jsonl"))
-        return [file.read_bytes() for file in files if stat.S_ISREG(file.lstat().st_mode)]
+        return self._assertions[self._replicas[node].service].read()
+
+    async def read_other_assertion_output(self) -> Mapping[str, Sequence[bytes]]:
+        nodes = {replica.service for replica in self._replicas.values()}
+        others = {name: files.read() for name, files in self._assertions.items() if name not in nodes}
+        return {**others, **await super().read_other_assertion_output()}
 
 
 def _read_last_line(log: Path) -> str:

@@ -2,12 +2,11 @@
 
 A run's project must disturb neither another run nor the user's own copy of the stack. So it publishes no
 ports, and its containers, networks and volumes get names of their own. The names that they had stay valid
-as host names.
+as host names. `isolation` replaces its storage and its networks.
 """
 
 from __future__ import annotations
 
-import copy
 import hashlib
 import json
 import os
@@ -16,17 +15,19 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
-from functools import cache
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from splitbrain.harness.worlds import ASSERTIONS_VARIABLE, SetupError
+from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.docker.compose_sources import Sources, find_sources
 from splitbrain.harness.worlds.docker.engine import IMAGE, RUN
+from splitbrain.harness.worlds.docker.isolation import Isolation
+from splitbrain.harness.worlds.node.assertion_files import build_sdk_environment
 
-ASSERTIONS_FILE = "current.jsonl"
+ASSERTIONS_FILE = "sdk.jsonl"
 _ASSERTIONS_MOUNT = "/splitbrain-assertions"
 _CONFIG_SECONDS = 60.0
-_NOT_STORAGE = ("/etc/", "/run/", "/var/run/", "/dev/", "/sys/", "/proc/")
 
 
 class Replica(NamedTuple):
@@ -41,15 +42,21 @@ class Project:
     """A Compose project, with its variables, includes and relative paths resolved."""
 
     file: str
-    """The Compose file, as the user named it."""
+    """The Compose file, several of them or their directory, as the user named it."""
     model: Mapping[str, Any]
     """The output of `docker compose config`."""
     has_variables: bool
     """Whether the run's settings have overridden any of the file's variables."""
+    share: Sequence[str] = ()
+    """The user's resources that the run may use in place."""
+
+    @cached_property
+    def files(self) -> Sequence[Path]:
+        return find_sources(self.file).files
 
     @property
     def directory(self) -> Path:
-        return Path(self.file).absolute().parent
+        return self.files[0].parent
 
     @property
     def services(self) -> Mapping[str, Any]:
@@ -93,38 +100,34 @@ class Project:
                 raise SetupError(f"--services={services}: names {name} twice")
         return names
 
+    def isolate(self) -> Isolation:
+        """Return the project without the user's data and networks. Raises SetupError."""
+        return Isolation(self.file, self.directory, self.model, self.share)
+
     def list_outside_storage(self) -> list[str]:
         """Return the paths and the names of volumes outside the project to which its services can write."""
-        found = []
-        for service in self.services.values():
-            for mount in (one for one in service.get("volumes") or () if not one.get("read_only")):
-                source = mount.get("source", "")
-                volume = (self.model.get("volumes") or {}).get(source) or {}
-                device = (volume.get("driver_opts") or {}).get("device", "tmpfs")
-                if mount["type"] == "bind" and not source.startswith(_NOT_STORAGE):
-                    found.append(source)
-                elif volume.get("external") or device != "tmpfs":
-                    found.append(volume["name"] if volume.get("external") else device)
-        return list(dict.fromkeys(found))
+        return self.isolate().shared_storage
 
     def find_shared_resource(self) -> str | None:
         """Describe something that two runs of the project would share, or return None if there is nothing."""
         if storage := self.list_outside_storage():
             return f"it can write to {storage[0]}"
-        for name, service in self.services.items():
-            if service.get("network_mode") == "host":
-                return f"{name} uses the host's network"
+        if self.share:
+            return f"it shares {self.share[0]}"
         for name, network in (self.model.get("networks") or {}).items():
             if (network.get("ipam") or {}).get("config"):
                 return f"the network {name} has fixed addresses"
         return None
 
-    def adapt_to_run(self, run: str, assertions: Mapping[str, Path]) -> dict[str, Any]:
+    def adapt_to_run(
+        self, run: str, assertions: Mapping[str, Path], isolation: Isolation | None = None
+    ) -> dict[str, Any]:
         """Return the project's model for the run called `run`.
 
-        `assertions` has, by service, the directory into which its Antithesis SDK is to write.
+        `assertions` has, by service, the directory into which its Antithesis SDK is to write. `isolation` is
+        the result of `isolate`, with its mounts redirected to the copies. Its model is changed in place.
         """
-        model = copy.deepcopy(dict(self.model))
+        model = (isolation or self.isolate()).model
         model["name"] = format_project_name(run)
         self._rename_built_images(model["services"])
         for name, service in model["services"].items():
@@ -134,19 +137,17 @@ class Project:
                 source = str(assertions[name]).replace("$", "$$")
                 mount = {"type": "bind", "source": source, "target": _ASSERTIONS_MOUNT}
                 service["volumes"] = [*service.get("volumes", ()), mount]
-                output = {ASSERTIONS_VARIABLE: f"{_ASSERTIONS_MOUNT}/{ASSERTIONS_FILE}"}
+                output = build_sdk_environment(_ASSERTIONS_MOUNT)
                 service["environment"] = {**service.get("environment", {}), **output}
-        for network in model.get("networks", {}).values():
-            network.pop("external", None)  # its DNS would mix the run's containers with the user's own
         for resource in [*model.get("networks", {}).values(), *model.get("volumes", {}).values()]:
             if not resource.get("external"):
-                resource.pop("name", None)
                 resource["labels"] = {**resource.get("labels", {}), RUN: run}
         return model
 
     def _adapt_service(self, name: str, service: dict[str, Any]) -> None:
         for key in ("ports", "profiles", "logging"):  # the harness reads the engine's own logs
             service.pop(key, None)
+        service.get("build", {}).pop("cache_to", None)
         former_name = service.pop("container_name", f"{self.model['name']}-{name}-1")
         for network, attachment in (
             service.get("networks", {}).items() if _count_replicas(service) == 1 else ()
@@ -192,31 +193,57 @@ def _find_compose_command(path: str) -> Sequence[str]:
         if (program := shutil.which(name, path=path)) is not None:
             done = subprocess.run([program, *words, "version", "--short"], capture_output=True, check=False)
             if done.returncode == 0 and not done.stdout.startswith(b"1."):
-                return [program, *words]
+                return [os.path.abspath(program), *words]
     raise SetupError(
         "--compose needs Docker Compose 2 or later: install Docker's docker-compose-plugin, or put "
         "conda-forge's docker-compose on PATH"
     )
 
 
-def read_project(file: str, variables: Mapping[str, str]) -> Project:
-    """Read and validate a Compose file, without contacting the engine. Raises SetupError.
+def read_project(
+    file: str, variables: Mapping[str, str], services: str | None = None, share: str | None = None
+) -> Project:
+    """Read and validate a Compose project, without contacting the engine. Raises SetupError.
 
-    `variables` override the environment in the file's `${NAME}` expressions.
+    `variables` override the environment in the files' `${NAME}` expressions. The other arguments are the
+    values of the options. As in Compose, a service that is named runs whatever its profiles are.
     """
-    path = Path(file)
-    if not path.is_file():
-        raise SetupError(f"--compose={file}: there is no such file")
-    return _read_project(file, path.resolve(), path.stat().st_mtime_ns, tuple(variables.items()))
+    sources = find_sources(file)
+    versions = tuple(one.stat().st_mtime_ns for one in sources.files)
+    environment = tuple({**os.environ, **variables}.items())
+
+    def read(*arguments: str) -> str:
+        return _run_compose(file, sources, versions, environment, arguments)
+
+    model = json.loads(read("config", "--format=json"))
+    active = list(model.get("services") or ())
+    absent = set(_split_list(services)).difference(active)
+    if absent and (inactive := absent.intersection(read("--profile=*", "config", "--services").split())):
+        model = json.loads(read("config", "--format=json", "--", *active, *sorted(inactive)))
+    if not model.get("services"):
+        raise SetupError(f"{file}: it has no services; set COMPOSE_PROFILES if they all have profiles")
+    return Project(file, model, bool(variables), _split_list(share))
+
+
+def _split_list(text: str | None) -> list[str]:
+    return list(filter(None, map(str.strip, (text or "").split(","))))
 
 
 @cache
-def _read_project(file: str, path: Path, modified_ns: int, variables: tuple[tuple[str, str], ...]) -> Project:
-    command = [*find_compose_command(), f"--file={os.path.abspath(file)}", "config", "--format=json"]
+def _run_compose(
+    file: str,
+    sources: Sources,
+    modified_ns: tuple[int, ...],
+    environment: tuple[tuple[str, str], ...],
+    arguments: tuple[str, ...],
+) -> str:
+    files = [] if sources.found_in else [f"--file={one}" for one in sources.files]
+    command = [*find_compose_command(), *files, *arguments]
     try:
         done = subprocess.run(
             command,
-            env={**os.environ, **dict(variables)},
+            cwd=sources.found_in,
+            env=dict(environment),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             timeout=_CONFIG_SECONDS,
@@ -229,12 +256,4 @@ def _read_project(file: str, path: Path, modified_ns: int, variables: tuple[tupl
             line for line in done.stderr.decode(errors="replace").splitlines() if "level=warn" not in line
         ]
         raise SetupError(f"{file}: Compose rejects it: {' '.join(map(str.strip, lines)).strip()}")
-    project = Project(file, json.loads(done.stdout), bool(variables))
-    for name, service in project.services.items():
-        if any(one.startswith("container:") for one in service.get("volumes_from") or ()):
-            raise SetupError(
-                f"{file}: {name} takes the volumes of a container outside the project; give it its own"
-            )
-    if not project.services:
-        raise SetupError(f"{file}: it has no services; set COMPOSE_PROFILES if they all have profiles")
-    return project
+    return done.stdout.decode()

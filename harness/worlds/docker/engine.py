@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.docker.contexts import read_current_context
 
 RUN = "splitbrain.run"
 """The label on all of a run's containers and networks. Its value is the run's name."""
@@ -30,6 +31,7 @@ IMAGE = "splitbrain.image"
 HUB = "hub"
 """The role of the hub, which is the first container of a run to start and the last to exit."""
 
+_DEFAULT_URL = "unix:///var/run/docker.sock"
 _TIMEOUT_SECONDS = 120.0
 _HEADER = struct.Struct(">BxxxL")
 """The header of each frame on an attached stream: stdout or stderr, and the length."""
@@ -42,9 +44,9 @@ _CONFLICT = 409
 class Engine:
     """A client of the Docker engine.
 
-    It connects to DOCKER_HOST if that is set, and otherwise uses the `docker` command's current context. The
-    constructor raises SetupError if the engine is unusable. Most methods raise SetupError if the engine
-    refuses their request.
+    Like the `docker` command, it connects to DOCKER_HOST, or else to the context that DOCKER_CONTEXT names,
+    or else to the current context. The constructor raises SetupError if the engine is unusable. Most methods
+    raise SetupError if the engine refuses their request.
     """
 
     def __init__(self) -> None:
@@ -53,17 +55,26 @@ class Engine:
         except ModuleNotFoundError as error:
             raise SetupError("the docker world needs the Docker SDK: pip install docker") from error
         self._errors = docker.errors
-        context = None if "DOCKER_HOST" in os.environ else docker.ContextAPI.get_current_context()
-        self.url: str = os.environ["DOCKER_HOST"] if context is None else context.Host
+        self.environment = dict(os.environ)
+        """The environment in which Docker's own commands use this engine."""
+        context = None if os.environ.get("DOCKER_HOST") else read_current_context()
+        if context is None:
+            self.url: str = os.environ.get("DOCKER_HOST") or _DEFAULT_URL
+            self.environment.pop("DOCKER_CONTEXT", None)
+            self.environment["DOCKER_HOST"] = self.url
+        else:
+            self.url = context.url
+            self.environment.pop("DOCKER_HOST", None)
+            self.environment["DOCKER_CONTEXT"] = context.name
         try:
             if self.url.startswith("unix://"):
                 # The SDK leaks a socket whenever it fails to connect.
                 with socket.socket(socket.AF_UNIX) as probe:
                     probe.connect(self.url.removeprefix("unix://"))
             if context is None:
-                self.api: Any = docker.from_env(timeout=_TIMEOUT_SECONDS).api
+                self.api: Any = docker.from_env(timeout=_TIMEOUT_SECONDS, environment=self.environment).api
             else:
-                tls = context.TLSConfig or False
+                tls = docker.tls.TLSConfig(**context.tls) if context.tls else False
                 self.api = docker.APIClient(self.url, "auto", timeout=_TIMEOUT_SECONDS, tls=tls)
         except (docker.errors.DockerException, OSError) as error:
             raise SetupError(_describe_unreachable_engine(self.url, str(error))) from error

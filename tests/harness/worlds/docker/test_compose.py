@@ -97,7 +97,12 @@ def test_a_scripted_test_needs_no_adapter_and_assertions_survive_a_restart(engin
             "/scratch",
         ],
         "healthcheck": {
-            "test": ["CMD", "grep", "-q", ":1F90 ", "/proc/net/tcp"],
+            "test": [
+                "CMD",
+                "sh",
+                "-c",
+                'grep -q ":1F90 " /proc/net/tcp && : > "$$ANTITHESIS_SDK_LOCAL_OUTPUT"',
+            ],
             "interval": "200ms",
             "retries": 100,
         },
@@ -190,7 +195,7 @@ def test_a_night_a_hunt_and_shrinking_start_the_project_for_each_run(engine, exa
 def test_files_that_a_running_container_uses_are_left_alone(engine, example, image):
     replace_in(example / "compose.yaml", "  build: .", '  build: .\n  volumes: [".:/data"]')
     engine.docker("run", "--detach", "--name=live", f"--volume={example}:/data", image, "sleep", "600")
-    found = run_on_engine(engine, example, "--system=store.toml")
+    found = run_on_engine(engine, example, "--system=store.toml", "--share=.")
     engine.docker("rm", "--force", "live")
     assert "which the container live is using" in found["summary"]
 

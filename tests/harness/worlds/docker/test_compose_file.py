@@ -1,8 +1,13 @@
 """Reading Compose files with the real Compose. None of this needs an engine."""
 
+import socket
+from pathlib import Path
+
 import pytest
 
 from splitbrain.harness.options import WrongOption, parse_options, resolve, validate
+from splitbrain.harness.simulation.scenario import Scenario, check_trust
+from splitbrain.harness.trust import TrustRequired
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker.compose_file import find_compose_command, read_project
 
@@ -61,8 +66,8 @@ def test_a_run_shares_no_name_or_port_with_the_users_stack():
     ("service", "rest", "shared"),
     [
         ('volumes: ["./conf:/conf:ro"]', "", None),
-        ('volumes: ["./data:/data"]', "", "can write to"),
-        ('volumes: ["data:/data"]', "volumes: {data: {external: true}}", "can write to data"),
+        ('volumes: ["./data:/data"]', "", None),
+        ('volumes: ["data:/data"]', "volumes: {data: {external: true}}", None),
         ("", "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}", "fixed addresses"),
     ],
 )
@@ -84,6 +89,10 @@ def test_runs_that_would_share_something_are_recognised(tmp_path, service, rest,
         ("--compose=broken.yaml", "broken.yaml: Compose rejects it: "),
         ("--compose=c.yaml --containers=a", "exclude each other"),
         ("--services=db", "no effect without --compose"),
+        ("--share=data", "no effect without --compose"),
+        ("--compose=c.yaml --services=db --share=date", "--share=date: c.yaml uses nothing of that name"),
+        ("--compose=c.yaml,gone.yaml", "there is no such file as "),
+        ("--compose=.", "there is no compose.yaml there"),
         ("--system=c.yaml", "use --compose=c.yaml"),
         ("--system=s.toml", "settings.SIZ: it would have no effect; use ${SIZ} in c.yaml"),
         ("--system=etcd --ports=2379:1", "no effect without --compose or --containers"),
@@ -110,3 +119,146 @@ def test_a_run_neither_joins_the_users_network_nor_replaces_the_users_image(tmp_
     assert len({"mine", first["services"]["a"]["image"], second["services"]["a"]["image"]}) == 3
     assert first["services"]["b"]["image"] == first["services"]["a"]["image"]
     assert not {"external", "name"} & first["networks"]["default"].keys()
+
+
+# --- Files and profiles
+
+
+@pytest.mark.parametrize(
+    ("named", "dotenv", "variable", "image"),
+    [
+        ("app/compose.yaml", "", None, "override"),
+        ("app", "", None, "override"),
+        ("app/compose.yaml,", "", None, "main"),
+        ("app/other.yaml", "", None, "other"),
+        ("app/compose.yaml,app/other.yaml", "", None, "other"),
+        ("app/compose.yaml", "", "app/compose.yaml:app/other.yaml", "other"),
+        ("app/compose.yaml", "", "c.yaml", "main"),
+        ("app/compose.yaml", 'A=other\nCOMPOSE_FILE="compose.yaml:${A}.yaml" # both', None, "other"),
+        ("app", "COMPOSE_FILE=other.yaml", None, "other"),
+    ],
+)
+def test_files_are_merged_as_compose_merges_them(monkeypatch, named, dotenv, variable, image):
+    Path("app").mkdir()
+    Path("app/.env").write_text(dotenv)
+    for file, name in (("compose", "main"), ("compose.override", "override"), ("other", "other")):
+        Path(f"app/{file}.yaml").write_text(f"services: {{a: {{image: {name}}}}}")
+    if variable:
+        monkeypatch.setenv("COMPOSE_FILE", variable)
+    project = read_project(named, {})
+    assert project.services["a"]["image"] == image
+    assert image in project.files[-1].read_text()
+
+
+def test_a_service_with_a_profile_runs_if_it_or_its_profile_is_named(monkeypatch):
+    Path("x.yaml").write_text(
+        "services: {a: {image: a}, b: {image: a, profiles: [p]}, c: {image: a, profiles: [q]}}"
+    )
+    assert list(read_project("x.yaml", {}).services) == ["a"]
+    assert list(read_project("x.yaml", {}, "b").services) == ["a", "b"]
+    monkeypatch.setenv("COMPOSE_PROFILES", "q")
+    assert list(read_project("x.yaml", {}).services) == ["a", "c"]
+
+
+# --- Isolation
+
+
+def read_service(service, rest="", share=None):
+    Path("x.yaml").write_text(f"services:\n  a:\n    image: a\n    {service}\n{rest}")
+    return read_project("x.yaml", {}, share=share)
+
+
+@pytest.fixture
+def _files(_stack):
+    for name in ("data/sub", "conf", "run"):
+        Path(name).mkdir(parents=True)
+    Path("link").symlink_to("data")
+    with socket.socket(socket.AF_UNIX) as server:
+        server.bind("run/socket")
+
+
+@pytest.mark.parametrize(
+    "volume",
+    [
+        "{name: precious}",
+        "{external: true}",
+        "{driver: plugin}",
+        "{driver_opts: {type: nfs, o: addr=localhost, device: ':/export'}}",
+        "{driver_opts: {type: ext4, device: /dev/example}}",
+    ],
+)
+def test_a_volume_is_empty_unless_it_is_shared(volume):
+    file = ('volumes: ["data:/data"]', f"volumes: {{data: {volume}}}")
+    assert read_service(*file).isolate().model["volumes"] == {"data": {}}
+    shared = read_service(*file, share="data")
+    assert "can write to" in shared.find_shared_resource()
+    kept = shared.adapt_to_run("r", {})["volumes"]["data"]
+    assert "driver_opts" in kept or kept.keys() == {"external", "name"}  # a label would get it removed
+
+
+@pytest.mark.usefixtures("_files")
+@pytest.mark.parametrize(
+    ("mounts", "copies"),
+    [
+        ("./conf:/a:ro, /dev/null:/b", {}),
+        ("./gone:/a:ro", {"gone": ["."]}),
+        ("./run:/a:ro", {"run": ["."]}),
+        ("'./conf:/a:ro,Z'", {"conf": ["."]}),
+        ("./link:/a, ./data/sub:/b:ro, ./conf:/c:ro", {"data": [".", "sub"]}),
+        ("./data:/a:ro, ./link/sub:/b", {"data": [".", "sub"]}),
+        ("./a$$b:/a", {"a$b": ["."]}),
+    ],
+)
+def test_a_path_that_could_change_is_copied_once(mounts, copies):
+    found = read_service(f"volumes: [{mounts}]").isolate().copies
+    assert {Path(one.source).name: [path for _, path in one.mounts] for one in found} == copies
+
+
+@pytest.mark.parametrize("options", ["bind", "rw,rbind"])
+def test_a_volume_that_is_bound_to_a_directory_is_bound_to_its_copy(tmp_path, options):
+    volumes = f"volumes: {{data: {{driver_opts: {{type: none, o: '{options}', device: ./pg}}}}}}"
+    isolation = read_service("volumes: [data:/data]", volumes).isolate()
+    isolation.redirect_mounts("/copies")
+    assert [one.source for one in isolation.copies] == [f"{tmp_path}/pg"]
+    assert isolation.model["volumes"]["data"]["driver_opts"]["device"] == "/copies/0"
+
+
+def test_included_and_extended_services_are_isolated(tmp_path):
+    Path("lib").mkdir()
+    Path("lib/b.yaml").write_text("services: {b: {image: b, volumes: [./data:/data]}}")
+    project = read_service("extends: {file: lib/b.yaml, service: b}", "include: [lib/b.yaml]")
+    (private,) = project.isolate().copies
+    assert (private.source, len(private.mounts)) == (f"{tmp_path}/lib/data", 2)
+
+
+@pytest.mark.usefixtures("_files")
+@pytest.mark.parametrize(
+    ("service", "rest", "name"),
+    [
+        ("volumes: [./run/socket:/s:ro]", "", "run/socket"),
+        ("secrets: [s]", "secrets: {s: {file: run/socket}}", "run/socket"),
+        ("volumes_from: ['container:live:ro']", "", "live"),
+        ("devices: [/dev/example:/dev/disk]", "", "/dev/example"),
+        ("network_mode: host", "", "a.network_mode"),
+        ("pid: container:live", "", "a.pid"),
+        ("extra_hosts: ['db:host-gateway']", "", "a.extra_hosts"),
+        ("", "networks: {default: {driver: macvlan}}", "default"),
+    ],
+)
+def test_what_cannot_be_isolated_is_refused_unless_it_is_shared(service, rest, name):
+    with pytest.raises(SetupError, match=rf"--share=\S*{name}$"):
+        read_service(service, rest).isolate()
+    (note,) = read_service(service, rest, name).isolate().notes
+    assert ": shared" in note
+
+
+def test_two_names_of_one_volume_stay_one_volume():
+    volumes = "volumes: {one: {external: true}, two: {external: true, name: one}}"
+    model = read_service("volumes: [one:/a, two:/b]", volumes).isolate().model
+    assert [mount["source"] for mount in model["services"]["a"]["volumes"]] == ["one", "one"]
+
+
+def test_a_stored_script_shares_nothing_without_trust():
+    stored = Scenario(workload="register", nodes=3, time_limit=1.0, placement={"share": "data"})
+    with pytest.raises(TrustRequired, match="share"):
+        check_trust(stored, Path("script.json"), None)

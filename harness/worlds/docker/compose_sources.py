@@ -1,0 +1,76 @@
+"""Finds the files of a Compose project as `docker compose` does."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from splitbrain.harness.worlds import SetupError
+
+# Both are in Compose's order of preference.
+_MAIN_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+_OVERRIDE_FILES = tuple(
+    f"{name}.override.{suffix}" for name in ("compose", "docker-compose") for suffix in ("yml", "yaml")
+)
+
+
+class Sources(NamedTuple):
+    """The files of a project, in the order in which they are merged."""
+
+    files: tuple[Path, ...]
+    found_in: Path | None = None
+    """The directory in which Compose finds them by itself. None if they must be named with `--file`."""
+
+
+def find_sources(named: str) -> Sources:
+    """Return the files for the value of `--compose`. Raises SetupError.
+
+    A list means exactly its files. A directory means those that a plain `docker compose` reads there, and
+    so does the first of those files.
+    """
+    path = Path(os.path.abspath(named))
+    if os.path.isdir(path):
+        sources = Sources(_list_default_files(path), path)
+    elif os.path.isfile(path):
+        defaults = (Sources(_list_default_files(one), one) for one in (Path.cwd(), path.parent))
+        sources = next((one for one in defaults if one.files[:1] == (path,)), Sources((path,)))
+    else:
+        sources = Sources(tuple(Path(os.path.abspath(one.strip())) for one in named.split(",") if one))
+    if not sources.files:
+        raise SetupError(f"--compose={named}: there is no compose.yaml there, and COMPOSE_FILE is not set")
+    for file in sources.files:
+        if not os.path.isfile(file):
+            raise SetupError(f"--compose={named}: there is no such file" + f" as {file}" * (file != path))
+    return sources
+
+
+def _list_default_files(directory: Path) -> tuple[Path, ...]:
+    if listed := _read_variable(directory, "COMPOSE_FILE"):
+        separator = _read_variable(directory, "COMPOSE_PATH_SEPARATOR") or os.pathsep
+        return tuple(Path(os.path.abspath(directory / one)) for one in listed.split(separator))
+    main, overrides = (
+        [directory / name for name in names if os.path.exists(directory / name)]
+        for names in (_MAIN_FILES, _OVERRIDE_FILES)
+    )
+    return (main[0], *overrides[:1]) if main else ()
+
+
+def _read_variable(directory: Path, name: str) -> str | None:
+    """Return a variable of the environment, or else of Compose's `.env` file."""
+    values = dict(os.environ)
+
+    def expand(match: re.Match[str]) -> str:
+        return values.get(match[1] or match[3]) or match[2] or ""
+
+    for file in (os.environ.get("COMPOSE_ENV_FILES") or ".env").split(","):
+        with suppress(OSError):
+            text = (directory / file).read_text(errors="replace")
+            for key, _, value in re.findall(
+                r"""(?m)^(?:export )? *(\w+) *[=:] *(["']?)(.*?)\2(?: +#.*| *)$""", text
+            ):
+                if key not in os.environ:
+                    values[key] = re.sub(r"\$\{(\w+)(?::?-([^}]*))?\}|\$(\w+)", expand, value)
+    return values.get(name)

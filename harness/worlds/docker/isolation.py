@@ -1,0 +1,275 @@
+"""Decides how a run's Compose project is kept away from the user's data and running services.
+
+Rules
+-----
+1. A volume is new and empty, whatever its name, driver and options, unless no service can write to it.
+2. A path of the host is copied if a service can write to it, or if Docker would create or relabel it.
+   Paths that contain each other are in one copy, so that the services still see each other's files. A volume
+   that is bound to a directory counts as that path.
+3. A read-only mount stays, unless it may hold a socket: the server behind a socket writes anyway.
+4. A network is new.
+5. What cannot be replaced is refused: sockets, devices, and the volumes and namespaces of other containers.
+6. What `--share` names is exempt.
+
+The input is the output of `docker compose config`, in which `include`, `extends` and variables are resolved,
+and each `$` is doubled. A service's `volumes_from` inherits the replaced mounts.
+"""
+
+from __future__ import annotations
+
+import copy
+import os
+import stat
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness.worlds import SetupError
+
+_DEVICES_WITHOUT_DATA = tuple(
+    Path("/dev", name) for name in ("null", "zero", "random", "urandom", "fuse", "kvm", "dri", "net/tun")
+)
+_KERNEL_DIRECTORIES = (Path("/proc"), Path("/sys"))
+_SYSTEM_DIRECTORIES = (Path("/"), Path("/dev"), Path("/run"))
+_SEARCHED_FILES_MAX = 5000
+"""How many files of a read-only directory are searched for a socket, from the top down."""
+
+
+@dataclass
+class PrivateCopy:
+    """A path of the engine's host, or a volume, that is copied for a run."""
+
+    source: str
+    """An absolute path, or the name of a volume."""
+    mounts: list[tuple[dict[str, Any], str]] = field(default_factory=list)
+    """Each mount of the model that uses the copy, with its source's path relative to `source`."""
+
+
+class Isolation:
+    """A project's model without the user's resources, and the copies that it needs."""
+
+    def __init__(self, file: str, directory: Path, model: Mapping[str, Any], share: Sequence[str]) -> None:
+        """Apply the rules. Raises SetupError. The paths in `share` are relative to `directory`."""
+        self.model: dict[str, Any] = copy.deepcopy(dict(model))
+        self.copies: list[PrivateCopy] = []
+        self.notes: list[str] = []
+        """A sentence for each resource that is replaced or shared, except for the copies."""
+        self.shared: list[str] = []
+        """The entries of `share` that have matched."""
+        self.shared_storage: list[str] = []
+        """The shared paths, and names of volumes, to which a service can write."""
+        self._directory = directory
+        self._share = share
+        self._refused: dict[str, str] = {}
+        self._empty_volumes: dict[str, str] = {}
+        """The key of the volume that replaces each of the user's. Several keys may name the same storage."""
+        self._bound_volumes: list[tuple[str, dict[str, Any]]] = []
+        """A stand-in bind mount for each volume that is bound to a directory, with the volume's options."""
+        for name, volume in self.model.get("volumes", {}).items():
+            self._isolate_volume(name, volume)
+        self._isolate_paths()
+        for name, network in self.model.get("networks", {}).items():
+            self._isolate_network(name, network)
+        for name, service in self.model["services"].items():
+            self._check_service(name, service)
+        if unused := [name for name in share if name not in self.shared]:
+            raise SetupError(
+                f"--share={unused[0]}: {file} uses nothing of that name outside the project; spell it as "
+                "the Compose file does"
+            )
+        if self._refused:
+            raise SetupError(
+                f"{file} cannot be kept away from your data: {'; '.join(self._refused.values())}. Remove "
+                f"that in an override file, or allow it with --share={','.join([*share, *self._refused])}"
+            )
+
+    def redirect_mounts(self, directory: str) -> None:
+        """Point the model's mounts at the copies, which are named 0, 1 and so on in `directory`."""
+        for number, private in enumerate(self.copies):
+            for mount, relative in private.mounts:
+                _bind_mount_to(mount, Path(directory, str(number), relative))
+
+    def _take_share(self, what: str, *names: str | Path) -> bool:
+        """Return whether `--share` has one of the names of a resource. If so, note that it is shared."""
+        found = [one for one in self._share if one in names or self._resolve(one) in names]
+        if found and (note := f"{what}: shared, so the run may change it for good") not in self.notes:
+            self.notes.append(note)
+        self.shared += found
+        return bool(found)
+
+    def _refuse_unless_shared(self, user: str, what: str, name: str | Path) -> None:
+        if not self._take_share(what, name):
+            self._refused.setdefault(str(name), f"{user} uses {what}")
+
+    def _resolve(self, path: str) -> Path:
+        return Path(os.path.realpath(self._directory / os.path.expanduser(path.replace("$$", "$"))))
+
+    def _list_mounts(self, kind: str) -> Iterator[tuple[str, dict[str, Any]]]:
+        for name, service in self.model["services"].items():
+            yield from ((name, one) for one in service.get("volumes") or () if one["type"] == kind)
+
+    def _isolate_volume(self, key: str, volume: dict[str, Any]) -> None:
+        mounts = [one for _, one in self._list_mounts("volume") if one.get("source") == key]
+        name, options = volume.pop("name", key), volume.get("driver_opts") or {}
+        is_local = volume.get("driver", "local") == "local" and not volume.get("external")
+        is_written = not all(one.get("read_only") for one in mounts)
+        device = get_bound_directory(options) if is_local else None
+        paths = [self._resolve(device)] if device else []
+        what = f"volume {key}" + (f" ({paths[0] if paths else name})" if paths or name != key else "")
+        if self._take_share(what, key, name, *paths):
+            self.shared_storage += [name, *map(str, paths)] * is_written
+            if not (is_local and options):  # the run removes every volume that is not external
+                volume.clear()
+                volume.update(name=name, external=True)
+        elif is_local and not paths and (not options or options.get("type") == "tmpfs"):
+            self._use_empty_volume(what, key, name, mounts)
+        elif device or (is_local and not is_written):
+            if device:
+                stand_in = {"source": device, "read_only": not is_written, "driver_opts": options}
+                self._bound_volumes.append((f"volume {key}", stand_in))
+            for mount in () if is_written else mounts:  # or Docker would fill an empty one from the image
+                mount["volume"] = {**mount.get("volume", {}), "nocopy": True}
+        elif not is_written and volume.get("external") and mounts:
+            self.copies.append(PrivateCopy(name, [(one, _get_subpath(one)) for one in mounts]))
+            volume.clear()
+        else:
+            self._use_empty_volume(
+                what, key, str(options) if is_local and "device" in options else name, mounts
+            )
+            volume.clear()
+
+    def _use_empty_volume(self, what: str, key: str, storage: str, mounts: Iterable[dict[str, Any]]) -> None:
+        self.notes.append(f"{what}: the run gets an empty volume")
+        for mount in mounts:
+            mount["source"] = self._empty_volumes.setdefault(storage, key)
+
+    def _isolate_paths(self) -> None:
+        candidates: list[tuple[Path, dict[str, Any]]] = []
+        for service, mount in (*self._list_mounts("bind"), *self._bound_volumes):
+            path = self._resolve(mount["source"])
+            is_kernels = _is_in_any(path, _KERNEL_DIRECTORIES)
+            if self._take_share(str(path), path):
+                if not (mount.get("read_only") or is_kernels or _name_special_file(path)):
+                    self.shared_storage.append(str(path))
+            elif _is_in_any(path, _DEVICES_WITHOUT_DATA) or (is_kernels and mount.get("read_only")):
+                continue
+            elif kind := "kernel's" if is_kernels else _name_special_file(path):
+                self._refuse_unless_shared(service, f"the {kind} {path}", path)
+            else:
+                candidates.append((path, mount))
+        paths = {path for path, _ in candidates}
+        changed = {path for path, mount in candidates if _can_change(mount, path)}
+        changed |= set(filter(_has_socket, paths - changed))
+        for root in sorted(path for path in paths if paths.isdisjoint(path.parents)):
+            if any(path.is_relative_to(root) for path in changed):
+                inside = [(one, path) for path, one in candidates if path.is_relative_to(root)]
+                mounts = [(one, str(path.relative_to(root))) for one, path in inside]
+                self.copies.append(PrivateCopy(str(root), mounts))
+
+    def _isolate_network(self, key: str, network: dict[str, Any]) -> None:
+        name = network.get("name", key)
+        if network.get("external"):
+            if self._take_share(f"network {name}", key, name):
+                return
+            self.notes.append(f"network {name}: the run gets its own, without your containers")
+            del network["external"]
+        elif (driver := network.get("driver", "bridge")) not in ("bridge", "overlay"):
+            self._refuse_unless_shared("the project", f"the {driver} network {key}", key)
+        network.pop("name", None)
+        network.get("driver_opts", {}).pop("com.docker.network.bridge.name", None)
+
+    def _check_service(self, name: str, service: Mapping[str, Any]) -> None:
+        for source in service.get("volumes_from") or ():
+            if source.startswith("container:"):
+                container = source.split(":")[1]
+                self._refuse_unless_shared(name, f"the volumes of the container {container}", container)
+        for device in service.get("devices") or ():
+            source = device.partition(":")[0] if isinstance(device, str) else device["source"]
+            # Any other source is the CDI name of an accelerator.
+            if source.startswith("/") and not _is_in_any(self._resolve(source), _DEVICES_WITHOUT_DATA):
+                self._refuse_unless_shared(name, f"the device {source}", self._resolve(source))
+        for mount in service.get("volumes") or ():
+            if mount["type"] not in ("bind", "volume", "tmpfs", "image"):
+                source = mount.get("source", mount["target"])
+                self._refuse_unless_shared(name, f"the {mount['type']} mount {source}", source)
+        for section in ("secrets", "configs"):  # their files are read-only bind mounts
+            for used in service.get(section) or ():
+                path = self._resolve(self.model[section][used["source"]].get("file", os.devnull))
+                if (kind := _name_special_file(path)) and not _is_in_any(path, _DEVICES_WITHOUT_DATA):
+                    self._refuse_unless_shared(name, f"the {kind} {path}", path)
+        for key, value in _list_ways_out(service):
+            self._refuse_unless_shared(name, f"`{key}: {value}`", f"{name}.{key}")
+        if service.get("privileged"):
+            self.notes.append(f"{name} is privileged: its mounts are isolated, but not the host's devices")
+
+
+def get_bound_directory(options: Mapping[str, str]) -> str | None:
+    """Return the directory to which these options of the `local` driver bind a volume, if any."""
+    return options.get("device") if {"bind", "rbind"} & {*options.get("o", "").split(",")} else None
+
+
+def _list_ways_out(service: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the keys, with their values, through which a service reaches the host or other containers."""
+    for key in ("network_mode", "pid", "ipc"):
+        mode = service.get(key) or "none"
+        if mode not in ("none", "private", "shareable") and not mode.startswith("service:"):
+            yield key, mode
+    if "host-gateway" in str(service.get("extra_hosts")):  # a list or a mapping, depending on the version
+        yield "extra_hosts", "host-gateway"
+    if service.get("use_api_socket"):
+        yield "use_api_socket", "true"
+    if provider := service.get("provider"):
+        yield "provider", provider["type"]
+
+
+def _bind_mount_to(mount: dict[str, Any], source: Path) -> None:
+    mount.update(type="bind", source=str(source).replace("$", "$$"))
+    if "driver_opts" in mount:
+        mount["driver_opts"]["device"] = mount["source"]
+    mount.pop("volume", None)
+    mount.get("bind", {}).pop("propagation", None)  # the engine chooses it for paths in its own directory
+
+
+def _get_subpath(mount: Mapping[str, Any]) -> str:
+    return str(mount.get("volume", {}).get("subpath", "."))
+
+
+def _is_in_any(path: Path, directories: Iterable[Path]) -> bool:
+    return any(map(path.is_relative_to, directories))
+
+
+def _can_change(mount: Mapping[str, Any], source: Path) -> bool:
+    return not mount.get("read_only") or "selinux" in mount.get("bind", {}) or not os.path.exists(source)
+
+
+def _name_special_file(path: Path) -> str | None:
+    """Return what the path is if a copy cannot replace it, and otherwise None."""
+    if path in _SYSTEM_DIRECTORIES:
+        return "system directory"
+    kinds = {stat.S_IFSOCK: "socket", stat.S_IFIFO: "pipe", stat.S_IFBLK: "device", stat.S_IFCHR: "device"}
+    try:
+        return kinds.get(stat.S_IFMT(path.stat().st_mode))
+    except OSError:
+        return None  # the copier checks it again, with the engine's view and rights
+
+
+def _has_socket(directory: Path) -> bool:
+    """Return whether there is a socket or a pipe near the top of the directory."""
+    return any(
+        not (entry.is_symlink() or entry.is_file() or entry.is_dir())
+        for entry in islice(_walk_breadth_first(directory), _SEARCHED_FILES_MAX)
+    )
+
+
+def _walk_breadth_first(directory: Path) -> Iterator[os.DirEntry[str]]:
+    pending = deque([str(directory)])
+    while pending:
+        with suppress(OSError):
+            for entry in list(os.scandir(pending.popleft())):
+                yield entry
+                if entry.is_dir(follow_symlinks=False):
+                    pending.append(entry.path)
