@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable
+from decimal import Decimal
+from itertools import pairwise
 from typing import Any
 
 from splitbrain.harness.history import FAIL, OK, History, Op, edn
@@ -88,8 +90,28 @@ def _describe_type(value: Any) -> str:
 def format_event_time(history: History, event: int) -> str:
     """Format an event's time in seconds since the run began, or its index if the history has no times."""
     if len(history) and history.time[-1] > 0:
-        return f"{history.time[event] / 1e9:.3f} s"
+        return (
+            f"{Decimal(int(history.time[event])).scaleb(-9):.{digits}f} s"
+            if (digits := _count_time_digits(history)) > 3
+            else f"{history.time[event] / 1e9:.3f} s"
+        )
     return f"event {event}"
+
+
+def _count_time_digits(history: History) -> int:
+    """Return the number of decimals that tell most events of an imported history apart."""
+    times = [] if history.lines is None else history.time[:101].tolist()
+    gaps = sorted(after - before for before, after in pairwise(times) if after > before)
+    return _count_digits(gaps[(len(gaps) - 1) // 2] / 1e9) if gaps else 3
+
+
+def _count_digits(seconds: float) -> int:
+    return 9 if 0 < seconds < 1e-6 else 6 if 0 < seconds < 1e-3 else 3
+
+
+def format_gap(seconds: float) -> str:
+    """Format the time between two events, with enough decimals that it is not rounded to zero."""
+    return f"{seconds:.{_count_digits(seconds)}f} s"
 
 
 def format_process(history: History, row: int) -> str:

@@ -95,6 +95,7 @@ class ZoneExplainer:
         named = sorted({*rows, *self.failed, *self.columns.row[ordering].tolist()})
         details = {
             "kind": kind,
+            "function": self.history.fs[self.history.operations.f[offending_row]],
             "operations": [describe.describe_operation(self.history, row) for row in named],
             **build_register_diagram(
                 self.history,
@@ -397,7 +398,7 @@ class ZoneExplainer:
             self.history.time[columns.start[old_last_starter]]
             - self.history.time[columns.finish[new_first_finisher]]
         ) / 1e9
-        since = f"{gap:.3f} s before that began, " if gap > 0 else "before that began, "
+        since = f"{describe.format_gap(gap)} before that began, " if gap > 0 else "before that began, "
         summary = (
             f"{self._describe_operation(old_last_starter)}, "
             f"but {since}{self._describe_operation(new_first_finisher)}{note}. "

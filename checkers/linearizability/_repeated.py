@@ -62,7 +62,9 @@ def build_stale_read_evidence(
     operations, time = history.operations, history.time
     gap = (time[operations.invoke[read]] - time[operations.complete[replaced]]) / 1e9
     shown = describe.format_value_shortened(history.results(operations.take(np.array([read])))[0])
-    summary = f"{describe.describe_operation(history, read)}, but {gap:.3f} s before that began, "
+    summary = (
+        f"{describe.describe_operation(history, read)}, but {describe.format_gap(gap)} before that began, "
+    )
     summary += f"{describe.describe_operation(history, replaced)}. "
     named = [replaced, read]
     if stale_read.writer >= 0:
@@ -83,6 +85,7 @@ def build_stale_read_evidence(
         key=name,
         details={
             "kind": KIND,
+            "function": history.fs[operations.f[read]],
             "operations": [describe.describe_operation(history, row) for row in named],
             **build_register_diagram(
                 history,

@@ -33,8 +33,11 @@ class AlwaysUnknownChecker:
 
     name = "linearizable"
 
+    def __init__(self, reason: str = "this may be no register") -> None:
+        self._reason = reason
+
     def check(self, history: History) -> Verdict:
-        return Verdict(checker=self.name, valid="unknown", summary="Not judged: this may be no register.")
+        return Verdict(checker=self.name, valid="unknown", summary=f"Not judged: {self._reason}.")
 
 
 def suggest_model_option(history: History, model: str, models: Mapping[str, Collection[str]]) -> str | None:

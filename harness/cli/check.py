@@ -130,6 +130,7 @@ def _run_check(options: argparse.Namespace) -> int:
     from splitbrain.harness.run.checking import pick_most_severe_outcome
     from splitbrain.harness.run.compilation_progress import show_compilation_progress
     from splitbrain.harness.store import EXIT_CODES
+    from splitbrain.harness.store.coverage import format_coverage_lines
     from splitbrain.harness.store.errors import format_error_without_store_hint
 
     if options.model is not None or options.initial is not None:
@@ -169,7 +170,7 @@ def _run_check(options: argparse.Namespace) -> int:
                 machine_output.add_results(options.document, history, results)
             headline, *details = _format_summary_lines(results)
             _print_line(f"{history}: {results.outcome}: {headline}")
-            for line in details:
+            for line in (*details, *format_coverage_lines(results)):
                 _print_line(f"  {line}")
             if advice is not None:
                 sys.stdout.flush()
@@ -287,6 +288,14 @@ def _list_supported_operations(model: str) -> Collection[str]:
     return () if model.partition(":")[0] in NAMES else build_model_by_name(model).functions
 
 
+def _lacks_values(history: History) -> bool:
+    """Return whether the history has writes, but no client's event has a value."""
+    if {"write", "put", "append", "enqueue", "push", "insert"}.isdisjoint(history.fs):
+        return False
+    events = (history.ops[at] for at in range(len(history)))
+    return all(op.value in (None, "") for op in events if isinstance(op.process, int))
+
+
 def _choose_default_model(history: History) -> str:
     """Return the name of the model to use when `--model` is not given.
 
@@ -334,7 +343,9 @@ def _check_run_or_history(
     is_own_run = (path / "test.json").exists() and (path / "history.jsonl").exists()
     uses_model = options.model is not None or options.initial is not None or not is_own_run
     functions = _list_supported_operations(options.model or _DEFAULT_MODEL) if uses_model else ()
-    history = formats.read_with_options(path, arguments.build_read_options(options, functions), keep=True)
+    is_built_in = uses_model and not _is_custom_model(options.model or _DEFAULT_MODEL)
+    reading = arguments.build_read_options(options, functions, is_model_built_in=is_built_in)
+    history = formats.read_with_options(path, reading, keep=True)
     for warning in history.warnings:
         _print_to_stderr(warning)
     if uses_model:
@@ -342,6 +353,12 @@ def _check_run_or_history(
         results = check_history_and_decide_outcome(
             history, [_build_checker(options, default, is_own_run=is_own_run)], []
         )
+        if results.outcome == "valid" and is_built_in and _lacks_values(history):
+            from splitbrain.harness.cli._advice import AlwaysUnknownChecker
+
+            checker = AlwaysUnknownChecker("no operation has a value, so nothing was compared")
+            advice = "record what was written and read, or name its field with --field=value=NAME"
+            return check_history_and_decide_outcome(history, [checker], []), advice
         if results.outcome == "invalid" and options.model is None and not is_own_run:
             from splitbrain.harness.cli._advice import (
                 AlwaysUnknownChecker,

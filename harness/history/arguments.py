@@ -42,12 +42,21 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=_parse_type_option,
         dest="type_names",
         metavar="TYPE=NAME",
-        help=f"the file calls a type NAME, as in --type=ok=done. Types: {', '.join(TYPE_CODES)}",
+        help=f"the file calls a type or a result NAME, as in --type=ok=done. Types: {', '.join(TYPE_CODES)}",
+    )
+    add(
+        "--missing",
+        action="append",
+        default=[],
+        metavar="WORD",
+        help="the file's word for a missing key or an empty queue, as in --missing=-1",
     )
     add("--limit", action="append", default=[], metavar="NAME=VALUE", help=limits.OPTION_HELP)
 
 
-def build_read_options(arguments: argparse.Namespace, model_functions: Collection[str] = ()) -> ReadOptions:
+def build_read_options(
+    arguments: argparse.Namespace, model_functions: Collection[str] = (), *, is_model_built_in: bool = True
+) -> ReadOptions:
     """Build `ReadOptions` from the parsed command-line arguments."""
     fields: dict[str, list[str]] = {}
     for role, name in arguments.field:
@@ -59,6 +68,9 @@ def build_read_options(arguments: argparse.Namespace, model_functions: Collectio
         functions={theirs: ours for ours, theirs in arguments.function},
         types={theirs: ours for ours, theirs in arguments.type_names},
         model_functions=model_functions,
+        missing=getattr(arguments, "missing", ()),
+        is_model_built_in=is_model_built_in,
+        initial=str(getattr(arguments, "initial", None) or ""),
     )
 
 

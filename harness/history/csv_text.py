@@ -6,6 +6,7 @@ import csv
 import io
 import math
 import re
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ import msgspec
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, edn_text, json_text, python_text
+from splitbrain.harness.history.long_fractions import parse_fraction
 from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import is_history_header
 
@@ -21,7 +23,7 @@ SEPARATORS = ",;\t|"
 
 _CONSTANTS = {"": None, "null": None, "nil": None, "none": None, "true": True, "false": False}
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
-_RULE = re.compile(r"[-:=+ ]*")
+_RULE = re.compile(r"[-:=+ ]*|```")
 
 
 def detect_separator(line: str, options: ReadOptions) -> str | None:
@@ -46,8 +48,11 @@ def parse(path: Path, text: str, separator: str) -> ParsedRecords:
         # A comment is recognised only between rows: a quoted cell may span lines.
         for one in io.StringIO(text, newline=None):
             is_comment = header and rows.line_num == line and one.lstrip().startswith(("#", "//"))
-            yield "\n" if is_comment and one.count(separator) < len(header) - 1 else one
+            if is_comment and one.count(separator) >= len(header) - 1:
+                marked.add(line + 1)
+            yield "\n" if is_comment and line + 1 not in marked else one
 
+    marked: set[int] = set()  # the lines that start like a comment, but have all cells
     header: list[str] = []
     names: list[str] = []
     rows = csv.reader(iter_lines_without_comments(), delimiter=separator, skipinitialspace=True, strict=True)
@@ -61,37 +66,56 @@ def parse(path: Path, text: str, separator: str) -> ParsedRecords:
                 header, names = row, _parse_column_names(path, start, row)
                 continue
             if len(row) != len(names):
-                row = _pad_or_trim_row(path, start, row, len(names), is_unfinished=line > line_feeds)
+                row = _trim_row(path, start, row, header, is_unfinished=line > line_feeds)
             records.lines.append(start)
-            records.maps.append(dict(zip(names, row, strict=True)))
+            records.maps.append(dict(zip(names, row, strict=False)))
     except csv.Error as error:
         raise BrokenHistory(path, line + 1, f"not CSV: {error}") from error
     finally:
         csv.field_size_limit(field_size_limit)
+    if 0 < len(marked := marked.intersection(records.lines)) < len(records.lines):
+        why = "this row may be commented out: delete it, or put its first cell in quotes"
+        raise BrokenHistory(path, min(marked), why)
+    if records.maps:
+        if line > line_feeds and records.lines[-1] == line and not text.endswith(('"', "\r", "|")):
+            _warn_of_unfinished_cell(records)
+        named = (name for name, cell in zip(names, header, strict=True) if cell.strip())
+        records.maps[0] = dict.fromkeys(named, "") | records.maps[0]
     return records
+
+
+def _warn_of_unfinished_cell(records: ParsedRecords) -> None:
+    """Warn if the last cell of a file without a final line feed is the beginning of another cell."""
+    *_, last = records.maps[-1].values()
+    if any(cell.startswith(last) and cell != last for row in records.maps for cell in row.values()):
+        records.notes.append(
+            f"{records.path}:{records.lines[-1]}: the last line has no line end, so its last cell "
+            f"{format_truncated_repr(last)} may be unfinished; if so, delete the line"
+        )
 
 
 def _parse_column_names(path: Path, line: int, header: list[str]) -> list[str]:
     names = [cell.strip(" '#") or f"column {number}" for number, cell in enumerate(header, 1)]
     if len(set(names)) < len(names):
-        twice = next(name for name in names if names.count(name) > 1)
+        twice = next(name for name, count in Counter(names).items() if count > 1)
         raise BrokenHistory(path, line, f"two columns are named {format_truncated_repr(twice)}: rename one")
     return names
 
 
-def _pad_or_trim_row(path: Path, line: int, row: list[str], width: int, is_unfinished: bool) -> list[str]:
-    """Pad the row with empty cells, or trim empty cells from its end, so that it has `width` cells.
+def _trim_row(path: Path, line: int, row: list[str], header: list[str], is_unfinished: bool) -> list[str]:
+    """Remove the empty cells that a row has beyond the header.
 
     Editors and spreadsheets often add or drop such cells. Raises BrokenHistory if an extra cell has content,
     or if the file ends in the middle of the row.
     """
+    width = len(header)
     if "".join(row[width:]).strip():
         why = f"{len(row)} cells under {width} columns: quote a value that contains the separator"
         raise BrokenHistory(path, line, why)
-    if len(row) < width and is_unfinished:
+    if is_unfinished and any(header[len(row) :]):
         why = f"{len(row)} cells under {width} columns: the last line is cut short; complete or delete it"
         raise BrokenHistory(path, line, why)
-    return (row + [""] * width)[:width]
+    return row[:width]
 
 
 def parse_cell(cell: str, error_location: str) -> Any:
@@ -108,7 +132,8 @@ def parse_cell(cell: str, error_location: str) -> Any:
         limits.NUMBER.check(len(text), error_location)
         if not number[1] and not number[2]:
             return int(text)
-        return float(text) if math.isfinite(float(text)) else text  # "12e45678" is a hexadecimal identifier
+        # "12e45678" is a hexadecimal identifier.
+        return parse_fraction(text) if math.isfinite(float(text)) else text
     if not text.startswith(("[", "(", "{", "#{", '"', *python_text.STARTS)):
         return text
     return _parse_collection(text, error_location)
@@ -122,7 +147,7 @@ def _parse_collection(text: str, error_location: str) -> Any:
         raise limits.LimitExceeded(error_location, error.limit) from None
     for candidate in (data, python_text.to_json(text)):
         try:
-            return msgspec.json.decode(candidate)
+            return json_text.DECODER.decode(candidate)
         except (msgspec.MsgspecError, RecursionError):
             pass
     try:

@@ -23,6 +23,8 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Literal
 
+from splitbrain.harness.history.long_fractions import parse_fraction
+
 
 class EdnError(ValueError):
     """The text is not EDN. `line` counts from 1. `at_end` is true if the text ends inside an element."""
@@ -310,7 +312,7 @@ def _parse_atom(kind: str, word: str) -> Any:
     if _INTEGER.fullmatch(word):
         return int(word.rstrip("N"))
     if _FLOAT.fullmatch(word):
-        return float(word.rstrip("M"))
+        return parse_fraction(word.rstrip("M"))
     if _HEXADECIMAL.fullmatch(word):
         return int(word, 16)
     ratio = _RATIO.fullmatch(word)

@@ -16,6 +16,7 @@ Rules
 7. A process that continues after an `info` gets a new number.
 8. A cas or an acquire that ends `ok` with `false` has failed. For a write, `false` may mean "refused" or "no
    previous value", so it becomes `info`.
+9. For a register, a deletion is a write of nothing. `harness.history.results` interprets other results.
 
 `History.warnings` reports each assumption.
 """
@@ -27,10 +28,12 @@ from difflib import get_close_matches
 from itertools import compress
 from typing import Any
 
+import msgspec
 import numpy as np
 
 from splitbrain.harness.history import NEMESIS, History, Op, edn, operations
 from splitbrain.harness.history.chronology import check_event_index_order, sort_events_by_time
+from splitbrain.harness.history.long_fractions import round_long_fractions
 from splitbrain.harness.history.missed_key import refuse_unrecognised_key_field
 from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.records import (
@@ -39,6 +42,7 @@ from splitbrain.harness.history.records import (
     format_field_list,
     format_truncated_repr,
 )
+from splitbrain.harness.history.results import interpret_results
 from splitbrain.harness.history.roles import (
     EVENT,
     FieldRoles,
@@ -47,7 +51,9 @@ from splitbrain.harness.history.roles import (
     normalize_keyword,
     suggest_type_option,
 )
+from splitbrain.harness.history.spellings import keep_spellings_apart
 from splitbrain.harness.history.table import (
+    DELETIONS,
     READS,
     EventTable,
     find_function_synonyms,
@@ -88,13 +94,17 @@ def build_history(records: ParsedRecords, options: ReadOptions) -> History:
     _assign_process_numbers(table)
     _add_missing_invocations(table)
     invocation = _match_completions_to_invocations(table)
-    _fill_in_functions_and_keys(table, invocation, options)
+    _fill_in_functions_and_keys(table, invocation)
+    deletions = _rename_functions(table, options)
     clients = [process != NEMESIS for process in table.process]
     events = compress(zip(table.type, table.f, table.value, strict=True), clients)
     table.warnings += fields.check_unassigned_fields(list(compress(table.source, clients)), events)
     if options.keyed or _has_key_value_pairs(table, clients):
         _split_key_value_pairs(table, invocation)
     refuse_unrecognised_key_field(fields, table)
+    interpret_results(table, invocation, deletions, options)
+    if records.may_have_long_fractions and _has_arithmetic(table):
+        table.value = list(map(round_long_fractions, table.value))
     _reclassify_refused_operations(table, invocation)
     _renumber_crashed_processes(table)
     return History(
@@ -136,6 +146,9 @@ def _build_table(fields: FieldRoles) -> EventTable:
     f = normalize_function_names(fields.read_column("f"), fields.options, records.make_error_at)
     warnings: list[str] = []
     is_text = records.untyped and is_kv_workload(set(f), fields.options)
+    keep_spellings_apart(fields, f, type_)
+    spelled = fields.read_column("type")
+    returns = {one for one in set(spelled) if normalize_keyword(one) == "return"}
     table = EventTable(
         path=records.path,
         line=records.lines,
@@ -150,6 +163,8 @@ def _build_table(fields: FieldRoles) -> EventTable:
         node=read_and_parse_column(fields, "node"),
         version=read_and_parse_column(fields, "version"),
         warnings=warnings,
+        is_stated=[one not in returns for one in spelled],
+        codes=_read_error_codes(fields, type_),
     )
     if is_text:
         table.value = [
@@ -174,6 +189,19 @@ def _build_table(fields: FieldRoles) -> EventTable:
     if fields.has_role("index"):
         check_event_index_order(table, read_and_parse_column(fields, "index"))
     return table
+
+
+def _read_error_codes(fields: FieldRoles, types: list[str]) -> dict[int, tuple[Any, Any]]:
+    """Return the `code` and the `status` by record. A field counts if only failures have it."""
+    found: list[dict[int, Any]] = [{}, {}]
+    for cells, role, kinds in zip(found, ("code", "status"), ((str,), (str, int)), strict=True):
+        for name in fields.find_unassigned_fields(role):
+            given = {at: one for at, one in enumerate(fields.read_raw_column(name)) if one not in (None, "")}
+            if all(types[at] in ("fail", "info") and type(one) in kinds for at, one in given.items()):
+                cells.update(given)
+                fields.unused.remove(name)
+    codes, statuses = found
+    return {at: (codes.get(at), statuses.get(at)) for at in codes | statuses}
 
 
 def _read_event_types(fields: FieldRoles) -> list[str]:
@@ -377,13 +405,11 @@ def _renumber_crashed_processes(table: EventTable) -> None:
 # --- Functions, keys and values ------------------------------------------------------------------------
 
 
-def _fill_in_functions_and_keys(
-    table: EventTable, invocation_positions: list[int], options: ReadOptions
-) -> None:
+def _fill_in_functions_and_keys(table: EventTable, invocation_positions: list[int]) -> None:
     """Fill in each event's missing function or key from the other event of the same operation.
 
-    An operation without any function becomes "txn". Functions are also renamed to the synonyms that the model
-    knows, such as "get" to "read". `invocation_positions` has the position of each completion's invocation.
+    An operation without any function becomes "txn". `invocation_positions` has the position of each
+    completion's invocation.
     """
     for column in (table.f, table.key):
         if 0 < column.count(None) < len(column):
@@ -394,13 +420,33 @@ def _fill_in_functions_and_keys(
                     column[begun] = column[at]
     if None in table.f:
         table.f = [f or "txn" for f in table.f]
+
+
+def _rename_functions(table: EventTable, options: ReadOptions) -> list[int]:
+    """Rename functions to the model's synonyms, such as "get" to "read". Return where deletions are."""
     renamed = find_function_synonyms(set(compress(table.f, map("invoke".__eq__, table.type))), options)
+    names = {f for f in renamed if f.lower() in DELETIONS}
+    deletions = (
+        [at for at, f in enumerate(table.f) if f in names and table.process[at] != NEMESIS] if names else []
+    )
+    for at in deletions:
+        argument = table.value[at] if table.type[at] == "invoke" and table.key[at] is None else None
+        if argument and not isinstance(argument, list):  # it names a key or an element
+            return []
     if renamed:
         table.f = [renamed.get(f, f) for f in table.f]
         table.warn(
             "functions are renamed for the model: "
             f"{format_field_list(f'{a} is {b}' for a, b in renamed.items())}"
         )
+    return deletions
+
+
+def _has_arithmetic(table: EventTable) -> bool:
+    """Return whether values are added or ordered, as in a bank, a counter or a priority queue."""
+    reads = compress(table.value, map("read".__eq__, table.f))
+    is_counter = "add" in table.f and any(isinstance(one, int | float | str) for one in reads)
+    return is_counter or "transfer" in table.f or "delete-min" in table.f
 
 
 def _split_key_value_pair(f: str, value: Any) -> tuple[Any, Any] | None:
@@ -539,15 +585,20 @@ def _normalize_key_or_process_id(value: Any) -> Any:
     return value if value is None or type(value) in (int, str) else edn.dumps(value)
 
 
+def _normalize_keys(keys: list[Any]) -> list[Any]:
+    """Convert keys to integers and strings. Strings get quotes if "1.5" would otherwise equal 1.5."""
+    normal = list(map(_normalize_key_or_process_id, keys))
+    strings = {key for key in keys if isinstance(key, str)}
+    if strings.isdisjoint(new for key, new in zip(keys, normal, strict=True) if not isinstance(key, str)):
+        return normal
+    return [edn.dumps(key) if isinstance(key, str) else new for key, new in zip(keys, normal, strict=True)]
+
+
 def _build_ops(table: EventTable) -> list[Op]:
     def has_only_types(column: list[Any], *types: type) -> bool:
         return set(map(type, column)) <= {*types, type(None)}
 
-    key = (
-        table.key
-        if has_only_types(table.key, int, str)
-        else list(map(_normalize_key_or_process_id, table.key))
-    )
+    key = table.key if has_only_types(table.key, int, str) else _normalize_keys(table.key)
     value = (
         table.value
         if has_only_types(table.value, int, str)
@@ -572,7 +623,12 @@ def _build_ops(table: EventTable) -> list[Op]:
                 )
                 raise table.make_error_at(at, why)
     columns = (table.time, table.type, table.process, table.f, key, value, error, node, version)
-    return list(map(Op, range(len(table)), *columns))
+    ops = list(map(Op, range(len(table)), *columns))
+    for at, source in enumerate(table.source if table.codes else ()):
+        if source in table.codes and table.type[at] != "invoke":
+            code, status = table.codes[source]
+            ops[at] = msgspec.structs.replace(ops[at], code=code, status=status)
+    return ops
 
 
 def _to_optional_string(value: Any) -> str | None:

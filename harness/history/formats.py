@@ -5,8 +5,9 @@ A file passes through these modules:
     files                           finds the file, unpacks it and converts it to UTF-8
     json_text, edn_text, csv_text   parse the text to `records`
     roles, missed_key               decide which field has which role
-    operations                      splits records of whole operations into events
-    events, chronology              interpret and order the events
+    spellings, long_fractions       keep different keys and values apart
+    operations, intervals           split records of whole operations into events
+    events, results, chronology     interpret and order the events
     native                          skips all of that for splitbrain's own format
 """
 
@@ -38,6 +39,7 @@ from splitbrain.harness.history import (
 )
 from splitbrain.harness.history.files import open_decompressed
 from splitbrain.harness.history.json_array import write_json
+from splitbrain.harness.history.long_fractions import may_have_long_fractions
 from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import ROLES
 from splitbrain.harness.history.writers import WRITERS, write_edn
@@ -205,6 +207,7 @@ def _parse_records(path: Path, data: bytes, options: ReadOptions) -> ParsedRecor
     else:
         records = _parse_jepsen_log(path, data, notes)
     records.notes += notes
+    records.may_have_long_fractions = may_have_long_fractions(data)
     return records
 
 
@@ -212,8 +215,9 @@ def _parse_jepsen_log(path: Path, data: bytes, notes: list[str]) -> ParsedRecord
     text = files.decode_text(path, data, notes)
     if edn_text.is_jepsen_log(text):
         return edn_text.parse_jepsen_log(path, text)
+    where = f" within the limit of {_PREAMBLE_LINES} title lines" * (text.count("\n") > _PREAMBLE_LINES)
     raise BrokenHistory(
-        path, 1, f"none of the known formats ({_KNOWN}): {format_truncated_repr(text[:200].strip())}"
+        path, 1, f"none of the known formats ({_KNOWN}){where}: {format_truncated_repr(text[:200].strip())}"
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +14,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, files
+from splitbrain.harness.history.long_fractions import parse_fraction
 from splitbrain.harness.history.records import ParsedRecords, ReadOptions
 from splitbrain.harness.history.roles import find_record_array
 
@@ -25,7 +27,15 @@ _DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"0" * 9)
 _STEP = np.zeros(256, np.int8)
 _STEP[list(b"[{")], _STEP[list(b"]}")] = 1, -1
 _CHUNK_BYTES = 1 << 22
-_decoder = msgspec.json.Decoder()
+
+
+def _parse_finite_fraction(text: str) -> float | str:
+    if (number := parse_fraction(text)) in (math.inf, -math.inf):
+        raise ValueError("Number out of range")
+    return number
+
+
+DECODER = msgspec.json.Decoder(float_hook=_parse_finite_fraction)
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +158,7 @@ def _decode_documents(path: Path, data: bytes) -> tuple[_JsonStructureIndex, lis
     """
     outline = _build_structure_index(path, data)
     try:
-        return outline, _decoder.decode_lines(data)
+        return outline, DECODER.decode_lines(data)
     except RecursionError:  # an unpaired quote hid the brackets from the outline
         raise limits.LimitExceeded(path, limits.NESTING) from None
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:

@@ -95,8 +95,9 @@ code."""
 _NEWLINE, _SPACE, _QUOTE, _BACKSLASH, _COMMA, _COLON, _MINUS, _ZERO, _POINT, _EXPONENT = b'\n "\\,:-0.e'
 _OPEN, _CLOSE, _OPEN_LIST, _CLOSE_LIST, _N = b"{}[]n"
 
-_NAMES = (b"index", b"time", b"type", b"process", b"f", b"key", b"value", b"node", b"version", b"error")
-_INDEX, _TIME, _TYPE, _PROCESS, _F, _KEY, _VALUE, _NODE, _VERSION, _ERROR, _UNKNOWN = range(len(_NAMES) + 1)
+_NAMES = tuple(b"index time type process f key value node version status error code".split())
+_INDEX, _TIME, _TYPE, _PROCESS, _F, _KEY, _VALUE, _NODE, _VERSION, _STATUS = range(10)
+_UNKNOWN = len(_NAMES)
 _NAME_BYTES = np.frombuffer(b"".join(name.ljust(8) for name in _NAMES), np.uint8).reshape(-1, 8).copy()
 _NAME_LENGTHS = np.array([len(name) for name in _NAMES])
 _REQUIRED = 1 << _INDEX | 1 << _TIME | 1 << _TYPE | 1 << _PROCESS | 1 << _F
@@ -156,11 +157,11 @@ def _scan_lines(
                     f[line] = _intern_name(data, value, end, fs)
             elif data[value] == _N:
                 end = _match_literal(data, value, _LITERALS[0], 4)
-            elif field == _KEY:
+            elif field in (_KEY, _STATUS):
                 end = (
                     _find_string_end(data, value) if data[value] == _QUOTE else _find_integer_end(data, value)
                 )
-                if end >= 0:
+                if end >= 0 and field == _KEY:
                     key[line] = _intern_name(data, value, end, keys)
             elif field == _NODE:
                 end = _find_string_end(data, value)

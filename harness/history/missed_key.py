@@ -17,6 +17,7 @@ from splitbrain.harness.history.table import EventTable
 _SAMPLE_EVENTS = 10_000
 _NO_KEY = re.compile(
     r"seq.*|attempts?|retr(?:y|ies).*|term|epoch|.*time.*|(?:host|server|replica|node|endpoint)(?:id|name)?"
+    r"|(?:result|output|response)\..*"
 )
 _OBJECT = re.compile(r"(?:input\.)?(?:.*key|item|entry|row|path|account|resource|record|doc)(?:id|name)?")
 """Such a field may be the key even if each process keeps to one value."""

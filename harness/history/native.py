@@ -7,6 +7,7 @@ any other file this path is only an optimisation. It is taken if the general rea
 from __future__ import annotations
 
 import json
+import re
 from functools import partial
 from pathlib import Path
 
@@ -22,8 +23,10 @@ from splitbrain.harness.history import (
     files,
     json_text,
     stored,
+    words,
 )
 from splitbrain.harness.history.events import AMBIGUOUS_IF_FALSE, TRIES, normalize_transaction
+from splitbrain.harness.history.long_fractions import may_have_long_fractions
 from splitbrain.harness.history.op import InvalidEventLine, decode
 from splitbrain.harness.history.records import ReadOptions
 from splitbrain.harness.history.table import READS, find_function_synonyms, normalize_function_name
@@ -31,6 +34,9 @@ from splitbrain.harness.history.table import READS, find_function_synonyms, norm
 LARGE_BYTES = 4 << 20
 """Smaller files take the general reader less time than it takes to load Numba."""
 _SAMPLE = 200
+_WORD_OR_TAG = re.compile(
+    rb'"value" *: *(?:"([^"]*?[A-Za-z]{3}[^"]*)"|\{ *"(?i:type|kind|status|tag|val|data|content|ok|some|err))'
+)
 
 
 class _NotNativeFormatError(Exception):
@@ -78,7 +84,18 @@ def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
         )
     except (_NotNativeFormatError, InvalidEventLine, BrokenHistory):
         return None
-    return history if _is_already_normalized(history, options) else None
+    is_same = _is_already_normalized(history, options) and not _needs_interpretation(history, data)
+    return history if is_same else None
+
+
+def _needs_interpretation(history: History, data: bytes) -> bool:
+    """Return whether a value may be a long fraction, a tagged result or a word such as "NotFound"."""
+    if not (history.values.kind[history.process >= 0] == OTHER).any():
+        return False
+    texts = (one.decode(errors="replace") for one in set(_WORD_OR_TAG.findall(data)))
+    return may_have_long_fractions(data) or any(
+        not one or words.is_nothing(one) or words.is_failure(one) for one in texts
+    )
 
 
 def _is_already_normalized(history: History, options: ReadOptions) -> bool:

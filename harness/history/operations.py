@@ -17,9 +17,11 @@ import re
 from itertools import pairwise
 from typing import Any
 
-from splitbrain.harness.history import NEMESIS, edn
+from splitbrain.harness.history import NEMESIS, edn, words
+from splitbrain.harness.history.intervals import read_intervals
 from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import (
+    EVENT,
     OPERATION,
     FieldRoles,
     format_ok_with_error_warning,
@@ -27,19 +29,16 @@ from splitbrain.harness.history.roles import (
     normalize_name,
     suggest_type_option,
 )
+from splitbrain.harness.history.spellings import keep_spellings_apart
 from splitbrain.harness.history.table import (
     READS,
     EventTable,
     is_kv_workload,
     normalize_function_names,
-    parse_timestamps,
     read_and_parse_column,
     read_string_column,
 )
 
-_NEVER = 2**63 - 1
-"""The end that Go programs give an operation that did not return."""
-_NO_ERROR = (None, "", "ok", "none", "nil", "null")
 _TRIES = ("cas", "acquire")
 _CODES = {
     ("input.key", "input.value"): {"0": "get", "1": "put", "2": "append"},
@@ -158,11 +157,14 @@ def _extract_etcd_value(value: Any) -> Any:
 def has_operation_records(fields: FieldRoles) -> bool:
     """Return whether the file has one record per operation instead of one per event.
 
-    Such a record has a start time and an end time.
+    Such a record has a start time and an end time, or a time and a duration.
     """
-    for role in ("start", "end"):
-        if not fields.has_role(role) and not fields.find_unassigned_fields(OPERATION[role]):
-            return False
+    start, end, duration = (
+        fields.has_role(role) or bool(fields.find_unassigned_fields(OPERATION[role]))
+        for role in ("start", "end", "duration")
+    )
+    if not ((start and end) or (duration and (start or end or fields.find_unassigned_fields(EVENT["time"])))):
+        return False
     types = {one for one in fields.read_column("type") if isinstance(one, str)}
     return all(fields.parse_event_type(one) != "invoke" for one in types)
 
@@ -175,15 +177,18 @@ def build_event_table(fields: FieldRoles) -> EventTable:
     fields.assign_roles(OPERATION)
     records, count = fields.records, len(fields.records.maps)
     warnings: list[str] = []
-    start, end = _extract_start_and_end_times(fields, warnings)
+    start, end = read_intervals(fields, warnings)
     f = normalize_function_names(fields.read_column("f"), fields.options, records.make_error_at)
     f = _translate_function_codes_to_names(fields, f, warnings)
-    error = [
-        None if normalize_keyword(one) in _NO_ERROR[1:] or not one else one
-        for one in read_and_parse_column(fields, "error")
-    ]
-    outcome = _determine_outcomes(fields, f, end, error, warnings)
-    arguments, results = _extract_arguments_and_results(fields, f)
+    keep_spellings_apart(fields, f)
+    error = [one if _is_error(one) else None for one in read_and_parse_column(fields, "error")]
+    found = _read_flags(fields, "found")
+    for at, one in enumerate(error if fields.options.missing else ()):
+        if f[at] in READS and isinstance(one, str) and one in fields.options.missing:
+            error[at], found[at] = None, False
+    ok = _read_flags(fields, "ok")
+    outcome = _determine_outcomes(fields, f, end, error, ok, warnings)
+    arguments, results, given_results = _extract_arguments_and_results(fields, f, found)
     end = [began if ended is None else ended for began, ended in zip(start, end, strict=True)]
     process = _assign_processes(fields, start, end, warnings)
     table = EventTable(
@@ -201,27 +206,39 @@ def build_event_table(fields: FieldRoles) -> EventTable:
         version=[None] * count + read_and_parse_column(fields, "version"),
         warnings=warnings,
         by_time=True,
+        is_stated=[True] * count if fields.has_role("type") else list(map(bool, ok)),
+        results=given_results,
     )
     order = sorted(range(count), key=lambda at: (start[at], end[at]))
     table.keep_events([event for at in order for event in (at, at + count)])
     return table
 
 
-def _extract_start_and_end_times(fields: FieldRoles, warnings: list[str]) -> tuple[list[Any], list[Any]]:
-    """Return two lists: each operation's start time, and its end time or None, in nanoseconds."""
-    starts, ends = fields.read_column("start"), fields.read_column("end")
-    for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
-        is_zero = end in (0, "0") and start not in (0, "0") and not str(start).startswith("-")
-        if is_zero or end in (_NEVER, str(_NEVER), "0001-01-01T00:00:00Z"):
-            ends[at] = None
-    both = parse_timestamps(fields, "start", starts + ends, warnings)
-    starts, ends = both[: len(starts)], both[len(starts) :]
-    for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
-        if start is None:
-            raise fields.records.make_error_at(at, "the operation has no start time")
-        if end is not None and end < start:
-            raise fields.records.make_error_at(at, "the operation ends before it starts")
-    return starts, ends
+def _is_error(cell: Any) -> bool:
+    return bool(cell) and normalize_keyword(cell) not in (
+        "",
+        "ok",
+        "none",
+        "nil",
+        "<nil>",
+        "null",
+        "0",
+        "false",
+    )
+
+
+def _read_flags(fields: FieldRoles, role: str) -> list[bool | None]:
+    """Return a column of booleans, with None for empty cells. Raises BrokenHistory for any other word."""
+    flags = read_and_parse_column(fields, role)
+    for at, cell in enumerate(flags if fields.has_role(role) else ()):
+        flags[at] = words.parse_flag(cell)
+        if flags[at] is None and cell not in (None, ""):
+            name = fields.format_fields_with_role(role)
+            remedy = f"pass --field=type={name} and --type" if role == "ok" else "replace it"
+            raise fields.records.make_error_at(
+                at, f"{name} is {format_truncated_repr(cell)}, not true or false: {remedy}"
+            )
+    return flags
 
 
 def _translate_function_codes_to_names(fields: FieldRoles, f: list[Any], warnings: list[str]) -> list[Any]:
@@ -245,7 +262,12 @@ def _translate_function_codes_to_names(fields: FieldRoles, f: list[Any], warning
 
 
 def _determine_outcomes(
-    fields: FieldRoles, f: list[Any], end: list[Any], error: list[Any], warnings: list[str]
+    fields: FieldRoles,
+    f: list[Any],
+    end: list[Any],
+    error: list[Any],
+    ok: list[bool | None],
+    warnings: list[str],
 ) -> list[str]:
     """Return the outcome of each operation: "ok", "fail" or "info" (unknown).
 
@@ -253,8 +275,8 @@ def _determine_outcomes(
     without an end time is "info", and a cas with `ok: false` is "fail". Rules 2 and 3 of the module docstring
     have the details.
     """
-    ok, unknown = read_and_parse_column(fields, "ok"), read_and_parse_column(fields, "unknown")
-    reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
+    unknown = _read_flags(fields, "unknown")
+    confirmed = reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
     if not any(name.startswith("output.") for name in fields.list_fields_with_role("ok")):
         reports_ok = set(f)
     outcomes = []
@@ -273,7 +295,9 @@ def _determine_outcomes(
             inferred += 1
         elif is_refused and f[at] in _TRIES:
             outcomes.append("fail")
-        elif (is_refused and f[at] in reports_ok) or (stated is None and fields.has_role("type")):
+        elif (is_refused and f[at] in reports_ok) or (
+            stated is None and (fields.has_role("type") or (ok[at] is None and f[at] in confirmed))
+        ):
             outcomes.append("info")
             inferred += 1
         else:
@@ -289,14 +313,16 @@ def _determine_outcomes(
     return outcomes
 
 
-def _extract_arguments_and_results(fields: FieldRoles, f: list[Any]) -> tuple[list[Any], list[Any]]:
-    """Return two lists with one item per operation: the operations' arguments, and their results."""
+def _extract_arguments_and_results(
+    fields: FieldRoles, f: list[Any], found: list[bool | None]
+) -> tuple[list[Any], list[Any], list[Any]]:
+    """Return the values of the invocations, those of the completions, and the file's own results."""
     kv = is_kv_workload(set(f), fields.options)
     arguments, results, olds, news = (
         (read_string_column if kv else read_and_parse_column)(fields, role)
         for role in ("value", "result", "old", "new")
     )
-    found = read_and_parse_column(fields, "found")
+    given_results = results.copy()
     # A single field holds both the argument of a write and the result of a read.
     is_shared = not any(name.startswith(("input", "arg")) for name in fields.list_fields_with_role("value"))
     for at, function in enumerate(f):
@@ -315,7 +341,7 @@ def _extract_arguments_and_results(fields: FieldRoles, f: list[Any]) -> tuple[li
             results[at] = arguments[at] = "" if kv and arguments[at] is None else arguments[at]
         elif results[at] is None and (is_shared or not fields.has_role("result") or function == "append"):
             results[at] = arguments[at]
-    return arguments, results
+    return arguments, results, given_results
 
 
 def _assign_processes(fields: FieldRoles, start: list[int], end: list[int], warnings: list[str]) -> list[Any]:

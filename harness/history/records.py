@@ -27,11 +27,17 @@ class ReadOptions:
     """For a type's name in the file, splitbrain's name: {"done": "ok"}."""
     model_functions: Collection[str] = ()
     """The functions of the model that will check the history, if known. Their spelling is kept."""
+    missing: Collection[str] = ()
+    """The results that mean "no value", such as "NotFound"."""
+    is_model_built_in: bool = False
+    """Whether results such as "TIMEOUT" may be interpreted. A custom model may have its own use for them."""
+    initial: str = ""
+    """The text of `--initial`. A word in it is a value."""
 
     @property
     def has_field_or_value_overrides(self) -> bool:
         """Whether any option is set that changes how the file's fields or values are interpreted."""
-        return bool(self.keyed or self.fields or self.ignored or self.functions or self.types)
+        return bool(self.keyed or self.fields or self.ignored or self.functions or self.types or self.missing)
 
 
 @dataclass(slots=True)
@@ -48,7 +54,8 @@ class ParsedRecords:
     notes: list[str] = field(default_factory=list)
     """Warnings about text that is not part of any map."""
     untyped: bool = False
-    """All values are the text of CSV cells."""
+    """All values are the text of CSV cells. A map may leave out empty ones."""
+    may_have_long_fractions: bool = False
 
     def make_error_at(self, position: int, reason: str) -> BrokenHistory:
         """Return a `BrokenHistory` error that points to the line of record number `position`."""

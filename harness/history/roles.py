@@ -14,10 +14,11 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.history import BrokenHistory
+from splitbrain.harness.history import BrokenHistory, words
 from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_field_list
 
 TYPES = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
@@ -45,6 +46,7 @@ EVENT = _COMMON | {
 OPERATION = _COMMON | {
     "start": rf"(?:call|start|started|begin|invoke|invoked|invocation){_MOMENT}",
     "end": rf"(?:return|returned|end|ended|finish|finished|complete|completed|completion){_MOMENT}",
+    "duration": rf"(?:duration|dur|latency|elapsed|took|rtt|responsetime){_MOMENT}",
     "f": r"(?:input\.)?(?:op|operation|optype|function|func|fn|type|kind|method)|input\.f",
     "key": r"input\.key",
     "value": r"input|input\.(?:value|val|arg|arg1)|arg|argument",
@@ -73,6 +75,8 @@ _SIMILAR_NAMES = {
     "time": re.compile(r"t|at|when|date|clock|nanos|millis|.*time(?!out|dout).*"),
     "outcome": re.compile(r"(?:output\.)?(?:ok|success|succeeded|applied|swapped|committed|result)"),
 }
+_ERROR_NAMES = r"(?:\w+\.)?(?:(?:is|has)?err(?:or)?(?:s|no|code|msg|message|type)?|exception|failed|timedout)"
+_CODE_NAMES = r"(?:\w+\.)?(?:(?:http|status|response|result|return|exit)?code|(?:http)?status|rc)"
 _WITHOUT_VALUE = frozenset({"acquire", "release", "lock", "unlock"})
 _MARKS_A_RECORD = re.compile(r"type|f|process|value|input|clientid|op")
 
@@ -206,6 +210,8 @@ class FieldRoles:
         self.options = options
         self.types = TYPES | {normalize_keyword(theirs) or "": ours for theirs, ours in options.types.items()}
         """`TYPES`, with the words of `--type`."""
+        self.verbatim: dict[str, set[str]] = {}
+        """For a role, the CSV cells that are not parsed."""
         self._sources: dict[str, list[Any]] = {}
         self._customary: dict[str, str] = {}
         ignored = set(map(normalize_name, options.ignored))
@@ -218,7 +224,9 @@ class FieldRoles:
                 self._assign_role(role, [one for one in names if self._normal[one] == normalize_name(name)])
                 if normalize_name(name) not in self._normal.values():
                     why = f"--field={role}={name}: there is no such field, only {format_field_list(names)}"
-                    raise records.make_error_at(0, why)
+                    if role not in ("error", "unknown") or records.untyped:
+                        raise records.make_error_at(0, why)
+                    records.notes.append(f"{records.path}: {why}")  # no error may have occurred
         self._assign_event_type_role()
 
     def _assign_role(self, role: str, names: Sequence[Any]) -> None:
@@ -260,7 +268,8 @@ class FieldRoles:
                 self._assign_role("type", self.find_unassigned_fields(re.escape(self._normal[name])))
                 self._record_field_aliases("type")
                 return
-        if self.options.types:
+        has_results = self.has_role("result") or self.find_unassigned_fields(f"result|{OPERATION['result']}")
+        if self.options.types and not has_results:
             raise self.records.make_error_at(
                 0, "--type: no field is known to hold the type: pass --field=type=NAME"
             )
@@ -287,7 +296,8 @@ class FieldRoles:
             if not self.has_role(role) or role == "value":
                 self._assign_role(role, self.find_unassigned_fields(role))
         for role, pattern in roles.items():
-            if not self.has_role(role):
+            is_needless = role == "duration" and self.has_role("start") and self.has_role("end")
+            if not self.has_role(role) and not is_needless:
                 names = self.find_unassigned_fields(pattern)
                 if role == "f" and len(names) > 1:
                     names = [name for name in names if self._normal[name] not in ("type", "kind")] or names
@@ -306,20 +316,24 @@ class FieldRoles:
         """Return the normalized names of the file's fields that have this role."""
         return [self._normal[name] for name in self._sources.get(role, ())]
 
+    def format_fields_with_role(self, role: str) -> str:
+        return format_field_list(self._sources.get(role, ()))
+
     def detect_time_unit_ns(self, role: str) -> int | None:
         """Return the unit of a time field in nanoseconds, going by its name: 1,000,000 for `time_ms`.
 
         Return None if the name states no unit.
         """
         for name in self.list_fields_with_role(role)[:1]:
-            match = re.fullmatch((EVENT | OPERATION)[role], name)
+            match = re.fullmatch((EVENT | OPERATION)[role], name) or re.fullmatch(EVENT["time"], name)
             if match and match["unit"]:
                 return _NANOSECONDS.get(match["unit"][:3]) or _NANOSECONDS[match["unit"][0]]
         return None
 
     def read_raw_column(self, name: Any) -> list[Any]:
         """Return each record's value for the field `name`, with None for records that lack it."""
-        return [record.get(name) for record in self.records.maps]
+        absent = "" if self.records.untyped else None
+        return [record.get(name, absent) for record in self.records.maps]
 
     def read_column(self, role: str) -> list[Any]:
         """Return each record's value for a role such as "process", whatever the file calls that field.
@@ -369,12 +383,13 @@ class FieldRoles:
             self.unused = [name for name in self.unused if name in present]
         if not self.unused:
             return warnings
-        for role in ("key", "time"):
-            if not self.has_role(role) and not self.has_role("start" if role == "time" else role):
+        for role, equivalents in (("key", ["key"]), ("time", ["time", "start", "end"])):
+            if not any(map(self.has_role, equivalents)):
                 for name in self.find_unassigned_fields(_SIMILAR_NAMES[role]):
                     raise self.build_ambiguous_field_error(present[name], name, role)
         for name in () if self.has_role("type") else self.find_unassigned_fields("status|outcome|state"):
-            if len({str(maps[at].get(name)) for at in source}) > 1:
+            seen = {str(maps[at].get(name)) for at in source}
+            if len(seen) > 1 or not all(one == "0" or words.is_success(one) for one in seen):
                 raise self.build_ambiguous_field_error(present[name], name, "type")
         succeeded: dict[str, list[int]] = {}
         valued: dict[str, list[int]] = {}
@@ -386,14 +401,35 @@ class FieldRoles:
         for name in self.find_unassigned_fields(_SIMILAR_NAMES["outcome"]):
             for f, rows in succeeded.items():
                 for at in rows if f in valued and f not in ("read", "get") else ():
-                    if maps[at].get(name) is False or normalize_keyword(maps[at].get(name)) == "false":
+                    cell = maps[at].get(name)
+                    if cell is False or normalize_keyword(cell) in ("false", "no") or words.is_failure(cell):
                         raise self.build_ambiguous_field_error(
                             at, name, "ok" if self.has_role("start") else "value"
                         )
+        self._check_for_unrecognised_error_field([at for rows in succeeded.values() for at in rows])
         self._check_for_unrecognised_value_field(
             {f: rows for f, rows in succeeded.items() if f not in valued}, valued
         )
         return warnings + describe_ignored_fields(path, self.unused)
+
+    def _check_for_unrecognised_error_field(self, succeeded: Sequence[int]) -> None:
+        """Raise BrokenHistory if a record counts as ok only because a field with its error is not read."""
+        types = self.read_column("type")
+        rows = [at for at in succeeded if types[at] is None or normalize_keyword(types[at]) == "return"]
+        suspects = set(self.unused) - set(
+            self.find_unassigned_fields("(?:input|node|host|server|region|zone).*")
+        )
+        errors = set(self.find_unassigned_fields(_ERROR_NAMES))
+        codes = set(self.find_unassigned_fields(_CODE_NAMES))
+        is_failure = lru_cache(1024)(words.is_failure)
+        for at in rows:
+            for name, cell in self.records.maps[at].items():
+                if name in codes and words.has_error(cell) and not words.is_success(cell):
+                    raise self.build_ambiguous_field_error(at, name, "type")
+                if (name in errors and words.has_error(cell)) or (
+                    name in suspects and isinstance(cell, str) and is_failure(cell)
+                ):
+                    raise self.build_ambiguous_field_error(at, name, "error")
 
     def _check_for_unrecognised_value_field(
         self, rows_without_values: Mapping[str, list[int]], rows_with_values: Mapping[str, list[int]]
@@ -415,7 +451,10 @@ class FieldRoles:
         value_like = set(self.find_unassigned_fields(_SIMILAR_NAMES["value"]))
         for f, rows in rows_without_values.items():
             role = "result" if self.has_role("start") and f not in ("write", "put", "cas") else "value"
-            is_stated = any(name in self.records.maps[rows[0]] for name in self._sources.get(role, ()))
+            is_stated = any(
+                self.records.untyped or name in self.records.maps[rows[0]]
+                for name in self._sources.get(role, ())
+            )
             found = self._find_first_record_with_each_field(rows, unused)
             for name in sorted(found, key=lambda name: name not in value_like):
                 if name in value_like or not (is_stated or name in general):

@@ -30,6 +30,9 @@ _BUILT_IN_FUNCTIONS = _KV | {
 }
 _SYNONYMS = {"get": "read", "put": "write", "set": "write", "r": "read", "w": "write"}
 _SYNONYMS |= {"compareandset": "cas", "compareandswap": "cas"}
+DELETIONS = frozenset({"delete", "del", "remove"})
+"""For a register, these are writes of nothing."""
+_SYNONYMS |= dict.fromkeys(DELETIONS, "write")
 READS = frozenset({"read", "get"})
 
 _COLUMNS = ("line", "source", "type", "process", "f", "key", "value", "time", "error", "node", "version")
@@ -57,6 +60,12 @@ class EventTable:
     warnings: list[str] = field(default_factory=list)
     by_time: bool = False
     """Whether only the timestamps order the events. See `History.by_time`."""
+    is_stated: Sequence[bool] = ()
+    """For each record, whether it states its outcome. One that only says "return" does not."""
+    results: Sequence[Any] | None = None
+    """For each record of a whole operation, its result as the file has it."""
+    codes: dict[int, tuple[Any, Any]] = field(default_factory=dict)
+    """The code and the status of the error, for each record that has one."""
 
     def __len__(self) -> int:
         return len(self.line)
@@ -86,7 +95,10 @@ def read_and_parse_column(fields: FieldRoles, role: str) -> list[Any]:
             None if normalize_keyword(cell) in ("", "null", "nil", "none") else cell.strip()
             for cell in column
         ]
-    known: dict[str, Any] = {}
+    verbatim = fields.verbatim.get(role)
+    known: dict[str, Any] = (
+        {cell: cell.strip() for cell in column if cell.strip() in verbatim} if verbatim else {}
+    )
     for at, cell in enumerate(column):
         if cell not in known:
             try:
@@ -174,4 +186,6 @@ def find_function_synonyms(functions: Collection[str], options: ReadOptions) -> 
     model = options.model_functions
     unknown = sorted(f for f in functions if f not in model)
     renamed = {f: _SYNONYMS.get(f.lower().replace("-", "").replace("_", ""), "") for f in unknown}
+    if not options.is_model_built_in and not DELETIONS.isdisjoint(map(str.lower, unknown)):
+        return {}
     return renamed if all(name in model for name in renamed.values()) else {}

@@ -24,6 +24,9 @@ from typing import Any
 from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.history.records import format_truncated_repr
 
+ROUNDED_BY_SPREADSHEET = re.compile(r"[1-9](?:[.,][0-9]{1,5})?[eE]\+(?:0[89]|[12][0-9])")
+"""How a spreadsheet saves a long number, such as 1.72899E+12."""
+
 _INT64_MAX = 2**63 - 1
 _HALF_DAY_NS = 12 * 3600 * 10**9
 _NUMBER = re.compile(r"[+-]?(?:[0-9]{1,40}(?:\.[0-9]{0,40})?|\.[0-9]{1,40})(?:[eE][+-]?[0-9]{1,2})?")
@@ -41,6 +44,10 @@ _DATE = re.compile(
 )
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _UNITS = {10**9: "seconds", 10**6: "milliseconds", 10**3: "microseconds", 1: "nanoseconds"}
+
+
+def get_unit_name(unit_ns: int) -> str:
+    return _UNITS[unit_ns]
 
 
 def to_nanoseconds(

@@ -45,5 +45,11 @@ def _to_jepsen_event(op: Op) -> dict[str, Any]:
         "time": op.time,
         "index": op.index,
     }
-    optional = {"error": op.error, "node": op.node, "version": op.version}
+    optional = {
+        "error": op.error,
+        "node": op.node,
+        "version": op.version,
+        "code": op.code,
+        "status": op.status,
+    }
     return event | {name: field for name, field in optional.items() if field is not None}

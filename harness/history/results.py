@@ -1,0 +1,277 @@
+"""Interprets results that are no values, such as "TIMEOUT", "NotFound" or {"type": "err"}.
+
+Rules
+-----
+1. `--type` and `--missing` decide first. Otherwise, a word that a client wrote is a value.
+2. An error in place of a result makes the outcome unknown. A read whose record says `ok` keeps its result.
+3. An update succeeded if its record says `ok`, or if its result is understood: none, a word such as "OK", a
+   written value or a version. Any other result is refused.
+4. A custom model interprets results itself, except those of writes in records of whole operations, which
+   never reach it.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Sequence
+from functools import cache, cached_property, lru_cache
+from http import HTTPStatus
+from typing import Any
+
+from splitbrain.harness.history import edn, words
+from splitbrain.harness.history.records import ReadOptions, format_field_list, format_truncated_repr
+from splitbrain.harness.history.roles import normalize_keyword, normalize_name
+from splitbrain.harness.history.table import READS, EventTable
+
+_OVERWRITES = frozenset({"write", "put", "cas"})
+_UPDATES = _OVERWRITES | {
+    "append",
+    "enqueue",
+    "push",
+    "insert",
+    "add",
+    "remove",
+    "acquire",
+    "release",
+    "transfer",
+}
+_UPDATES |= {"txn", "set", "broadcast"}
+_QUERIES = READS | {"dequeue", "pop", "peek", "delete-min", "drain", "contains", "generate"}
+_TAGS = ("type", "kind", "status", "tag")
+_PAYLOADS = ("value", "val", "data", "content", "ok", "some")
+_ERRORS = ("error", "err")
+_HTTP_STATUSES = frozenset(map(int, HTTPStatus))
+
+
+def interpret_results(
+    table: EventTable, invocations: Sequence[int], deletions: Iterable[int], options: ReadOptions
+) -> None:
+    """Correct the types and values of `ok` completions, in place. Raises BrokenHistory.
+
+    `invocations` has the position of each completion's invocation. The events at `deletions` become writes of
+    nothing.
+    """
+    _Interpreter(table, invocations, set(deletions), options).run()
+
+
+def _spell(value: Any) -> str:
+    """Return a result as the options name it."""
+    return value.removeprefix(":") if isinstance(value, str) else edn.dumps(value)
+
+
+class _Interpreter:
+    def __init__(
+        self, table: EventTable, invocations: Sequence[int], deletions: set[int], options: ReadOptions
+    ) -> None:
+        self._table, self._invocations, self._deletions = table, invocations, deletions
+        self._options = options
+        self._types = {normalize_keyword(theirs): ours for theirs, ours in options.types.items()}
+        self._missing = set(map(_spell, options.missing))
+        self._list_results = cache(self._collect_results)
+        self._is_nothing = lru_cache(1024)(words.is_nothing)
+        self._assumed: dict[str, dict[str, None]] = {}
+
+    def run(self) -> None:
+        table = self._table
+        is_told = bool(self._missing or self._types)
+        for at, begun in enumerate(self._invocations):
+            if begun < 0 or table.type[at] != "ok" or (result := self._get_result(at)) is None:
+                continue
+            if table.f[at] in _QUERIES:
+                if is_told or isinstance(result, str | dict):
+                    self._interpret_query(at, result)
+            elif table.f[at] in _UPDATES and not isinstance(result, list) and result != table.value[begun]:
+                self._interpret_update(at, result)
+        for at in self._deletions:
+            table.value[at] = None
+        if self._missing:
+            self._erase_missing_arguments()
+        for meaning, results in self._assumed.items():
+            table.warn(f"results that {meaning}: {format_field_list(map(repr, results))}")
+
+    def _get_result(self, at: int) -> Any:
+        table = self._table
+        if table.results is None or table.f[at] not in _OVERWRITES:
+            return table.value[at]
+        result = table.results[table.source[at]]
+        return table.value[at] if isinstance(result, list) else result  # it may repeat [key value]
+
+    def _collect_results(self, f: str) -> set[Any]:
+        """Return the distinct numbers that a function returns. Deletions return counts, and are left out."""
+        ended = (at for at, begun in enumerate(self._invocations) if begun >= 0 and self._table.f[at] == f)
+        results = (self._get_result(at) for at in ended if at not in self._deletions)
+        return {one for one in results if isinstance(one, int | float)}
+
+    @cached_property
+    def _written(self) -> set[Any]:
+        """The scalars that clients tried to write, and `dict` if they wrote a map."""
+        table = self._table
+        found: set[Any] = set()
+        for at, begun in enumerate(self._invocations):
+            is_late = (
+                begun >= 0
+                and table.value[begun] is None
+                and table.results is None
+                and table.f[at] in _OVERWRITES
+            )
+            if table.f[at] in _UPDATES and (begun < 0 or is_late) and at not in self._deletions:
+                value = table.value[at]
+                if table.f[at] == "cas" and isinstance(value, list) and value:
+                    value = value[-1]
+                found.add(type(value) if isinstance(value, list | dict) else value)
+        return found
+
+    @cached_property
+    def _has_appends(self) -> bool:
+        return "append" in self._table.f
+
+    @cached_property
+    def _cas_echoes_argument(self) -> bool:
+        """Whether each cas returns its old value, or each returns its new value."""
+        table = self._table
+        calls = [
+            (table.value[begun], self._get_result(at))
+            for at, begun in enumerate(self._invocations)
+            if begun >= 0 and table.f[at] == "cas" and not words.is_failure(self._get_result(at))
+        ]
+        return any(
+            all(isinstance(pair, list) and result in (None, *pair[half : half + 1]) for pair, result in calls)
+            for half in (0, 1)
+        )
+
+    def _is_value(self, text: str) -> bool:
+        return text in self._written or (bool(text) and text in self._options.initial)
+
+    def _assume(self, meaning: str, result: Any) -> None:
+        self._assumed.setdefault(meaning, {})[_spell(result)[:36]] = None
+
+    def _set_outcome(self, at: int, outcome: str, result: Any) -> None:
+        table = self._table
+        if outcome != "ok":
+            table.type[at], table.error[at] = outcome, table.error[at] or _spell(result)
+            table.value[at] = table.value[self._invocations[at]]
+
+    def _set_unknown(self, at: int, result: Any) -> None:
+        self._set_outcome(at, "info", result)
+        self._assume("make the outcome unknown (see --type)", result)
+
+    def _unwrap(self, at: int, result: dict[Any, Any]) -> Any:
+        """Return the content of a tagged result such as {"type": "value", "value": 1}, or else the map."""
+        members = {normalize_name(name): one for name, one in result.items()}
+        tag = next((members[name] for name in _TAGS if isinstance(members.get(name), str)), None)
+        payloads = [members[name] for name in _PAYLOADS if name in members]
+        errors = [members[name] for name in _ERRORS if words.has_error(members.get(name))]
+        if not (tag or payloads or errors) or dict in self._written:
+            return result
+        word = errors[0] if errors else tag
+        stated = self._types.get(_spell(word).lower()) or self._types.get(normalize_keyword(tag))
+        is_missing = words.is_nothing(word) or _spell(word) in self._missing
+        if stated in ("fail", "info"):
+            self._set_outcome(at, stated, word)
+        elif (is_missing or members.get("found") is False) and self._table.f[at] != "cas":
+            return None
+        elif not stated and (errors or is_missing or words.is_failure(tag) or members.get("ok") is False):
+            self._set_unknown(at, word or result)
+        elif tag and not (stated or words.is_success(tag) or normalize_name(tag) in _PAYLOADS):
+            raise self._make_error(at, tag)
+        elif payloads or len(members) == 1:
+            self._assume("are read by their tags", tag or next(iter(members)))
+            return payloads[0] if payloads else None
+        return result
+
+    def _interpret_query(self, at: int, result: Any) -> None:
+        table, may_guess = self._table, self._options.is_model_built_in
+        if isinstance(result, dict) and may_guess:
+            result = self._unwrap(at, result)
+            if table.type[at] != "ok":
+                return
+            table.value[at] = result
+        if isinstance(result, list | dict):
+            return
+        is_kv = table.f[at] == "get" and (self._has_appends or "append" in self._options.model_functions)
+        nothing = "" if is_kv else None
+        if self._missing and _spell(result) in self._missing:
+            table.value[at] = nothing
+        elif not isinstance(result, str) or self._is_value(result):
+            return
+        elif not table.is_stated[table.source[at]] and (stated := self._types.get(normalize_keyword(result))):
+            self._set_outcome(at, stated, result)
+        elif not may_guess or (is_kv and self._starts_with_written_text(result)):
+            return
+        elif self._is_nothing(result) or (result == "" and self._deletions):
+            table.value[at] = nothing
+            self._assume("no client wrote are read as missing (see --missing)", result)
+        elif not table.is_stated[table.source[at]] and words.is_failure(result):
+            self._set_unknown(at, result)
+
+    def _starts_with_written_text(self, text: str) -> bool:
+        return any(text[:length] in self._written for length in range(1, min(len(text), 200) + 1))
+
+    def _interpret_update(self, at: int, result: Any) -> None:
+        table = self._table
+        f, argument = table.f[at], table.value[self._invocations[at]]
+        is_stated, is_deletion = table.is_stated[table.source[at]], at in self._deletions
+        # The words of `--type` may be meant for another field, where 1 is a status and not a value.
+        is_word = isinstance(result, str) and not self._is_value(result)
+        if self._types and (is_word or not is_stated) and (stated := self._types.get(_spell(result).lower())):
+            table.value[at] = argument
+            self._set_outcome(at, stated, result)
+            return
+        if not self._options.is_model_built_in and (table.results is None or f not in _OVERWRITES):
+            return
+        if isinstance(result, dict) and not isinstance(argument, dict):
+            result = self._unwrap(at, result)
+            if table.type[at] != "ok":
+                return
+            if not isinstance(result, dict):
+                table.value[at] = result if isinstance(result, bool) else argument
+        if isinstance(result, str) and f == "append" and self._starts_with_written_text(result):
+            return
+        if (result is False and is_deletion) or (words.is_failure(result) and not self._is_value(result)):
+            self._set_unknown(at, result)
+        elif not (is_stated or self._is_acknowledgement(f, result, is_deletion=is_deletion)):
+            if "*" not in self._types:
+                raise self._make_error(at, result)
+            self._set_outcome(at, self._types["*"], result)
+        if table.results is not None and f in _OVERWRITES and table.value[at] is not False:
+            table.value[at] = argument
+
+    def _is_acknowledgement(self, f: str, result: Any, *, is_deletion: bool) -> bool:
+        if result in (None, "", {}) or isinstance(result, bool | list) or words.is_success(result):
+            return True
+        if f == "cas":  # 0 may mean "no error", "not swapped" or the value that it found
+            return self._cas_echoes_argument
+        if isinstance(result, dict):
+            return dict in self._written
+        if isinstance(result, str):  # the previous value
+            is_missing = words.is_nothing(result) or _spell(result) in self._missing
+            return f in (*_OVERWRITES, "set") and (self._is_value(result) or is_missing)
+        if is_deletion:
+            return (
+                result in (0, 1, 404)
+                or result in self._written
+                or (result > 0 and result not in _HTTP_STATUSES)
+            )
+        numbers = self._list_results(f)
+        if numbers == {0, 1}:
+            return f in ("add", "remove") or numbers <= self._written
+        is_code = (result < 0 and f != "add") or numbers <= _HTTP_STATUSES
+        return not is_code or result in self._written
+
+    def _erase_missing_arguments(self) -> None:
+        """Apply `--missing` to the values of writes, and to both halves of a cas."""
+        table = self._table
+        for at, (f, value) in enumerate(zip(table.f, table.value, strict=True)):
+            if f == "cas" and isinstance(value, list):
+                table.value[at] = [None if _spell(one) in self._missing else one for one in value]
+            elif f == "write" and _spell(value) in self._missing:
+                table.value[at] = None
+
+    def _make_error(self, at: int, result: Any) -> Exception:
+        word = shlex.quote(ascii(_spell(result)[:60])[1:-1])
+        return self._table.make_error_at(
+            at,
+            f"the result {format_truncated_repr(result)} does not show whether the {self._table.f[at]} took "
+            f"effect: pass --type=ok={word}, or the same with fail (no effect) or info (unknown); '*' stands "
+            "for all other results of updates",
+        )
