@@ -32,7 +32,7 @@ from splitbrain.harness.faults.timeline import (
     list_cluster_fault_states,
 )
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import Evidence, Verdict
+from splitbrain.harness.verdict import UNTESTED, Evidence, Verdict
 
 _Pair = tuple[Op, Op | None]
 
@@ -62,6 +62,9 @@ class Availability:
     recovery: float
     nodes: tuple[str, ...] = ()
     """The nodes that must serve; by default, every node that a client of the history talked to."""
+    response_seconds: float = 0.0
+    """How long a healthy node may take for an operation. A node whose first one after the heal succeeded
+    within this time has recovered, even if it was sent too late to test the bound."""
 
     @property
     def name(self) -> str:
@@ -100,6 +103,10 @@ class Availability:
             answers = [done.time for _, done in tried if done is not None and done.type == "ok"]
             if answers and min(answers) <= bound:
                 recovered[node] = round((min(answers) - heal) / 1e9, 3)
+            elif (first := self._find_prompt_first_success(pairs, node, heal)) is not None:
+                recovered[node] = round((first.time - heal) / 1e9, 3)
+                note = f"{node} was asked too late to test the bound on recovery: raise --rate."
+                details.setdefault(UNTESTED, []).append(note)
             elif (
                 not tried
                 or int(history.time[-1]) < bound
@@ -136,6 +143,14 @@ class Availability:
             ),
             details=details,
         )
+
+    def _find_prompt_first_success(self, pairs: Iterable[_Pair], node: str, heal_ns: int) -> Op | None:
+        for invoke, done in pairs:
+            if invoke.node == node and invoke.time >= heal_ns:
+                if done is None or done.type != "ok":
+                    return None
+                return done if done.time - invoke.time < self.response_seconds * 1e9 else None
+        return None
 
     def _build_unrecovered_node_evidence(
         self, node: str, tried: list[_Pair], heal: int, since: str

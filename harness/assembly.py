@@ -420,6 +420,9 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         seconds=test.system.get_fault_duration_seconds(test.options),
         time_limit=test.time_limit,
         safety_only=test.nemesis.safety_only,
+        # Maelstrom's nodes may talk only to its services, and a totally available node needs no peer.
+        needs_traffic=test.system.name != "maelstrom"
+        and not (test.promise and test.promise.totally_available),
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
     judges = [restrict_checker_to_promise(one, test.promise, test.nodes) for one in workload_checkers]

@@ -7,8 +7,12 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.test import Checker, Test
 
+_RESPONSE_SECONDS = 0.5
 
-def build_common_checkers(test: Test) -> tuple[Checker, ...]:
+
+def build_common_checkers(test: Test, blocking_seconds: float = 0.0) -> tuple[Checker, ...]:
     """Return the checkers that most workloads share: availability after the last fault, operation counts and
-    latency."""
-    return Availability(test.system.get_max_recovery_seconds(test.options)), Stats(), Performance()
+    latency. `blocking_seconds` is the longest time for which an operation is meant to wait."""
+    response_seconds = _RESPONSE_SECONDS + blocking_seconds if test.collects_evidence else 0.0
+    bound = test.system.get_max_recovery_seconds(test.options)
+    return Availability(bound, response_seconds=response_seconds), Stats(), Performance()

@@ -17,10 +17,12 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.evidence.final_reads import LastReadsAreComplete
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.online import OnlineRegisterChecker
 from splitbrain.checkers.versions.stale_reads import StaleReads
+from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import (
     PENDING,
@@ -31,12 +33,13 @@ from splitbrain.harness.generator import (
     Step,
     fill_in_process_and_time,
 )
-from splitbrain.harness.history import UNSUPPORTED, Op
+from splitbrain.harness.history import UNSUPPORTED, History, Op
 from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._requirements import require_visible_writes
+from splitbrain.workloads._settled import read_until_nodes_agree
 
 KEYS_AT_A_TIME = 3
 OPERATIONS_PER_KEY = 250
@@ -51,6 +54,10 @@ MORTAL = (("read", 0.25), ("delete", 0.25), ("write", 0.2), ("cas before", 0.2),
 """The mix of the writing clients' operations on a deletable key. It includes reads, so that these clients can
 cache versions."""
 
+KEPT_KEY = "kept"
+"""A key that is written only once, if reads may lag without a bound. The others are soon overwritten, so the
+loss of all data would look like a few stale reads."""
+
 _NO_DELETE = f"{NOT_SENT}: its clients have no `delete`"
 _NO_DELETE_STATUS = "no-delete"
 
@@ -63,7 +70,19 @@ class Register(Workload):
     models = SINGLE_KEYS
 
     def generator(self, test: Test) -> Source:
-        return RegisterGenerator(create_initial_keys(), KEYS_AT_A_TIME)
+        operations = RegisterGenerator(create_initial_keys(), KEYS_AT_A_TIME)
+        return (
+            gen.concat(Operation("write", 1, KEPT_KEY), operations)
+            if _can_lag_hide_loss(test)
+            else operations
+        )
+
+    def final_generator(self, test: Test) -> Source:
+        return (
+            read_until_nodes_agree(test, Operation("read", key=KEPT_KEY))
+            if _can_lag_hide_loss(test)
+            else None
+        )
 
     def make_probe_operation(self) -> Operation:
         return Operation("read", key="probe")
@@ -76,7 +95,8 @@ class Register(Workload):
         return RegisterClient(await test.open_system_client(cluster, node, "read", "write"))
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return require_visible_writes(test, "write")
+        kept = LastReadsAreComplete("showed the run's first write", _shows_first_write, key=KEPT_KEY)
+        return [*require_visible_writes(test, "write"), *([kept] if _can_lag_hide_loss(test) else [])]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         promise, options = test.promise, test.options
@@ -95,6 +115,22 @@ class Register(Workload):
             test.promise.forbids_stale_reads and test.promise.is_unconditional
         )
         return (OnlineRegisterChecker(),) if is_strict else ()
+
+
+def _can_lag_hide_loss(test: Test) -> bool:
+    promise = test.promise
+    return (
+        promise is not None
+        and promise.is_unconditional
+        and not promise.forbids_stale_reads
+        and promise.staleness is None
+    )
+
+
+def _shows_first_write(history: History, read: Op) -> bool:
+    return read.value is not None or not any(
+        (op.type, op.f, op.key) == ("ok", "write", KEPT_KEY) for op in history.ops
+    )
 
 
 class RegisterClient:
@@ -200,7 +236,8 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
         number = context.random.randrange(len(self.slots))
         slot = self.slots[number]
         values = self.values
-        if process % context.concurrency < context.concurrency // 2:
+        is_reader = process % context.concurrency < context.concurrency // 2
+        if is_reader or (context.concurrency == 1 and slot.begun % 2):  # a single client has both roles
             template = Operation("read", None, slot.key, process)
         else:
             values += 1

@@ -99,7 +99,7 @@ class Services(Workload):
                 () if fresh else test.nodes[: test.options.servers],
             ),
             indexes,
-            *build_common_checkers(test),
+            *build_common_checkers(test, WAIT),
         )
 
 

@@ -75,7 +75,7 @@ class Snapshot(Workload):
         return OperationsRecover(["write"]), WritesAreSeen(after_heal=False)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Snapshots(), *build_common_checkers(test)
+        return Snapshots(), *build_common_checkers(test, WAIT_SECONDS)
 
 
 class SnapshotClient(OperatorClient):

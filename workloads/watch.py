@@ -13,17 +13,15 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.evidence.visibility import Access
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.versions.watch import Watch as WatchChecker
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._freshness import list_servers_with_monotonic_reads, must_reads_be_fresh
 from splitbrain.workloads._requirements import require_visible_writes
 
@@ -66,9 +64,7 @@ class Watch(Workload):
             WatchChecker(
                 WAKE, bound, fresh=must_reads_be_fresh(test), nodes=list_servers_with_monotonic_reads(test)
             ),
-            Availability(bound),
-            Stats(),
-            Performance(),
+            *build_common_checkers(test, WAIT),
         )
 
 

@@ -16,7 +16,7 @@ from splitbrain.harness.history import History, Op
 DRAWS_MAX = 100
 """For how many operations the recovery waits for one that the workload may no longer generate."""
 
-RUN_LONGER = "Raise --time-limit or --rate if the run was too short for it."
+RUN_LONGER = "If the run was too small for that, raise --time-limit, --rate or --concurrency."
 
 
 @dataclass(frozen=True, slots=True)

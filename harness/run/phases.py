@@ -8,7 +8,7 @@ from typing import Any
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.timeline import COLLECT_ASSERTIONS
 from splitbrain.harness.generator import Generator, Operation
-from splitbrain.harness.history import COMPARE, NEMESIS, History, Op
+from splitbrain.harness.history import COMPARE, NEMESIS, Op
 from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver
@@ -193,7 +193,7 @@ class PhaseRunner:
 
     async def _inject_long_fault(self, clients: Generator) -> Generator | None:
         """Repeat a fault for longer if the workload needs that. Return the clients' remaining operations."""
-        start = choose_long_fault(self.test, History(list(self.injector._events)))
+        start = choose_long_fault(self.test, self.injector.build_history())
         if start is None:
             return clients
         self.driver.begin_phase("redraw")

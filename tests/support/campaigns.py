@@ -30,3 +30,12 @@ def examples(default, nightly):
 def seeds(default, nightly):
     """Return the first `default` seeds, or at night this slice of the first `nightly` ones."""
     return range(_SLICE - 1, nightly, _SLICES) if IS_NIGHTLY else range(default)
+
+
+def cases(everything, is_daily):
+    """Return the daily cases, and at night also this slice of the others."""
+    return [
+        case
+        for number, case in enumerate(everything)
+        if is_daily(case) or (IS_NIGHTLY and number % _SLICES == _SLICE - 1)
+    ]

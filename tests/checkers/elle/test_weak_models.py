@@ -236,7 +236,7 @@ def test_many_appends_that_nobody_read_are_judged_under_every_model(analysed: An
 
 @pytest.mark.parametrize("workload", ["list-append", "rw-register"])
 def test_longer_histories_agree_where_the_definition_needs_no_search(workload: Workload) -> None:
-    for seed in range(2000 if campaigns.IS_NIGHTLY else 40):
+    for seed in campaigns.seeds(40, 2000):
         agree(executed(Random(seed), workload, transactions=12), workload, (*VISIBILITY_RULES, *GUARANTEES))
 
 

@@ -40,7 +40,7 @@ FOUND = Path(__file__).parents[2] / "support" / "mutants" / "found"
 
 @pytest.mark.parametrize(
     "mutant",
-    [one for one in MUTANTS if campaigns.IS_NIGHTLY or one.name in QUICK],
+    campaigns.cases(MUTANTS, lambda one: one.name in QUICK),
     ids=lambda mutant: mutant.name,
 )
 def test_a_known_bug_is_found(mutant: Mutant) -> None:
@@ -105,7 +105,7 @@ def test_the_same_steps_do_no_harm_to_the_agent_itself(name: str) -> None:
 
 
 @pytest.mark.skipif(not campaigns.IS_NIGHTLY, reason="minutes: SPLITBRAIN_NIGHTLY=1 shrinks them again")
-@pytest.mark.parametrize("name", KEPT)
+@pytest.mark.parametrize("name", campaigns.cases(KEPT, lambda _: False))
 def test_shrinking_a_famous_bug_again_gives_the_kept_scenario(name: str) -> None:
     (mutant,) = (one for one in MUTANTS if one.name == name)
     for seed in range(mutant.seeds):

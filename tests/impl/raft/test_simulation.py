@@ -49,7 +49,7 @@ def mixture(seed: int) -> SimulationParameters:
 
 def test_every_promise_holds_under_mixtures_of_faults_and_every_fault_is_met() -> None:
     reached: Counter[str] = Counter()
-    for seed in range(5000 if campaigns.IS_NIGHTLY else 90):
+    for seed in sorted({*range(90), *campaigns.seeds(0, 5000)}):
         reached += simulate(seed, mixture(seed)).reached
     records: tuple[RecordKind, ...] = ("vote", "term", "entries", "snapshot")
     wanted = [f"power cut: {record} {when}" for record in records for when in ("written", "synced", "sent")]
