@@ -58,7 +58,9 @@ NOT_SET_UP = "The cluster did not come up"
 LACKS_EVIDENCE = "Too little evidence for a pass"
 
 _INCONCLUSIVE = {
-    "crowded": "A time bound was missed on saturated processors",
+    "crowded": (
+        "A time bound was missed while the processors were saturated, which says nothing of the system"
+    ),
     "speed": "A time bound was missed at a higher speed",
     "clock": "A time bound was missed after a clock was set back",
     "client": "The client program broke",

@@ -338,7 +338,7 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
     for entry in expected["entries"] if expected["format"] < 3 else ():
         entry |= {"reason_code": "", "priority": ""}
         for run in entry["runs"]:
-            run["trial"]["problems"] = []
+            run["trial"] = run["trial"] and run["trial"] | {"problems": []}
     assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected
     before = summarize(last(tmp_path))
     assert main(["hunt", "--resume", "--budget=1h", "--trials=1"]) == 1

@@ -606,5 +606,5 @@ def test_gossip_gets_a_fault_that_outlasts_its_bound(nodes, tmp_path):
         bound = test.workload.long_fault_seconds(test.system, test.options)
         assert (record.interval, record.fault_duration) == (None, None)
         timing = FaultTiming(record.time_limit, long_fault_seconds=bound)
-        *_, start, stop = schedule_faults("kill", ["one"], timing, Random(seed))
+        *_, start, stop, _, _ = schedule_faults("kill", ["one"], timing, Random(seed))
         assert (stop.time - start.time) / 1e9 > test.system.membership_bounds(test.options).detect

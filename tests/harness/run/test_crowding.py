@@ -7,13 +7,13 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers.streams import PublisherRecoveryChecker
-from splitbrain.harness.assembly import build_test
-from splitbrain.harness.execution import _check_trial_history
+from splitbrain.harness.assembly import build_in_process_checkers, build_test
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.work import EntryJob, EntryRunner, TrialContext
 from splitbrain.harness.options import parse_options
 from splitbrain.harness.options.resolve import build_test_record
+from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.systems.memory import Memory
@@ -65,7 +65,9 @@ def test_a_missed_recovery_bound(tmp_path, monkeypatch, saturated_samples, settl
 def test_a_late_recovery_does_not_excuse_a_later_failure_to_recover():
     test = build_test(build_test_record(parse_options(["--world=memory", "--system=memory"]), "set", "none"))
     problems = [Problem("crowded", CROWDED), Problem("recovery", "no operation succeeded on n1")]
-    assert _check_trial_history(test, History([]), problems, CpuLoadMonitor()).outcome == "no liveness"
+    checkers = build_in_process_checkers(test)
+    results = check_history_on_shared_machine(History([]), checkers, problems, False, CpuLoadMonitor())
+    assert results.outcome == "no liveness"
 
 
 @pytest.mark.parametrize(("has_control", "outcome"), [(True, "no liveness"), (False, "unknown")])
@@ -78,7 +80,5 @@ def test_only_a_stall_with_a_control_counts_on_a_saturated_machine(monkeypatch, 
     verdict = PublisherRecoveryChecker().check(history)
     verdict = verdict if has_control else replace(verdict, details={})
     checker = SimpleNamespace(name=verdict.checker, check=lambda _: verdict)
-    monkeypatch.setattr("splitbrain.harness.execution.build_in_process_checkers", lambda _: [checker])
     monkeypatch.setattr(CpuLoadMonitor, "was_saturated", lambda _: True)
-    test = build_test(build_test_record(parse_options(["--world=memory", "--system=memory"]), "set", "none"))
-    assert _check_trial_history(test, history, [], CpuLoadMonitor()).outcome == outcome
+    assert check_history_on_shared_machine(history, [checker], [], False, CpuLoadMonitor()).outcome == outcome
