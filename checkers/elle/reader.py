@@ -107,7 +107,7 @@ def _read_with_scanner(path: Path, warn: Callable[[str], None] = lambda warning:
         _decode_interned_string(scan_state, atom).removeprefix(":")
         for atom in scan_state.fields[: scan_state.used[_scan.FIELDS]].tolist()
     ]
-    skipped = [name for name in skipped if name not in ("version", "exception")]
+    skipped = [name for name in skipped if name not in ("version", "exception", "code", "status")]
     if transactions is None or not all(map(roles.is_ignorable_field_name, skipped)):
         return None
     if transactions.by_time:
