@@ -24,7 +24,7 @@ from splitbrain.harness.systems import Exemption, Options, Promise, System, awai
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.etcd_client import LOCK_SECONDS as LOCK_SECONDS
 from splitbrain.harness.systems.etcd_client import EtcdKV as EtcdKV
-from splitbrain.harness.systems.etcd_gateway import GatewayConnection, LeaseExpired
+from splitbrain.harness.systems.etcd_gateway import GatewayConnection, LeaseExpired, NotFound
 from splitbrain.harness.systems.etcd_search import SEARCH_SPACE
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import KnownResult
@@ -496,7 +496,7 @@ class Etcd(System):
         state = {"(revision)": status["header"]["revision"], "(leases)": sorted(one["ID"] for one in leases)}
         # Versions hash differently, and the hash of an empty store depends on the progress of its compaction.
         if keys and not options.upgrade_to:
-            with suppress(LeaseExpired):  # a 404: older gateways have no route to HashKV
+            with suppress(NotFound):  # a 404: older gateways have no route to HashKV
                 hashed = await self._request_as_admin(cluster, node, "maintenance/hashkv", {})
                 state["(hash)"] = f"{hashed.get('hash', 0)}, compacted at {hashed.get('compact_revision', 0)}"
         return keys | {name: VersionedValue(value, 0) for name, value in state.items()}
