@@ -10,6 +10,7 @@ lost writes. Half of the clients only read, as in `register`, because a write to
 from __future__ import annotations
 
 from collections.abc import Iterator
+from random import Random
 from typing import Any, Literal
 
 import msgspec
@@ -50,6 +51,11 @@ def list_transaction_accesses(op: Op) -> Iterator[Access]:
     """Yield what a successful transaction wrote and saw."""
     for f, key, value in op.value if op.f == "txn" else ():
         yield "r" if f == "r" else "w", key, value if isinstance(value, list | tuple) else [value]
+
+
+def draw_earlier_number(random: Random, newest: int) -> int:
+    """Return a number up to `newest`. Each order of magnitude of its age is equally likely, to suit any lag."""
+    return newest + 1 - int((newest + 1) ** random.random())
 
 
 def get_consistency_models(promise: Promise | None) -> tuple[str, ...]:

@@ -12,7 +12,7 @@ import msgspec
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Test
-from splitbrain.workloads._transactions import LENGTH_MAX
+from splitbrain.workloads._transactions import LENGTH_MAX, draw_earlier_number
 from splitbrain.workloads.append import Append
 
 KEYS_AT_A_TIME = 4
@@ -21,6 +21,8 @@ LOOK_BACK = 30
 """A read of an older key picks one of the last so many. Such reads reveal the order of the key's writes."""
 LOOK_BACK_SHARE = 0.2
 """The share of transactions that only read older keys."""
+FAR_LOOK_BACK_SHARE = 0.05
+"""The part of that share which reads keys of any age. A replica that lags has none of the recent ones."""
 
 
 class Inserts(Append):
@@ -46,11 +48,13 @@ class InsertGenerator(msgspec.Struct, frozen=True):
             return PENDING
         random, keys = context.random, list(self.keys)
         transaction: list[list[str | int | None]] = []
-        looks_back = random.random() < LOOK_BACK_SHARE
+        draw = random.random()
         for _ in range(random.randint(2, LENGTH_MAX)):
             at, newest = random.randrange(len(keys)), max(keys)[0]
             number, writes = keys[at]
-            if looks_back:
+            if draw < FAR_LOOK_BACK_SHARE:
+                transaction.append(["r", f"i{draw_earlier_number(random, newest)}", None])
+            elif draw < LOOK_BACK_SHARE:
                 transaction.append(["r", f"i{random.randint(max(0, newest - LOOK_BACK), newest)}", None])
             elif random.random() < 0.5:
                 transaction.append(["r", f"i{number}", None])

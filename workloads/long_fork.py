@@ -23,12 +23,19 @@ from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import open_atomic_client
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._requirements import require_visible_writes
-from splitbrain.workloads._transactions import PROBE, TransactionClient, list_transaction_accesses
+from splitbrain.workloads._transactions import (
+    PROBE,
+    TransactionClient,
+    draw_earlier_number,
+    list_transaction_accesses,
+)
 
 KEYS = 3
 """The number of keys in a group."""
 WRITES = 0.3
 """The share of operations that write."""
+OLD_READS = 0.2
+"""The share of operations that read an earlier group. A replica that lags has nothing of the current one."""
 
 
 class LongFork(Workload):
@@ -70,8 +77,10 @@ class LongForkGenerator(msgspec.Struct, frozen=True):
         process = context.choose_free_process()
         if not isinstance(process, int):
             return PENDING
-        keys = [f"f{self.group}.{number}" for number in range(KEYS)]
-        if context.random.random() >= WRITES:
+        draw = context.random.random()
+        group = draw_earlier_number(context.random, self.group) if draw >= 1 - OLD_READS else self.group
+        keys = [f"f{group}.{number}" for number in range(KEYS)]
+        if draw >= WRITES:
             reads = [["r", key, None] for key in context.random.sample(keys, KEYS)]
             return Operation("txn", reads, None, process, context.time), self
         if self.written == KEYS:

@@ -10,6 +10,8 @@ from weakref import WeakKeyDictionary
 
 from msgspec import to_builtins
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.state_machine import MatchesModel
 from splitbrain.checkers.state_machine.execution import State
 from splitbrain.checkers.state_machine.machine import StateMachine, list_rules
@@ -89,6 +91,9 @@ class ModelWorkload(Workload):
             test.require_methods(client, *list_rules(self.model), "close")
         run = f"splitbrain-{cluster.run_name}-" if isinstance(cluster, ClusterOfExistingNodes) else ""
         return _RuleClient(client, run, self._list_final_reads()[0], _USED_KEYS.setdefault(cluster, {}))
+
+    def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return [OperationsRecover()]  # the model itself rejects a read that misses a write
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         common = (one for one in build_common_checkers(test) if not isinstance(one, Stats))

@@ -111,3 +111,12 @@ class Observed(Requirement):
             yield Finding(
                 "missing", "observation", f"It never happened that {self.description}. {RUN_LONGER}"
             )
+
+
+@dataclass(frozen=True)
+class NothingDeclared(Requirement):
+    """The note on a workload that has no requirements of its own."""
+
+    def check(self, run: ObservedRun) -> Iterator[Finding]:
+        sentence = "The workload has no `list_requirements`, so nothing shows that a read saw a write."
+        yield Finding("untested", "undeclared", sentence)

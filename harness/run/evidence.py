@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from splitbrain.checkers.evidence.detection import FailureOutlastsBound
 from splitbrain.checkers.evidence.operations import OperationsRecover
-from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.requirement import NothingDeclared, Requirement
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import History, Op
@@ -19,7 +19,7 @@ def list_requirements(test: Test) -> list[Requirement]:
     declared = [*test.workload.list_requirements(test)] if hasattr(test.workload, "list_requirements") else []
     if any(isinstance(requirement, OperationsRecover) for requirement in declared):
         return declared
-    return [OperationsRecover(), *declared]
+    return [OperationsRecover(), *(declared or [NothingDeclared()])]
 
 
 class EvidenceCollection:
