@@ -89,7 +89,7 @@ def test_a_keyring_refuses_what_would_leave_it_without_a_key() -> None:
         ring(OLD).with_key(b"short")
     with pytest.raises(KeyringError, match="not installed"):
         ring(OLD).with_primary_key(NEW)
-    with pytest.raises(KeyringError, match="primary key"):
+    with pytest.raises(KeyringError, match="key is primary"):
         ring(OLD, NEW).without_key(OLD)
     assert "1" not in repr(ring(OLD, NEW)), "it does not show keys"
 

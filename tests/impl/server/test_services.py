@@ -227,7 +227,12 @@ async def test_mistakes_are_told_and_nothing_is_registered(cluster: Any) -> None
                 "a check without a probe needs a positive TTL",
             ),
             ("service/register", {"Name": "a", "Check": {"HTTP": "http://a"}}, 400, "positive Interval"),
-            ("service/register", {"Name": "a", "Check": {"Args": ["a"], "Interval": "1s"}}, 400, "disabled"),
+            (
+                "service/register",
+                {"Name": "a", "Check": {"Args": ["a"], "Interval": "1s"}},
+                400,
+                "needs enable_script_checks",
+            ),
             ("service/register", {"Name": "a", "Weights": {"Passing": 0}}, 400, "Passing must be 1 or more"),
             (
                 "service/register",
@@ -240,7 +245,7 @@ async def test_mistakes_are_told_and_nothing_is_registered(cluster: Any) -> None
             ("service/register", {"Name": "a", "Connect": {"SidecarService": {}}}, 400, "service mesh"),
             ("service/deregister/a", None, 404, "does not look up names"),
             ("check/register", {"TTL": "1s"}, 400, "Missing check name"),
-            ("check/register", {"Name": "a", "TTL": "1s", "ServiceID": "b"}, 404, "does not exist"),
+            ("check/register", {"Name": "a", "TTL": "1s", "ServiceID": "b"}, 404, "has no service"),
             ("check/pass/a", None, 404, "Unknown check ID"),
             ("maintenance", None, 400, "?enable is required"),
         ]:
