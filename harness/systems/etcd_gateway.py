@@ -109,7 +109,8 @@ def _get_body_or_raise(response: HttpResponse) -> bytes:
             "`enable-grpc-gateway: true`"
         )
     if response.status == 404:
-        raise LeaseExpired(text, code=ErrorCode.CONFLICT, status=response.status)
+        kind = LeaseExpired if "lease not found" in text else NotFound
+        raise kind(text, code=ErrorCode.CONFLICT, status=response.status)
     if any(error in text for error in _DENIED):
         raise AccessDenied(text, status=response.status)
     if response.status == 400 and _NO_SUCH_REVISION in text:
