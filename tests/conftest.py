@@ -44,6 +44,9 @@ dispatch.disable_interpreter()
 
 NIGHTLY = "SPLITBRAIN_NIGHTLY"
 
+TIMEOUT_SECONDS = 1800 if NIGHTLY in os.environ else 600
+"""The limit of one test. It is only meant to end a hang, and a test may have to compile kernels first."""
+
 settings.register_profile(
     "splitbrain",
     # How long an example takes says more of the machine than of the code: tests run side by side.
@@ -123,6 +126,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if not item.path.is_relative_to(HERE):
             continue
         name = item.path.relative_to(HERE)
+        item.add_marker(pytest.mark.timeout(TIMEOUT_SECONDS))
         if group := next((one for one in GROUPS if name.is_relative_to(one)), None):
             item.add_marker(pytest.mark.xdist_group(group))
         if (nightly := item.get_closest_marker("nightly")) and NIGHTLY not in os.environ:

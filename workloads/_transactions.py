@@ -54,7 +54,7 @@ def list_transaction_accesses(op: Op) -> Iterator[Access]:
 
 
 def draw_earlier_number(random: Random, newest: int) -> int:
-    """Return a number up to `newest`. Each order of magnitude of its age is equally likely, to suit any lag."""
+    """Return a number up to `newest`. Each order of magnitude of its age is equally likely."""
     return newest + 1 - int((newest + 1) ** random.random())
 
 

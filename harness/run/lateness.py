@@ -76,7 +76,7 @@ class Overtime:
         is_still_saturated = self._crowding is not None and self._crowding.was_last_wait_saturated
         is_excused = self._was_granted and (has_recovered or is_still_saturated)
         if is_excused:
-            problems.add("crowded", CROWDED)
+            problems.add("crowded", CROWDED, code="saturated")
         return is_excused
 
 
@@ -141,7 +141,7 @@ def excuse_saturation(results: Results, crowding: CpuLoadMonitor | None) -> bool
     failed = [verdict for verdict in results.verdicts if verdict.valid == "invalid"]
     if failed and all(verdict.details.get(CONTROLLED) for verdict in failed):
         return False
-    crowded = ProblemRecord(kind="crowded", message=CROWDED)
+    crowded = ProblemRecord(kind="crowded", message=CROWDED, code="saturated")
     verdicts = [downgrade_unreliable_verdict(verdict, [crowded]) for verdict in results.verdicts]
     if results.outcome != "no liveness" and verdicts == results.verdicts:
         return False

@@ -147,7 +147,7 @@ class PhaseRunner:
         if test.options.client and (
             why := await client_program.find_breakage(test.options.client, self.cluster)
         ):
-            problems.add("client", why)
+            problems.add("client", why, code="client-broken")
         if test.options.assertions:
             await self.driver.run_generator(gen.nemesis(Operation(COLLECT_ASSERTIONS)))
 
@@ -283,5 +283,5 @@ class PhaseRunner:
                 return value
 
     def _stop_on_failed_injection(self, message: str) -> None:
-        self.problems.add("injection", message)
+        self.problems.add("injection", message, code="nemesis-failed", detail=message)
         self.stop()
