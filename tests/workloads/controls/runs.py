@@ -1,0 +1,45 @@
+"""Performs one cell of the matrix: a whole run with faults, recovery and all checkers, in virtual time."""
+
+import pytest
+
+from splitbrain.harness.assembly import build_test, find_workload, new_test_record
+from splitbrain.harness.simulation.scenario import _run_and_check, simulate_seed
+from splitbrain.harness.store.spec import Spec
+from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
+from tests.workloads.controls import proconsul
+from tests.workloads.controls.defects import AWKWARD
+from tests.workloads.controls.system import Broken, VirtualTime
+
+_SMALL_RUN = {
+    "nemesis": "partition",
+    "nodes": ["n1", "n2", "n3"],
+    "servers": 3,
+    "concurrency": 6,
+    "rate": 15.0,
+    "time_limit": 8.0,
+}
+_BY_COLUMN = {
+    "one-client": {"concurrency": 1},
+    "one-node": {"nodes": ["n1"], "servers": 1, "nemesis": "kill"},
+    "low-rate": {"rate": 3.0},
+    "kills": {"nemesis": "kill"},
+}
+
+
+def run_cell(row, column, seed=1):
+    """Return the run's results and history."""
+    fields = _SMALL_RUN | row.spec | _BY_COLUMN.get(column, {}) | {"workload": row.workload, "seed": seed}
+    if column in AWKWARD:  # one difficulty at a time
+        fields["time_limit"] = find_workload(row.workload).time_limit
+    elif column == "lag":  # at the default rate, a workload may leave a key before the replicas show it
+        fields |= {"rate": find_workload(row.workload).rate, "time_limit": 4.0}
+    if row.needs_proconsul:
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            proconsul.install_defect(monkeypatch, column)
+            return simulate_seed(new_test_record(Spec(system="proconsul", world="sim", **fields)))
+    extra = {"column": column, "model": row.model, **row.settings}
+    record = new_test_record(
+        Spec(system=f"{Broken.__module__}:Broken", world="memory", extra=extra, **fields)
+    )
+    with disable_automatic_gc():
+        return _run_and_check(build_test(record), record, VirtualTime())
