@@ -142,7 +142,7 @@ ROWS = (
     Row(f"{OWN}:Modelled", daily="w-refuse h-refuse drop"),
     # Consul's API
     *(
-        Row(name, daily="h-refuse", needs_proconsul=True)
+        Row(name, daily="h-refuse", spec={"rate": 6.0}, needs_proconsul=True)
         for name in ("model", "agent", "tokens", "security", "snapshot", "configuration")
     ),
 )
