@@ -61,9 +61,11 @@ class Isolation:
         self.shared: list[str] = []
         """The entries of `share` that have matched."""
         self.shared_storage: list[str] = []
-        """The shared paths, and names of volumes, to which a service can write."""
+        """What is shared and can be written: paths, names of volumes, and `container:NAME` for its mounts."""
         self._directory = directory
         self._share = share
+        self._kinds: dict[str, str] = {}
+        """The kind of resource that each entry of `share` has matched."""
         self._refused: dict[str, str] = {}
         self._empty_volumes: dict[str, str] = {}
         """The key of the volume that replaces each of the user's. Several keys may name the same storage."""
@@ -93,16 +95,21 @@ class Isolation:
             for mount, relative in private.mounts:
                 _bind_mount_to(mount, Path(directory, str(number), relative))
 
-    def _take_share(self, what: str, *names: str | Path) -> bool:
+    def _take_share(self, what: str, *names: str | Path, kind: str = "other") -> bool:
         """Return whether `--share` has one of the names of a resource. If so, note that it is shared."""
-        found = [one for one in self._share if one in names or self._resolve(one) in names]
+        found = {one: "path" for one in self._share if self._resolve(one) in names}
+        found |= {one: kind for one in self._share if one.removeprefix(f"{kind}:") in names}
+        for entry, meant in found.items():
+            if (other := self._kinds.setdefault(entry, meant)) != meant:
+                forms = (f"./{entry}" if one == "path" else f"{one}:{entry}" for one in (other, meant))
+                raise SetupError(f"--share={entry} names two things: write {' or '.join(forms)}")
         if found and (note := f"{what}: shared, so the run may change it for good") not in self.notes:
             self.notes.append(note)
         self.shared += found
         return bool(found)
 
-    def _refuse_unless_shared(self, user: str, what: str, name: str | Path) -> None:
-        if not self._take_share(what, name):
+    def _refuse_unless_shared(self, user: str, what: str, name: str | Path, kind: str = "other") -> None:
+        if not self._take_share(what, name, kind=kind):
             self._refused.setdefault(str(name), f"{user} uses {what}")
 
     def _resolve(self, path: str) -> Path:
@@ -120,7 +127,7 @@ class Isolation:
         device = get_bound_directory(options) if is_local else None
         paths = [self._resolve(device)] if device else []
         what = f"volume {key}" + (f" ({paths[0] if paths else name})" if paths or name != key else "")
-        if self._take_share(what, key, name, *paths):
+        if self._take_share(what, key, name, *paths, kind="volume"):
             self.shared_storage += [name, *map(str, paths)] * is_written
             if not (is_local and options):  # the run removes every volume that is not external
                 volume.clear()
@@ -173,12 +180,12 @@ class Isolation:
     def _isolate_network(self, key: str, network: dict[str, Any]) -> None:
         name = network.get("name", key)
         if network.get("external"):
-            if self._take_share(f"network {name}", key, name):
+            if self._take_share(f"network {name}", key, name, kind="network"):
                 return
             self.notes.append(f"network {name}: the run gets its own, without your containers")
             del network["external"]
         elif (driver := network.get("driver", "bridge")) not in ("bridge", "overlay"):
-            self._refuse_unless_shared("the project", f"the {driver} network {key}", key)
+            self._refuse_unless_shared("the project", f"the {driver} network {key}", key, "network")
         network.pop("name", None)
         network.get("driver_opts", {}).pop("com.docker.network.bridge.name", None)
 
@@ -186,7 +193,11 @@ class Isolation:
         for source in service.get("volumes_from") or ():
             if source.startswith("container:"):
                 container = source.split(":")[1]
-                self._refuse_unless_shared(name, f"the volumes of the container {container}", container)
+                self._refuse_unless_shared(
+                    name, f"the volumes of the container {container}", container, "container"
+                )
+                if not source.endswith(":ro"):
+                    self.shared_storage.append(f"container:{container}")
         for device in service.get("devices") or ():
             source = device.partition(":")[0] if isinstance(device, str) else device["source"]
             # Any other source is the CDI name of an accelerator.

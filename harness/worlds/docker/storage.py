@@ -99,11 +99,22 @@ def _list_skipped(private: PrivateCopy, store: Path) -> list[str]:
     return [str(store.relative_to(private.source))]
 
 
+def _list_storage(engine: Engine, entry: str) -> list[str]:
+    """Return the paths and volumes that an entry of `Isolation.shared_storage` stands for."""
+    if not entry.startswith("container:"):
+        return [entry]
+    mounts = engine.api.inspect_container(entry.removeprefix("container:"))["Mounts"]
+    return [
+        source for mount in mounts if mount["RW"] and (source := mount.get("Name") or mount.get("Source"))
+    ]
+
+
 def check_storage_is_idle(engine: Engine, file: str, shared: Sequence[str]) -> None:
     """Raise SetupError if one of the user's running containers uses one of the `shared` paths or volumes."""
     with engine.translate_errors("list containers and volumes"):
         running = [one for one in engine.api.containers() if RUN not in (one["Labels"] or {})]
         options = {one["Name"]: one.get("Options") or {} for one in engine.api.volumes()["Volumes"] or ()}
+        shared = [name for entry in shared for name in _list_storage(engine, entry)]
 
     def locate(name: str) -> Path:
         name = get_bound_directory(options.get(name, {})) or name

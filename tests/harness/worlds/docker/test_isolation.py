@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain import SetupError
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker.compose_file import find_compose_command
 from splitbrain.harness.worlds.docker.engine import Engine
+from splitbrain.harness.worlds.docker.isolation import Isolation
 from tests.harness.worlds.docker.runs import run_on_engine
 from tests.support import file_store
 from tests.support.commands import get_only_run, run_test
@@ -106,6 +108,28 @@ def test_a_run_with_kills_writes_only_to_what_is_shared(engine, stack, tmp_path)
 
     refused = run_on_engine(engine, tmp_path / "project", "--system=s.toml", "--share=./../device")
     assert "which the container project-a-1 is using" in refused["summary"]
+
+
+def test_the_volumes_of_a_running_container_cannot_be_shared(engine, stack, tmp_path):
+    override = 'services: {b: {volumes_from: ["container:project-holder-1"]}}'
+    (tmp_path / "project/compose.override.yaml").write_text(override)
+    before = stack()
+    refused = run_on_engine(engine, tmp_path / "project", "--system=s.toml", "--share=project-holder-1")
+    assert f"can write to {tmp_path}/inherited" in refused["summary"]
+    assert stack() == before
+
+
+def test_a_name_in_share_means_one_resource(tmp_path):
+    mounts = [{"type": "bind", "source": f"{tmp_path}/db"}, {"type": "volume", "source": "db"}]
+    model = {
+        "services": {"a": {"volumes": mounts}},
+        "volumes": {"db": {}},
+        "networks": {"db": {"external": True}},
+    }
+    with pytest.raises(SetupError, match=r"write volume:db or \./db"):
+        Isolation("compose.yaml", tmp_path, model, ["db"])
+    for entry, storage in (("network:db", []), ("volume:db", ["db"]), ("./db", [f"{tmp_path}/db"])):
+        assert Isolation("compose.yaml", tmp_path, model, [entry]).shared_storage == storage
 
 
 def test_a_partition_of_services_that_never_talk_is_unknown(engine, stack, tmp_path, monkeypatch):
