@@ -24,7 +24,7 @@ from dataclasses import dataclass
 
 from splitbrain.checkers._common.decimals import is_number
 from splitbrain.checkers.evidence.final_reads import find_last_reads
-from splitbrain.harness.faults.timeline import find_last_heal_time_ns
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns, is_fault_operation
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -46,7 +46,7 @@ class FinalBalances:
 
     def check(self, history: History) -> Verdict:
         reads = list(find_last_reads(history).values())
-        if not reads or any(read.value != reads[0].value for read in reads):
+        if not reads or any(read.value != reads[0].value or not _is_final(history, read) for read in reads):
             summary = "The nodes have no common final balances to compare with the transfers."
             return Verdict(checker=self.name, valid="valid", summary=summary)
         read = reads[0]
@@ -91,6 +91,12 @@ class FinalBalances:
             bounds[invoke.value["from"]][1 if is_certain else 0] -= invoke.value["amount"]
             bounds[invoke.value["to"]][0 if is_certain else 1] += invoke.value["amount"]
             yield bounds
+
+
+def _is_final(history: History, read: Op) -> bool:
+    """Return whether the read began after the last fault and the last transfer."""
+    (invoke,) = history.operations.invoke[history.operations.complete == read.index].tolist()
+    return not any(op.f == "transfer" or is_fault_operation(op.f) for op in history.ops[invoke:])
 
 
 def _sample_reads_before_heal(history: History) -> list[Op]:

@@ -443,6 +443,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         list_requirements(test),
         test.system.get_max_recovery_seconds(test.options),
         time_limit_min=compute_min_time_limit(test.workload.long_fault_seconds(test.system, test.options)),
+        is_advisory=not test.collects_evidence,
         is_required=test.requires_evidence,
         safety_only=test.nemesis.safety_only,
     )

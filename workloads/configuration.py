@@ -86,7 +86,7 @@ class Configuration(Workload):
         return ConfigurationClient(test, cluster, node)
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return [OperationsRecover(["reload"])]
+        return [OperationsRecover(["reload"], on_every_node=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Expectations(("reload", "reject")), *build_common_checkers(test)

@@ -59,7 +59,7 @@ class CoordinatesWorkload(Workload):
         )
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return [OperationsRecover(["coordinates"])]
+        return [OperationsRecover(["coordinates"], on_every_node=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Coordinates(MEDIAN, settle=SETTLED), Stats(), Performance()

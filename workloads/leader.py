@@ -62,7 +62,9 @@ class Leader(Workload):
         )
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS), WritesAreSeen(_list_accesses)
+        return OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS, on_every_node=False), WritesAreSeen(
+            _list_accesses
+        )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)

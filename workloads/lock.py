@@ -75,7 +75,7 @@ class Lock(Workload):
         )
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return [OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS)]
+        return [OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS, on_every_node=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Locks(fencing=True, free_seconds=FREE_SECONDS), *build_common_checkers(test)

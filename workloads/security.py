@@ -68,7 +68,7 @@ class Security(Workload):
         return SecurityClient(test, cluster, node)
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return [OperationsRecover(["install"])]
+        return [OperationsRecover(["install"], on_every_node=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return SecurityChecker(len(test.nodes)), *build_common_checkers(test)

@@ -53,7 +53,7 @@ class Semaphore(Workload):
         )
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return [OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS)]
+        return [OperationsRecover(["acquire"], grace_seconds=FREE_SECONDS, on_every_node=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Locks(lease_seconds=LEASE_SECONDS, places=PLACES), *build_common_checkers(test)

@@ -72,7 +72,7 @@ class Snapshot(Workload):
         return SnapshotClient(test, cluster, node)
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return OperationsRecover(["write"]), WritesAreSeen(after_heal=False)
+        return OperationsRecover(["write"], on_every_node=False), WritesAreSeen(after_heal=False)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Snapshots(), *build_common_checkers(test, WAIT_SECONDS)

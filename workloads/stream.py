@@ -77,7 +77,7 @@ class Stream(Workload):
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
         return OperationsRecover(
-            ["publish"], _classify_operation, grace_seconds=STALL_SECONDS
+            ["publish"], _classify_operation, grace_seconds=STALL_SECONDS, on_every_node=False
         ), WritesAreSeen(_list_accesses, after_heal=False)
 
     def checkers(self, test: Test) -> Sequence[Checker]:

@@ -14,9 +14,10 @@ Complexity
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
+from splitbrain.checkers._common import describe
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import TESTED, UNTESTED, Evidence, Verdict
@@ -29,10 +30,12 @@ class EvidenceForPass:
     requirements: Sequence[Requirement]
     recovery_seconds: float
     is_required: bool = True
-    """False for a run that could not collect evidence. What is missing is then only reported."""
+    """False for a replay, which cannot collect evidence. What is missing is then only reported."""
     safety_only: bool = False
     """Whether the faults may rightly have stopped the system, and with it the evidence."""
     time_limit_min: float = 0.0
+    is_advisory: bool = False
+    """True for a run of an earlier release, which keeps its verdict. Every finding is then only reported."""
 
     @property
     def name(self) -> str:
@@ -41,6 +44,10 @@ class EvidenceForPass:
     def check(self, history: History) -> Verdict:
         run = ObservedRun(history, self.recovery_seconds, self.time_limit_min)
         findings = [finding for requirement in self.requirements for finding in requirement.check(run)]
+        if self.is_advisory:
+            findings = [
+                one if one.status == "tested" else replace(one, status="untested") for one in findings
+            ]
         tested = [finding.sentence for finding in findings if finding.status == "tested"]
         untested = [finding.sentence for finding in findings if finding.status in ("untested", "missing")]
         details: dict[str, Any] = {TESTED: tested} | ({UNTESTED: untested} if untested else {})
@@ -64,7 +71,7 @@ class EvidenceForPass:
 
 
 def _build_evidence(finding: Finding, history: History) -> Evidence:
-    evidence = Evidence(kind=finding.kind, summary=finding.sentence)
+    evidence = Evidence(kind=describe.slugify(finding.kind), summary=finding.sentence)
     if (op := finding.example) is not None:
         operations = history.operations
         evidence.operations = [*operations.invoke[operations.complete == op.index].tolist(), op.index]

@@ -6,16 +6,26 @@ Rules
 2. Many operations also fail on a healthy node. So a kind has stopped working only if its failures in a row
    are too many for chance, given how often it succeeded before.
 3. A workload may stop generating a kind, such as its set-up. That is reported, and costs the pass only if
-   the workload requires the kind.
+   the workload requires the kind. The same goes for one that the system began to refuse far from any fault.
+4. If several nodes performed a required kind before the faults, it must work again on each node. If only one
+   did, that may have been a primary, which rightly refuses once it is deposed.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence, Set
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
-from splitbrain.checkers.evidence.requirement import DRAWS_MAX, Collector, Finding, ObservedRun, Requirement
+from splitbrain.checkers.evidence.requirement import (
+    DRAWS_MAX,
+    Collector,
+    Finding,
+    ObservedRun,
+    Progress,
+    Requirement,
+)
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import Op
 
@@ -50,129 +60,176 @@ class OperationsRecover(Requirement):
     """Returns the kind of a completion, or None to ignore it. By default, the kind is the function."""
     grace_seconds: float = 0.0
     """How long operations may still fail after the recovery, such as until an abandoned lock expires."""
+    on_every_node: bool = True
+    """Whether the required kinds must work again on each node. False if clients compete, as for a lock."""
 
-    def create_collector(self, functions: Set[str], nodes: Set[str]) -> Collector:
-        return _SuccessCollector(self, functions)
+    def create_collector(self, progress: Progress) -> Collector:
+        return _SuccessCollector(_Classifier(self, progress.baseline), progress)
 
     def check(self, run: ObservedRun) -> Iterator[Finding]:
         if run.heal_ns is None:
             yield Finding("untested", "recovery", "Recovery was not tested: a fault may have lasted.")
             return
-        deadline_ns = run.heal_ns + round((run.recovery_seconds + self.grace_seconds) * 1e9)
-        kinds = defaultdict(_Attempts, {kind: _Attempts() for kind in self.required})
+        bound_ns = round((run.recovery_seconds + self.grace_seconds) * 1e9)
+        classifier = _Classifier(self, run.list_baseline())
+        subjects = defaultdict(_Attempts, {_Subject(kind): _Attempts() for kind in self.required})
         for began_ns, op in run.iter_completed():
-            if (kind := self.classify_attempt(op)) is not None:
-                kinds[kind].record(op, began_ns >= run.heal_ns, began_ns >= deadline_ns)
-        recovered, untried = [], []
-        for kind, attempts in sorted(kinds.items()):
-            if attempts.has_stopped_working():
-                yield self._describe_failures(run, kind, attempts)
-            elif attempts.has_recovered:
+            for subject in classifier.list_subjects(op):
+                subjects[subject].record(op, began_ns, run.heal_ns, bound_ns)
+        recovered, untried, failed = [], [], set()
+        for (kind, node), attempts in sorted(subjects.items()):
+            if kind not in failed and (lack := self._find_lack(run, _Subject(kind, node), attempts)):
+                failed.add(kind)
+                yield lack
+            elif not node and attempts.has_recovered:
                 recovered.append(kind)
-            elif kind in self.required or (attempts.successes and attempts.late >= LATE_FAILURES_MIN):
-                yield self._describe_failures(run, kind, attempts)
-            elif attempts.successes:
+            elif not node and attempts.successes:
                 untried.append(kind)
-        if recovered:
+        if recovered := [kind for kind in recovered if kind not in failed]:
             yield Finding("tested", "recovery", f"Succeeded{run.after_heal}: {_format_kinds(recovered)}.")
         if untried:
             sentence = f"Too few attempts after the last heal to test recovery: {_format_kinds(untried)}."
             yield Finding("untested" if recovered else "missing", "recovery", sentence, needs_recovery=True)
 
-    def classify_attempt(self, op: Op) -> str | None:
-        """Return the kind of a completion, or None if the completion says nothing about recovery."""
-        if op.type == "ok":
-            return self.classify(op)
-        if op.error_code in (ErrorCode.NOT_SENT, ErrorCode.UNSUPPORTED):
+    def _find_lack(self, run: ObservedRun, subject: _Subject, attempts: _Attempts) -> Finding | None:
+        kind, is_required = subject.kind, subject.kind in self.required
+        if attempts.has_recovered and not is_required:
             return None
-        kind = self.classify(op)
-        return None if op.error_code == ErrorCode.CONFLICT and kind not in self.required else kind
-
-    def _describe_failures(self, run: ObservedRun, kind: str, attempts: _Attempts) -> Finding:
-        last = attempts.last_failure
-        if last is None:
-            sentence = f"No {kind} was attempted{run.after_heal}. Raise --rate or --concurrency."
+        if not attempts.has_stopped_working():
+            is_doubtful = attempts.successes and attempts.late >= LATE_FAILURES_MIN
+            if attempts.has_recovered or not (is_doubtful or (is_required and not subject.node)):
+                return None
+        if not attempts.failures:
+            sentence = (
+                f"No {kind} was attempted{run.after_heal}. Raise --rate or --concurrency, or override "
+                "`list_requirements` if your workload sends none then."
+            )
             return Finding("missing", "recovery", sentence, needs_recovery=True)
+        last, nodes = attempts.failures[-1], sorted({str(op.node) for op in attempts.failures})
         sentence = (
-            f"No {kind} succeeded on {', '.join(sorted(attempts.nodes))} in {attempts.failures:,} attempts "
-            f"and {(last.time - (run.heal_ns or 0)) / 1e9:.1f} s{run.after_heal} "
+            f"No {kind} succeeded on {', '.join(nodes)} in {len(attempts.failures):,} attempts and "
+            f"{(last.time - attempts.failing_since_ns) / 1e9:.1f} s{run.after_heal} "
             f"(bound {run.recovery_seconds + self.grace_seconds:g} s); the last: {last.error}."
         )
+        if not is_required and last.error_code == ErrorCode.REFUSED:
+            if run.was_undisturbed(attempts.last_success_ns, attempts.next_failure_ns):
+                return Finding("untested", "recovery", f"{sentence} That began far from any fault.")
+            sentence += (
+                " If a healthy system may refuse so, give that `Refused` the code `ErrorCode.CONFLICT`."
+            )
         if attempts.has_stopped_working():
             return Finding("unrecovered", "not-recovered", sentence, needs_recovery=True, example=last)
         advice = " That is too few attempts to blame the system: raise --rate." if attempts.successes else ""
         return Finding("missing", "recovery", sentence + advice, needs_recovery=True, example=last)
 
 
+class _Subject(NamedTuple):
+    """A kind of operation on one node, or on any node."""
+
+    kind: str
+    node: str = ""
+
+
+class _Classifier:
+    """Assigns completions to the subjects whose recovery they test."""
+
+    def __init__(self, requirement: OperationsRecover, baseline: Sequence[Op]) -> None:
+        self.requirement = requirement
+        nodes: dict[str, set[str]] = defaultdict(set)
+        for op in baseline if requirement.on_every_node else ():
+            if (kind := requirement.classify(op)) is not None and kind in requirement.required:
+                nodes[kind].add(str(op.node))
+        self.nodes_by_kind = {kind: served for kind, served in nodes.items() if len(served) > 1}
+        """The kinds that must work on each node, with the nodes that performed them before the faults."""
+
+    def list_subjects(self, op: Op) -> list[_Subject]:
+        code, kind = op.error_code, self.requirement.classify(op)
+        if kind is None or code in (ErrorCode.NOT_SENT, ErrorCode.UNSUPPORTED):
+            return []
+        if code == ErrorCode.CONFLICT:
+            return [_Subject(kind)] if kind in self.requirement.required else []
+        return (
+            [_Subject(kind), _Subject(kind, str(op.node))] if kind in self.nodes_by_kind else [_Subject(kind)]
+        )
+
+
 @dataclass(slots=True)
 class _Attempts:
-    """The outcomes of one kind of operation, up to its first success after the last heal."""
+    """The outcomes of one subject."""
 
-    before_heal: int = 0
+    count: int = 0
     successes: int = 0
-    """Of the attempts before the heal."""
     success_rate: float = 0.0
     """Their share, up to the last of them. It errs low, because it includes the faults."""
-    failures: int = 0
-    """After the heal."""
-    late: int = 0
-    nodes: set[str] = field(default_factory=set)
-    last_failure: Op | None = None
+    last_success_ns: int = 0
+    next_failure_ns: int = 0
     has_recovered: bool = False
+    failures: list[Op] = field(default_factory=list)
+    """The last series of failures after the heal, or the first one if the recovery came too late."""
+    failing_since_ns: int = 0
+    late: int = 0
+    """How many of `failures` began more than the bound after `failing_since_ns`."""
+    is_decided: bool = False
 
-    def record(self, op: Op, is_after_heal: bool, is_late: bool) -> None:
-        if not is_after_heal:
-            self.before_heal += 1
-            if op.type == "ok":
-                self.successes += 1
-                self.success_rate = self.successes / (self.before_heal + 1)
-        elif op.type == "ok":
-            self.has_recovered = True
-        elif not self.has_recovered:
-            self.failures += 1
-            self.late += is_late
-            self.nodes.add(str(op.node))
-            self.last_failure = op
+    def record(self, op: Op, began_ns: int, heal_ns: int, bound_ns: int) -> None:
+        self.is_decided |= op.type == "ok" and not self.has_recovered and self._is_improbable(self.late)
+        if self.is_decided:
+            return
+        self.count += 1
+        if op.type == "ok":
+            self.successes += 1
+            self.success_rate = self.successes / (self.count + 1)
+            self.last_success_ns, self.next_failure_ns = began_ns, 0
+            if began_ns >= heal_ns:
+                self.has_recovered, self.failures, self.late = True, [], 0
+            return
+        self.next_failure_ns = self.next_failure_ns or op.time
+        if began_ns >= heal_ns:
+            if not self.failures:
+                self.failing_since_ns = began_ns if self.has_recovered else heal_ns
+            self.failures.append(op)
+            self.late += began_ns >= self.failing_since_ns + bound_ns
 
     def has_stopped_working(self) -> bool:
-        # Timeouts and missing connections need no statistics: a healthy node does not cause them.
-        last = self.last_failure
-        is_down = last is not None and last.error_code in (ErrorCode.TIMEOUT, ErrorCode.NO_CONNECTION)
         if not self.successes or self.late < LATE_FAILURES_MIN:
             return False
-        if self.has_recovered:
-            return (1 - self.success_rate) ** self.late < PROBABILITY_MAX
-        return is_down or (1 - self.success_rate) ** self.failures < PROBABILITY_MAX
+        # Timeouts and missing connections need no statistics: a healthy node does not cause them.
+        is_down = self.failures[-1].error_code in (ErrorCode.TIMEOUT, ErrorCode.NO_CONNECTION)
+        return is_down or self._is_improbable(len(self.failures))
+
+    def _is_improbable(self, failures: int) -> bool:
+        return failures >= LATE_FAILURES_MIN and (1 - self.success_rate) ** failures < PROBABILITY_MAX
 
 
 class _SuccessCollector:
-    """Waits for a success of each required kind, and of each other kind that the workload still sends."""
+    """Waits for a success of each required kind, and of each other subject that the workload still sends."""
 
-    def __init__(self, requirement: OperationsRecover, functions: Set[str]) -> None:
-        self._requirement = requirement
-        self._functions = functions
-        self._undrawn = set(functions)
-        self._succeeded: set[str] = set()
-        self._failed_at: dict[str, int] = {}
-        """For each kind without a success, the count of operations at its last failure."""
+    def __init__(self, classifier: _Classifier, progress: Progress) -> None:
+        self._classifier = classifier
+        self._functions = progress.functions
+        self._undrawn = set(progress.functions)
+        self._succeeded: set[_Subject] = set()
+        self._tried_at = {
+            _Subject(kind, node): 0 for kind, nodes in classifier.nodes_by_kind.items() for node in nodes
+        }
+        """For each subject without a success, the count of operations at its last attempt."""
         self._count = 0
 
     def record(self, completion: Op) -> None:
         self._count += 1
-        if (kind := self._requirement.classify_attempt(completion)) is None:
-            return
-        self._undrawn.discard(completion.f)
-        if completion.type == "ok":
-            self._succeeded.add(kind)
-            self._failed_at.pop(kind, None)
-        elif kind not in self._succeeded and completion.f in self._functions:
-            self._failed_at[kind] = self._count
+        for subject in self._classifier.list_subjects(completion):
+            self._undrawn.discard(completion.f)
+            if completion.type == "ok":
+                self._succeeded.add(subject)
+                self._tried_at.pop(subject, None)
+            elif subject not in self._succeeded and completion.f in self._functions:
+                self._tried_at[subject] = self._count
 
     def is_complete(self) -> bool:
-        if not self._succeeded.issuperset(self._requirement.required):
+        if not self._succeeded.issuperset(map(_Subject, self._classifier.requirement.required)):
             return False
-        last_failure = max(self._failed_at.values(), default=0)
-        return not (self._undrawn or self._failed_at) or self._count >= last_failure + DRAWS_MAX
+        last_attempt = max(self._tried_at.values(), default=0)
+        return not (self._undrawn or self._tried_at) or self._count >= last_attempt + DRAWS_MAX
 
 
 def _format_kinds(kinds: Sequence[str]) -> str:

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Set
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import islice, takewhile
 from typing import Literal, Protocol
 
 import numpy as np
 
-from splitbrain.harness.faults.timeline import find_last_heal_time_ns
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_cluster_fault_states
 from splitbrain.harness.history import History, Op
 
 DRAWS_MAX = 100
 """For how many operations the recovery waits for one that the workload may no longer generate."""
+
+BASELINE_MAX = 1000
+"""How many successes from before the faults show what a healthy cluster does."""
 
 RUN_LONGER = "If the run was too small for that, raise --time-limit, --rate or --concurrency."
 
@@ -61,6 +65,33 @@ class ObservedRun:
         for row in rows[np.argsort(operations.complete[rows])]:
             yield int(began[row]), self.history.ops[int(operations.complete[row])]
 
+    def list_baseline(self) -> list[Op]:
+        """Return the first successful completions, up to the first fault."""
+        end_ns = list_cluster_fault_states(self.history)[0].end_ns
+        early = takewhile(lambda op: op.time <= end_ns, (op for _, op in self.iter_completed()))
+        return list(islice((op for op in early if op.type == "ok"), BASELINE_MAX))
+
+    def was_undisturbed(self, begin_ns: int, end_ns: int) -> bool:
+        """Return whether the interval had no fault, and began after the time to recover from the last."""
+        return any(
+            state.is_fault_free
+            and end_ns <= state.end_ns
+            and (not state.begin_ns or begin_ns >= state.begin_ns + self.recovery_seconds * 1e9)
+            for state in list_cluster_fault_states(self.history)
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """What a run has done by the start of its recovery."""
+
+    nodes: Set[str]
+    """The nodes that have clients."""
+    functions: Set[str]
+    """The functions that have succeeded."""
+    baseline: Sequence[Op]
+    """The first successful completions, up to the first fault."""
+
 
 class Collector(Protocol):
     """A requirement's view of the recovery phase, which keeps the clients running until it is complete."""
@@ -82,11 +113,8 @@ class Requirement(ABC):
     def check(self, run: ObservedRun) -> Iterable[Finding]:
         """Return what the run has and has not tested."""
 
-    def create_collector(self, functions: Set[str], nodes: Set[str]) -> Collector | None:
-        """Return a collector if the recovery should wait for the evidence.
-
-        `functions` have succeeded so far, and `nodes` have clients.
-        """
+    def create_collector(self, progress: Progress) -> Collector | None:
+        """Return a collector if the recovery should wait for the evidence."""
         return None
 
 

@@ -14,6 +14,7 @@ from splitbrain.checkers.evidence.requirement import (
     Collector,
     Finding,
     ObservedRun,
+    Progress,
     Requirement,
 )
 from splitbrain.harness.history import Op
@@ -52,8 +53,8 @@ class WritesAreSeen(Requirement):
     grace_seconds: float = 0.0
     """How long reads may lag after the recovery."""
 
-    def create_collector(self, functions: Set[str], nodes: Set[str]) -> Collector | None:
-        return _Sightings(self.list_accesses, nodes) if self.after_heal else None
+    def create_collector(self, progress: Progress) -> Collector | None:
+        return _Sightings(self.list_accesses, progress.nodes) if self.after_heal else None
 
     def check(self, run: ObservedRun) -> Iterator[Finding]:
         heal_ns, nodes = run.heal_ns, _find_nodes_under_load(run)

@@ -33,6 +33,8 @@ class PhaseDriver:
         self.phase = "setup"
         self.last_success_ns = 0
         """When a client's operation last succeeded."""
+        self.baseline: list[Op] = []
+        """The first successful completions, up to the first fault."""
         self._on_phase = on_phase
 
     def now(self) -> int:

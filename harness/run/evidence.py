@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from splitbrain.checkers.evidence.detection import FailureOutlastsBound
 from splitbrain.checkers.evidence.operations import OperationsRecover
-from splitbrain.checkers.evidence.requirement import NothingDeclared, Requirement
+from splitbrain.checkers.evidence.requirement import BASELINE_MAX, NothingDeclared, Progress, Requirement
 from splitbrain.harness import generator as gen
+from splitbrain.harness.faults.timeline import is_fault_start
 from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.test import Test
 
 
@@ -22,16 +22,22 @@ def list_requirements(test: Test) -> list[Requirement]:
     return [OperationsRecover(), *(declared or [NothingDeclared()])]
 
 
+def extend_baseline(baseline: list[Op], event: Op) -> bool:
+    """Add a success to `Progress.baseline`. Return whether later events may belong to it too."""
+    if event.type == "ok":
+        baseline.append(event)
+    return len(baseline) < BASELINE_MAX and not is_fault_start(event.f)
+
+
 class EvidenceCollection:
     """The requirements' collectors during a recovery. A replay has none, because its operations are fixed."""
 
-    def __init__(
-        self, test: Test, counts: Mapping[str, Mapping[str, int]], *, is_last_recovery: bool
-    ) -> None:
+    def __init__(self, test: Test, driver: PhaseDriver, *, is_last_recovery: bool) -> None:
         requirements = list_requirements(test) if is_last_recovery and test.script is None else ()
-        functions = {f for f, count in counts.items() if count["ok"]}
+        functions = {f for f, count in driver.recorder.counts.items() if count["ok"]}
         nodes = {test.get_node_of_thread(thread) for thread in range(test.concurrency)}
-        collectors = (requirement.create_collector(functions, nodes) for requirement in requirements)
+        progress = Progress(nodes, functions, driver.baseline)
+        collectors = (requirement.create_collector(progress) for requirement in requirements)
         self._collectors = [collector for collector in collectors if collector is not None]
         self._processes: set[int | str] = set()
         """The processes that have begun an operation. Another one may complete what it began in a fault."""

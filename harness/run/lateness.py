@@ -99,18 +99,14 @@ class TimingSensitiveChecker:
         return msgspec.structs.replace(verdict, details={**verdict.details, EXCUSED_BY: excuses})
 
 
-def note_clock_setback(
-    problems: Problems, setbacks: Sequence[ClockSetback], healed_ns: int, last_wait_ns: int
-) -> None:
-    """Add a problem if a clock was still behind its earlier readings after the heal, which can stall timers.
+def note_clock_setback(problems: Problems, setbacks: Sequence[ClockSetback], since_ns: int) -> None:
+    """Add a problem if a clock was still behind its earlier readings at `since_ns`, which can stall timers.
 
-    That is no excuse for a system that failed to recover in a whole wait, from `last_wait_ns` on, after the
-    clock had caught up.
+    That is the time of the heal. If the recovery failed, it is one bound before its end: a system has no
+    excuse if it had that long after the clock caught up.
     """
     setback = max(setbacks, default=None)
-    if setback is not None and setback.until_ns > (
-        last_wait_ns if problems.has_kind("recovery") else healed_ns
-    ):
+    if setback is not None and setback.until_ns > since_ns:
         message = f"A time bound was missed. This proves nothing, because {setback.describe()}"
         problems.add("clock", message, code="clock-set-back", node=setback.node)
 

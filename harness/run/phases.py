@@ -12,7 +12,7 @@ from splitbrain.harness.history import COMPARE, NEMESIS, Op
 from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver
-from splitbrain.harness.run.evidence import choose_long_fault
+from splitbrain.harness.run.evidence import choose_long_fault, extend_baseline
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
@@ -55,6 +55,7 @@ class PhaseRunner:
         """Whether the nemesis is taking nodes out for the core phase."""
         self.left_out: frozenset[str] = frozenset()
         """The nodes that it has taken out."""
+        self._is_in_baseline = True
         self._setbacks: list[aftermath.ClockSetback] = []
         interpreter = Interpreter(
             concurrency=test.concurrency,
@@ -108,6 +109,8 @@ class PhaseRunner:
         if event.process == NEMESIS:
             self.injector.record_event(event)
             self._setbacks += aftermath.list_clock_setbacks(event)
+        if self._is_in_baseline:
+            self._is_in_baseline = extend_baseline(self.driver.baseline, event)
         if event.type == "ok":  # the nemesis's events are all `info`
             self.driver.last_success_ns = event.time
 
@@ -247,7 +250,8 @@ class PhaseRunner:
         healed_ns = self.driver.now() if since_ns is None else since_ns
         left = await phase.run(clients)
         bound_ns = gen.nanoseconds(self.test.system.get_max_recovery_seconds(self.test.options))
-        lateness.note_clock_setback(self.problems, self._setbacks, healed_ns, self.driver.now() - bound_ns)
+        waited_from_ns = healed_ns if phase.has_succeeded() else self.driver.now() - bound_ns
+        lateness.note_clock_setback(self.problems, self._setbacks, waited_from_ns)
         return left
 
     async def _perform_nemesis_operation(self, operation: Operation) -> Any:

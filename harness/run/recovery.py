@@ -62,7 +62,7 @@ class RecoveryPhase:
         self._last_completions: dict[str | None, Op] = {}
         self._settling = SettlingPoller(test, cluster, driver)
         self._overtime = Overtime(crowding)
-        self._evidence = EvidenceCollection(test, driver.recorder.counts, is_last_recovery=not left_out)
+        self._evidence = EvidenceCollection(test, driver, is_last_recovery=not left_out)
         self._bound_seconds = test.system.get_max_recovery_seconds(test.options)
         self._healed_ns = self._resumed_ns = driver.now()
         self._promised_ns = self._healed_ns + gen.nanoseconds(self._bound_seconds)
@@ -161,6 +161,10 @@ class RecoveryPhase:
             self._report(f"{self.test.system.name} did not settle", str(reason), "not-settled", reason.node)
 
     # --- Conditions
+
+    def has_succeeded(self) -> bool:
+        """Return whether the system has recovered, and the workload has its evidence."""
+        return self._has_recovered() and self._evidence.is_complete()
 
     def _has_recovered(self) -> bool:
         return not self._silent and self._settling.settled_ns is not None

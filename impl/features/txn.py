@@ -205,8 +205,8 @@ def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequenc
             if pair is None:
                 raise _OperationFailed(f"key {_quote(key)} doesn't exist, so it has no session")
             if (pair.session or "") != operation.session:
-                holder, expected = _quote(pair.session or ""), _quote(operation.session)
-                raise _OperationFailed(f"key {_quote(key)} has another session: {holder}, not {expected}")
+                holder, asked = _quote(pair.session or ""), _quote(operation.session)
+                raise _OperationFailed(f"key {_quote(key)} has another session: {holder}, not {asked}")
             return _make_kv_result_without_value(pair)
         case "check-not-exists":
             if pair is not None:

@@ -55,6 +55,7 @@ WORKED = [*(call(n, "write") for n in range(9)), call(21, "read")]
         pytest.param([*refuse(20, 60), call(30, "write")], "no liveness", "no liveness", id="too late"),
         pytest.param(refuse(25, 3), "unknown", "unknown", id="may be chance"),
         pytest.param(refuse(25, 3, ErrorCode.TIMEOUT), "no liveness", "no liveness", id="times out"),
+        pytest.param([call(21, "write"), *refuse(22, 60)], "valid", "no liveness", id="works once"),
         pytest.param([], "valid", "unknown", id="not generated"),
         pytest.param([call(19, "write", takes=2)], "valid", "unknown", id="began during the fault"),
         pytest.param(refuse(20, 60, ErrorCode.NOT_SENT), "valid", "unknown", id="not sent"),
@@ -65,6 +66,29 @@ def test_a_write_after_the_heal(calls, optional, required):
     history = build(*WORKED, *calls)
     assert judge(OperationsRecover(), history).outcome == optional
     assert judge(OperationsRecover(["write"]), history).outcome == required
+
+
+@pytest.mark.parametrize(("first_on_n2", "outcome"), [(9, "no liveness"), (15, "valid")])
+def test_a_node_must_accept_writes_again_unless_it_was_the_only_one(first_on_n2, outcome):
+    elsewhere = call(first_on_n2, "write", node="n2"), call(29, "write", node="n2")
+    history = build(*WORKED, *refuse(20, 60), *elsewhere, call(21, "write", node="n2"))
+    assert judge(OperationsRecover(["write"]), history).outcome == outcome
+
+
+def test_refusals_that_began_before_any_fault_are_no_failure_to_recover():
+    results = judge(OperationsRecover(), build(*WORKED, *refuse(9, 200)))
+    assert results.outcome == "valid" and results.untested
+
+
+def test_a_run_of_an_earlier_release_keeps_its_verdict():
+    results = judge(OperationsRecover(), build(*WORKED, *refuse(20, 60)), is_advisory=True)
+    assert results.outcome == "valid" and results.untested
+
+
+def test_a_slow_read_from_before_the_transfers_is_not_final():
+    transfers = [call(at, "transfer", {"from": "a", "to": "b", "amount": 5}) for at in (1, 2)]
+    reads = call(0, "read", {"a": 100, "b": 100}, takes=9), call(3, "read", {"a": 90, "b": 110})
+    assert FinalBalances(100).check(build(*transfers, *reads)).valid == "valid"
 
 
 def test_results_list_what_was_tested_and_what_was_not():

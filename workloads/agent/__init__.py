@@ -79,7 +79,7 @@ class AgentWorkload(Workload):
         return AgentClient(test, cluster, node)
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return [OperationsRecover(["register"])]
+        return [OperationsRecover(["register"], on_every_node=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         settle = get_discovery_bound_seconds(test)

@@ -114,7 +114,7 @@ class TokensWorkload(Workload):
         return TokensClient(lambda: ConsulApi(test, cluster, node))
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return [OperationsRecover(["create"])]
+        return [OperationsRecover(["create"], on_every_node=False)]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         options = test.options
