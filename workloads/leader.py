@@ -121,7 +121,7 @@ class LeaderClient:
 
 
 def _list_accesses(op: Op) -> Iterator[Access]:
-    if op.f == "acquire":
+    if op.f in ("acquire", "release"):
         yield "w", op.key, [op.value]
     elif op.f == "observe":
         yield "r", op.key, [op.value]

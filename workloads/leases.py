@@ -14,8 +14,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import Requirement
-from splitbrain.checkers.evidence.visibility import Access
+from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.leases import Leases as LeasesChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
@@ -25,7 +26,6 @@ from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._requirements import require_visible_writes
 
 ROOT = "leases/"
 TTL_SECONDS = (2, 3)
@@ -36,6 +36,8 @@ LIFETIME_SECONDS = (0.0, 0.5, 2.0, 8.0, 15.0)
 RENEWAL_SECONDS = 0.35
 GRANT_SHARE = 0.15
 """The share of grants among the operations of a thread that has no lease to renew."""
+GRANT_SECONDS = 1.0
+"""The longest time between two grants during the recovery."""
 PINNED_SHARE = 0.75
 """The share of leases that are renewed through one node."""
 FINAL_SECONDS = 25.0
@@ -50,7 +52,7 @@ class Leases(Workload):
     name = "leases"
 
     def generator(self, test: Test) -> Source:
-        return LeaseGenerator(len(test.nodes))
+        return LeaseGenerator(len(test.nodes), grant_at=gen.nanoseconds(test.time_limit))
 
     def long_fault_seconds(self, system: System, options: Options) -> float:
         return max(TTL_SECONDS) + 2.0  # an election, and then a whole TTL
@@ -67,7 +69,7 @@ class Leases(Workload):
         return LeasesClient(await test.open_system_client(cluster, node, *methods))
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return require_visible_writes(test, "grant", _list_accesses)
+        return OperationsRecover(["grant"]), WritesAreSeen(_list_accesses, after_heal=False)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return LeasesChecker(
@@ -130,6 +132,8 @@ class LeaseGenerator(msgspec.Struct, frozen=True):
     held: tuple[HeldLease, ...] = ()
     """The lease that was renewed last is at the end."""
     grants: int = 0
+    grant_at: int | None = None
+    """When the recovery's next grant is due. At a low rate, renewals would leave no room for one."""
 
     def op(self, context: Context) -> Step:
         process, now, random = context.choose_free_process(), context.time, context.random
@@ -138,18 +142,20 @@ class LeaseGenerator(msgspec.Struct, frozen=True):
         held = [lease for lease in self.held if now < lease.end_at or lease.is_revoked_at_end]
         node, grants = self._get_node_index(context, process), self.grants
         due = next((one for one in held if one.renew_at <= now and one.node in (node, None)), None)
-        if due is not None:
+        must_grant = self.grant_at is not None and now >= self.grant_at
+        grant_at = now + gen.nanoseconds(GRANT_SECONDS) if must_grant else self.grant_at
+        if due is not None and not must_grant:
             held.remove(due)
             if now < due.end_at:
                 held.append(replace(due, renew_at=now + gen.nanoseconds(RENEWAL_SECONDS)))
             operation = Operation("renew" if now < due.end_at else "revoke", due.id, due.name, process, now)
-        elif len(held) < LEASES_MAX and random.random() < GRANT_SHARE:
+        elif must_grant or (len(held) < LEASES_MAX and random.random() < GRANT_SHARE):
             keys = [f"{ROOT}{grants}{letter}" for letter in "abc"[: random.randint(1, 3)]]
             asked = {"ttl": random.choice(TTL_SECONDS), "keys": keys}
             operation, grants = Operation("grant", asked, grants, process, now), grants + 1
         else:
             operation = Operation("read", None, None, process, now)
-        return operation, replace(self, held=tuple(held), grants=grants)
+        return operation, replace(self, held=tuple(held), grants=grants, grant_at=grant_at)
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.type != "ok" or event.f != "grant":

@@ -21,8 +21,9 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import Requirement
-from splitbrain.checkers.evidence.visibility import Access
+from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.versions.revisions import Revisions as RevisionsChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
@@ -32,7 +33,6 @@ from splitbrain.harness.systems.clients import NOT_SENT, RangeOperations, Refuse
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._requirements import require_visible_writes
 from splitbrain.workloads._settled import read_after_staleness_bound
 
 ROOT = "rev/"
@@ -121,7 +121,7 @@ class Revisions(Workload):
         return RevisionsClient(await test.open_system_client(cluster, node, *methods))
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
-        return require_visible_writes(test, "write", _list_accesses)
+        return OperationsRecover(["write"], _classify_operation), WritesAreSeen(_list_accesses)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "linearizable"
@@ -373,9 +373,13 @@ def _draw_weighted_choice(random: Random, shares: Mapping[_T, float]) -> _T:
 
 
 def _list_accesses(op: Op) -> Iterator[Access]:
-    if op.f == "write" and op.value["changed"]:
-        yield "w", ROOT, [op.value["revision"]]
+    if op.f == "write":
+        yield from (("w", key, [op.value["revision"]]) for key in op.value["changed"])
     elif op.f == "read":
-        yield "r", ROOT, [revision for _, revision in op.value["items"].values()]
+        yield from (("r", key, [revision]) for key, (_, revision) in op.value["items"].items())
     elif op.f == "poll":
-        yield "r", ROOT, [event[0] for one in op.value for event in one.get("events", ())]
+        yield from (("r", event[1], [event[0]]) for one in op.value for event in one.get("events", ()))
+
+
+def _classify_operation(op: Op) -> str | None:
+    return None if op.code == _EMPTY_POLL else op.f  # a quiet key has many of those in a row

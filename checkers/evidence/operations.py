@@ -101,8 +101,8 @@ class OperationsRecover(Requirement):
                 return None
         if not attempts.failures:
             sentence = (
-                f"No {kind} was attempted{run.after_heal}. Raise --rate or --concurrency, or override "
-                "`list_requirements` if your workload sends none then."
+                f"No {kind} was attempted{run.after_heal}. If the workload stops sending it early, override "
+                "`list_requirements`. Otherwise raise --rate or --concurrency."
             )
             return Finding("missing", "recovery", sentence, needs_recovery=True)
         last, nodes = attempts.failures[-1], sorted({str(op.node) for op in attempts.failures})

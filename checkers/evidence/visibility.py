@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Set
 from dataclasses import dataclass
+from itertools import product
 from typing import Any
 
 from splitbrain.checkers._common.values import make_hashable
@@ -48,8 +49,8 @@ class WritesAreSeen(Requirement):
     """Returns ("w", key, values written) and ("r", key, values seen) for an `ok` completion. The values of a
     key should be unique. The default knows `read`, `write` and `cas`."""
     after_heal: bool = True
-    """Whether a write from after the last heal must be seen too, by each node that keeps reading its key.
-    The recovery waits for that."""
+    """Whether writes from after the last heal must be seen too, and reach each node that keeps reading their
+    keys. The recovery waits for that."""
     grace_seconds: float = 0.0
     """How long reads may lag after the recovery."""
 
@@ -62,7 +63,7 @@ class WritesAreSeen(Requirement):
         ever = _Sightings(self.list_accesses, nodes)
         for _, op in run.iter_completed():
             ever.record(op)
-            if ever.caught_up:
+            if ever.sources:
                 break
         else:
             yield Finding(
@@ -75,27 +76,28 @@ class WritesAreSeen(Requirement):
         healed = _Sightings(self.list_accesses, nodes)
         for _, op in run.iter_completed(heal_ns):
             healed.record(op)
-            if healed.caught_up >= nodes:
+            if healed.is_connected():
                 break
         yield self._describe_sightings(run, healed, where)
 
     def _describe_sightings(self, run: ObservedRun, sightings: _Sightings, where: str) -> Finding:
         made = f" made{run.after_heal}" if run.heal_ns else ""
-        if not sightings.caught_up:
+        if not sightings.sources:
             return Finding(
                 "missing", "unseen-writes", f"No read{where} saw a write{made}.", needs_recovery=True
             )
-        for node, misses in sorted(sightings.misses.items()):
+        gaps: dict[str, list[Op]] = defaultdict(list)
+        for (reader, writer), reads in sightings.misses.items():
+            gaps[f"{reader} never caught up with the writes{made}"] += reads
+            gaps[f"The writes via {writer}{made} never reached all nodes"] += reads
+        for gap, misses in sorted(gaps.items(), key=lambda item: -len(item[1])):
             # The recovery waits longer than this for a node, so a briefer lag began when the run was ending.
-            seconds = (misses[-1].time - misses[0].time) / 1e9
+            seconds = (max(op.time for op in misses) - min(op.time for op in misses)) / 1e9
             if len(misses) >= MISSES_MIN and seconds >= run.recovery_seconds / 2:
-                sentence = (
-                    f"{node} never caught up: its {len(misses):,} reads in {seconds:.1f} s saw none of the "
-                    f"other nodes' writes{made}."
-                )
+                sentence = f"{gap}: {len(misses):,} reads in {seconds:.1f} s missed them."
                 return Finding("missing", "node-behind", sentence, needs_recovery=True, example=misses[-1])
         whose = "other nodes' " if where else ""
-        readers = ", ".join(sorted(sightings.caught_up))
+        readers = ", ".join(sorted(sightings.sources))
         return Finding("tested", "unseen-writes", f"Reads on {readers} saw {whose}writes{made}.")
 
 
@@ -109,44 +111,50 @@ def _find_nodes_under_load(run: ObservedRun) -> set[str]:
 
 
 class _Sightings:
-    """The nodes whose reads have seen, and have only missed, the writes of other nodes."""
+    """The flow of writes between nodes, as reads have shown it, and the reads that show a gap in it."""
 
     def __init__(self, list_accesses: Callable[[Op], Iterable[Access]], nodes: Set[str]) -> None:
-        self.caught_up: set[str] = set()
-        self.misses: dict[str, list[Op]] = {}
-        """For each node that has not caught up, its reads of keys that another node had written."""
+        self.sources: dict[str, set[str]] = {}
+        """For each node that has seen a write, the nodes whose writes reach it, also through others."""
+        self.misses: dict[tuple[str, str], list[Op]] = {}
+        """By reader and writer, the reads of a key whose last writer is not among the reader's sources."""
         self._list_accesses = list_accesses
         self._nodes = nodes
         self._count = 0
-        self._key_writers: dict[Hashable, set[str]] = defaultdict(set)
+        self._last_writers: dict[Hashable, str | None] = {}
         self._writers: dict[Hashable, set[str]] = defaultdict(set)
         self._readers: dict[Hashable, set[str]] = defaultdict(set)
         """By key and value, like `_writers`. A read may return before the write that it saw."""
 
     def record(self, completion: Op) -> None:
         self._count += 1
-        if completion.type != "ok":
-            return
         node = str(completion.node)
-        for mode, key, values in self._list_accesses(completion):
-            if mode == "r" and node in self.caught_up:
-                continue
-            if mode == "r" and self._has_other_node(self._key_writers[key], node):
-                self.misses.setdefault(node, []).append(completion)
-            for version in ((key, make_hashable(value)) for value in values if value is not None):
-                if mode == "r":
-                    self._readers[version].add(node)
-                else:
-                    self._writers[version].add(node)
-                    self._key_writers[key].add(node)
-                for reader in self._readers[version] if version in self._writers else ():
-                    if self._has_other_node(self._writers[version], reader):
-                        self.caught_up.add(reader)
-                        self.misses.pop(reader, None)
+        for mode, key, values in self._list_accesses(completion) if completion.type == "ok" else ():
+            versions = [(key, make_hashable(value)) for value in values if value is not None]
+            if mode == "w":
+                self._last_writers[key] = node if versions else None
+            elif (writer := self._last_writers.get(key)) and self._is_new_source(node, writer):
+                self.misses.setdefault((node, writer), []).append(completion)
+            for version in versions:
+                (self._writers if mode == "w" else self._readers)[version].add(node)
+                for reader, writer in product(self._readers[version], self._writers.get(version, ())):
+                    if self._is_new_source(reader, writer):
+                        self._connect(reader, writer)
 
     def is_complete(self) -> bool:
-        has_asked_all = self.caught_up >= self._nodes or self._count >= DRAWS_MAX
-        return bool(self.caught_up) and not self.misses and has_asked_all
+        return self.is_connected() or (bool(self.sources) and not self.misses and self._count >= DRAWS_MAX)
 
-    def _has_other_node(self, writers: Set[str], reader: str) -> bool:
-        return bool(writers if len(self._nodes) < 2 else writers - {reader})
+    def is_connected(self) -> bool:
+        """Return whether the writes of every node reach every node."""
+        return all(self.sources.get(node, set()) >= self._nodes for node in self._nodes)
+
+    def _is_new_source(self, reader: str, writer: str) -> bool:
+        return (reader != writer or len(self._nodes) < 2) and writer not in self.sources.get(reader, ())
+
+    def _connect(self, reader: str, writer: str) -> None:
+        gained = {writer, *self.sources.get(writer, ())}
+        self.sources.setdefault(reader, set())
+        for node, sources in self.sources.items():
+            if node == reader or reader in sources:
+                sources |= gained
+        self.misses = {pair: reads for pair, reads in self.misses.items() if self._is_new_source(*pair)}

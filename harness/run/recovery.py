@@ -17,6 +17,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Set
 
 from splitbrain.harness import generator as gen
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Generator, Thread
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.crowding import CpuLoadMonitor
@@ -122,7 +123,8 @@ class RecoveryPhase:
         lasts = [self._last_completions.get(node) for node in self._silent]
         is_unasked = any(last is None or last.time < self._promised_ns for last in lasts)
         if script is None:
-            # The workload may have ended, or have spent all its operations on other nodes.
+            # The workload may have ended, have spent its operations on other nodes, or have only lost races.
+            is_unasked |= any(last is not None and self._may_be_declined(last) for last in lasts)
             is_due = now >= self._deadline_ns or bool(self.test.nemesis.kinds)
             if is_unasked and is_due and not self.problems.has_kind("interrupted"):
                 timeout_ns = gen.nanoseconds(self.test.operation_timeout)
@@ -172,6 +174,10 @@ class RecoveryPhase:
     def _is_overdue(self) -> bool:
         is_time_up = self.driver.now() >= self._deadline_ns
         return is_time_up and not self._has_recovered() and not self.problems.has_kind("interrupted")
+
+    def _may_be_declined(self, completion: Op) -> bool:
+        is_probe = completion.f == self.test.workload.make_probe_operation().f
+        return completion.type == "fail" and completion.code != ErrorCode.NO_CONNECTION and not is_probe
 
     def _compute_minimum_times(self, fault_free_since_ns: int | None) -> tuple[int, int]:
         """Return when the phase may end at the earliest, and how long clients observe the settled system."""

@@ -120,6 +120,22 @@ def test_faults_that_need_no_recovery_excuse_only_the_evidence_of_recovery():
     assert judge(never, history, safety_only=True).outcome == "unknown"
 
 
+@pytest.mark.parametrize(("halves", "outcome"), [(1, "valid"), (2, "unknown")])
+def test_writes_must_flow_between_all_nodes(halves, outcome):
+    calls, stored = [], {}
+    for at in range(21, 40):
+        stored[at % halves] = at
+        calls.append(call(at, "write", at, f"n{at % 4}"))
+        calls += [call(at + 0.5, "read", stored.get(n % halves), f"n{n}") for n in range(4)]
+    assert judge(WritesAreSeen(), build(*calls)).outcome == outcome
+
+
+def test_a_node_that_reads_its_own_newer_write_is_not_behind():
+    writes = call(21, "write", 1, "n2"), call(22, "write", 2, "n1")
+    reads = [call(at, "read", 2, node) for at in range(23, 30) for node in NODES]
+    assert judge(WritesAreSeen(), build(*writes, *reads)).outcome == "valid"
+
+
 STUCK = [call(at, "read", 1, "n3") for at in (23, 24, 25, 26)]
 
 

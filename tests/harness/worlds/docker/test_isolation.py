@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain import SetupError
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker.compose_file import find_compose_command
 from splitbrain.harness.worlds.docker.engine import Engine
