@@ -6,13 +6,14 @@ import gc
 import os
 import sys
 from collections import Counter
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from splitbrain.harness.kernels import dispatch
-from tests.support import privileges
+from tests.support import privileges, tiers
 
 HERE = Path(__file__).parent
 
@@ -39,11 +40,9 @@ sys.dont_write_bytecode = False
 gc.set_threshold(50_000)
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin in every process that loads NumPy
 
-# Otherwise the order of the tests would decide which ones use compiled code. Child processes do interpret.
-dispatch.disable_interpreter()
-
 NIGHTLY = "SPLITBRAIN_NIGHTLY"
 
+INTERPRETER_SECONDS = 600
 TIMEOUT_SECONDS = 1800 if NIGHTLY in os.environ else 600
 """The limit of one test. It is only meant to end a hang, and a test may have to compile kernels first."""
 
@@ -63,7 +62,21 @@ def pytest_xdist_auto_num_workers() -> int:
     return 2 * (os.cpu_count() or 1)
 
 
+def pytest_addoption(parser):
+    parser.addoption(
+        "--tier", choices=("quick", "rest"), help="run one part of the tests that are not `alone`"
+    )
+
+
 def pytest_configure(config: pytest.Config) -> None:
+    # With the usual budget, the order of the tests would decide which ones use compiled code.
+    if config.getoption("tier", None) == "quick":
+        stack = ExitStack()
+        stack.enter_context(dispatch.extend_interpreter_budget(INTERPRETER_SECONDS))
+        config.add_cleanup(stack.close)
+        os.environ[dispatch.BUDGET_VARIABLE] = str(INTERPRETER_SECONDS)
+    else:
+        dispatch.disable_interpreter()  # child processes do interpret
     config.addinivalue_line(
         "markers", f"nightly(keep=0): needs {NIGHTLY}=1, except for its first `keep` cases"
     )
@@ -114,13 +127,18 @@ def _may_leave_files_open(item):
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """`-m alone` reads only the files that say `pytest.mark.alone`: to import the others takes a while."""
+    """Skip the files outside `--tier` or `-m alone` without importing them, which takes a while."""
+    if (tier := config.getoption("tier", None)) and collection_path.match("test_*.py"):
+        return not tiers.is_in_tier(collection_path.relative_to(HERE).as_posix(), tier) or None
     if config.option.markexpr != "alone" or collection_path.suffix != ".py":
         return None
     return "pytest.mark.alone" not in collection_path.read_text() or None
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.getoption("tier", None):
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("alone")])
+        items[:] = [item for item in items if not item.get_closest_marker("alone")]
     cases: Counter[str] = Counter()
     for item in items:
         if not item.path.is_relative_to(HERE):
