@@ -396,6 +396,8 @@ class Script:
     rejoined_ns: int = 0
     """The earliest time at which the nodes that `Package.core` took down may return."""
     lookups: Sequence[LeaderLookup] = ()
+    requires_evidence: bool = False
+    """Whether the failure to repeat is a lack of evidence."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -453,7 +455,7 @@ class Test:
     @property
     def requires_evidence(self) -> bool:
         """Whether missing evidence costs the pass. A replay only asks whether its failure returns."""
-        return self.collects_evidence and self.script is None
+        return self.collects_evidence and (self.script is None or self.script.requires_evidence)
 
     @property
     def final_thread_count(self) -> int:

@@ -59,7 +59,6 @@ KEPT_KEY = "kept"
 loss of all data would look like a few stale reads."""
 
 _NO_DELETE = f"{NOT_SENT}: its clients have no `delete`"
-_NO_DELETE_STATUS = "no-delete"
 
 
 class Register(Workload):
@@ -146,7 +145,7 @@ class RegisterClient:
                 return await self._kv.read(key)
             case "write" if operation.value is None:
                 if not isinstance(self._kv, Deleting):
-                    raise Refused(_NO_DELETE, code=ErrorCode.NOT_SENT, status=_NO_DELETE_STATUS)
+                    raise Refused(_NO_DELETE, code=ErrorCode.NOT_SENT)
                 await self._kv.delete(key)
             case "write":
                 await self._kv.write(key, operation.value)
@@ -257,7 +256,7 @@ class RegisterGenerator(msgspec.Struct, frozen=True):
         return operation, RegisterGenerator(slots, keys, values, self.compares)
 
     def update(self, context: Context, event: Op) -> Generator:
-        if event.type == "fail" and event.status == _NO_DELETE_STATUS:
+        if event.f == "write" and event.value is None and event.error_code == ErrorCode.NOT_SENT:
             slots = tuple(msgspec.structs.replace(slot, is_deletable=False) for slot in self.slots)
             return msgspec.structs.replace(self, slots=slots)
         if event.type == "fail" and event.error_code == ErrorCode.UNSUPPORTED:

@@ -96,9 +96,9 @@ class WritesAreSeen(Requirement):
             if len(misses) >= MISSES_MIN and seconds >= run.recovery_seconds / 2:
                 sentence = f"{gap}: {len(misses):,} reads in {seconds:.1f} s missed them."
                 return Finding("missing", "node-behind", sentence, needs_recovery=True, example=misses[-1])
-        whose = "other nodes' " if where else ""
+        writers = ", ".join(sorted(set[str]().union(*sightings.sources.values())))
         readers = ", ".join(sorted(sightings.sources))
-        return Finding("tested", "unseen-writes", f"Reads on {readers} saw {whose}writes{made}.")
+        return Finding("tested", "unseen-writes", f"Reads on {readers} saw writes via {writers}{made}.")
 
 
 def _find_nodes_under_load(run: ObservedRun) -> set[str]:

@@ -54,7 +54,7 @@ from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.recording import PhaseTimes, extract_faults, extract_leader_lookups
 from splitbrain.harness.simulation.script import Invocation, ScriptedGenerator
 from splitbrain.harness.store import KEPT, Results, TestRecord, paths
-from splitbrain.harness.store.signatures import list_failure_signatures
+from splitbrain.harness.store.signatures import LACKS_EVIDENCE, list_failure_signatures
 from splitbrain.harness.store.spec import PLACEMENT_FIELDS, BaseSpec, Spec, generate_node_names
 from splitbrain.harness.systems.lookups import LeaderLookup
 from splitbrain.harness.test import Script, Test
@@ -237,6 +237,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
                 healed_ns=nanoseconds(min(self.healed, self.time_limit)),
                 rejoined_ns=nanoseconds(min(self.rejoined, self.recovered)),
                 lookups=sorted(self.lookups, key=attrgetter("at")),
+                requires_evidence=self.failure == _NO_EVIDENCE,
             ),
             nemesis=replace(test.nemesis, core=core, safety_only=self.safety_only, asked=(), startup=forming),
         )
@@ -259,6 +260,9 @@ def _schedule_faults(faults: Sequence[Fault]) -> list[Operation]:
     ordered = sorted(faults, key=attrgetter("at"))
     return [Operation(fault.f, fault.value, time=nanoseconds(fault.at)) for fault in ordered]
 
+
+_NO_EVIDENCE = "unknown: evidence"
+"""The failure of a run that lacked only the evidence for a pass."""
 
 _PLACE = re.compile(r"(\S+)>(\S+) (?:datagram|stream)|(\S+) sync")
 """The syntax of a departure's place. See `harness.worlds.sim.departures`."""
@@ -632,7 +636,7 @@ def compute_failure_signature(results: Results, safety_only: bool = False) -> st
     for verdict in results.verdicts:
         if verdict.valid == results.outcome == "allowed":
             return f"allowed: {verdict.checker}"
-    return results.outcome
+    return _NO_EVIDENCE if list_failure_signatures(results) == [LACKS_EVIDENCE] else results.outcome
 
 
 def build_scenario_from_run(

@@ -16,7 +16,7 @@ from splitbrain.harness.run.loop import Observer, run_synchronously
 from splitbrain.harness.simulation import scenario
 from splitbrain.harness.store.protocol_trace import ProtocolTraceSource
 from splitbrain.harness.worlds.sim import Sim
-from tests.compat.test_moved import sources
+from tests.support.imports import sources
 
 ASYNCIO_METHODS = {"call_soon_threadsafe", "abort"}
 """Aliases that are no old names: asyncio has both methods."""

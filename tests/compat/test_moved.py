@@ -14,6 +14,7 @@ import pytest
 
 from splitbrain import ROOT
 from splitbrain._compat.moved import MOVED, MOVED_NAMES, TOP_LEVEL
+from tests.support.imports import sources
 
 pytestmark = pytest.mark.filterwarnings(r"ignore:splitbrain\.:DeprecationWarning")
 
@@ -44,15 +45,6 @@ UNRELATED = {
 def released():
     lines = Path(__file__).with_name("d0c180e.txt").read_text().replace("\n    ", " ").splitlines()
     return {module: names.split() for module, _, names in (line.partition(":") for line in lines)}
-
-
-def sources():
-    """Return the file of each present module."""
-    files = (file for top in TOP_LEVEL for file in (ROOT / top).rglob("*.py"))
-    return {
-        ".".join(file.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): file
-        for file in files
-    }
 
 
 def test_every_module_imports_and_has_the_names_that_still_exist():

@@ -83,7 +83,8 @@ def test_a_run_ends_with_a_verdict_a_report_and_everything_in_the_store(
     for path in (directory, results):
         assert cli.main(["check", str(path)]) == 0
         out = capsys.readouterr().out
-        assert "valid" in out and out.count("\n") == 1
+        verdict, tested = out.splitlines()
+        assert ": valid" in verdict and "Succeeded after the last heal: add, read." in tested
 
 
 def test_a_broken_promise_fails_in_plain_words(tmp_path: Path) -> None:

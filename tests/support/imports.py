@@ -93,3 +93,12 @@ def find_cycles(imports):
         steps = sorted(pairwise(path), key=lambda step: len(graph[step[0]][step[1]]))
         cycles.append([graph[source][target] for source, target in steps])
         del graph[steps[0][0]][steps[0][1]]
+
+
+def sources():
+    """Return the file of each present module."""
+    files = (file for top in SOURCE for file in (ROOT / top).rglob("*.py"))
+    return {
+        ".".join(file.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): file
+        for file in files
+    }

@@ -24,7 +24,8 @@ def test_the_convergence_bound_counts_from_the_end_of_the_last_fault(nemesis):
     bound = test.workload.get_seconds_to_run_after_heal(test)
     healed = list_injected_faults(played.history)[-1].end_ns / 1e9
     last_sample = max(event.time for event in played.history.ops if event.f == "members") / 1e9
-    assert played.results.outcome == "valid"
+    # Such a brief partition tests no detection, and a network fault is not meant to.
+    assert played.failure == ("unknown: evidence" if nemesis == "partition" else None)
     assert healed < plan.time_limit - 0.5
     assert last_sample == pytest.approx(healed + bound, abs=0.4)  # the longest gap between two samples
     assert simulate(played.scenario).trace == played.trace

@@ -57,7 +57,7 @@ def test_a_store_that_keeps_its_word_passes(workload: str, tmp_path: Path) -> No
 def test_a_store_that_loses_writes_does_not(workload: str, found: str, tmp_path: Path) -> None:
     results = run(workload, tmp_path, "--setting=fault=lose-writes")
     assert results.outcome == "invalid"
-    assert found in results.summary
+    assert any(found in f"{one.checker}: {one.summary}" for one in results.verdicts if one.valid == "invalid")
 
 
 def test_the_queue_of_a_long_run_can_be_drained_in_the_final_phase() -> None:

@@ -125,7 +125,7 @@ def test_a_failed_run_that_ctrl_c_ended_is_not_rerun(tmp_path, monkeypatch):
 
 def test_one_quiet_run_mends_nothing(tmp_path: Path) -> None:
     (entry,) = read_plan(tmp_path / plan(tmp_path, QUICK), [], seed=0).entries
-    entry.state, entry.because = "running", record.NOT_VALID_BEFORE
+    entry.state, entry.priority = "running", record.FAILED_BEFORE
     work.EntryRunner(
         work.EntryJob(entry=entry, store=str(tmp_path / "store"), seconds=600), lambda entry: None
     ).run()

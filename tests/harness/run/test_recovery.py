@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from splitbrain import Unsettled
+from splitbrain import Refused, Unsettled
 from splitbrain.harness.assembly import build_test
-from splitbrain.harness.generator import Operation
+from splitbrain.harness.generator import Operation, repeat
 from splitbrain.harness.options import parse_options
 from splitbrain.harness.options.resolve import build_test_record
 from splitbrain.harness.simulation.scenario import _simulate_test, simulate
@@ -49,6 +49,17 @@ def test_a_system_that_never_settles_is_reported_with_node_and_condition(bench, 
     assert "n3 has no master" in problem.message
 
 
+def test_a_node_that_has_only_lost_races_is_probed_before_it_is_blamed(bench):
+    async def perform(kv, operation):
+        await asyncio.sleep(0.01)
+        if operation.f == "acquire":
+            raise Refused("held by another client")
+
+    bench.workload.perform, bench.workload.source = perform, lambda: repeat(Operation("acquire"))
+    bench.change(rate=50.0)
+    assert "recovery" not in [problem.kind for problem in SimulatedLoop().run(bench.start()).problems]
+
+
 def plan_gossip(*words):
     return build_test_record(parse_options(["--world=sim", "--rate=5", *words]), "gossip", "kill")
 
@@ -73,4 +84,5 @@ def test_a_brief_fault_is_repeated_for_longer_unless_the_user_wants_a_short_run(
     run = _simulate_test(replace(test, nemesis=replace(test.nemesis, generator=brief)), record, None)
     assert run.results.outcome == outcome
     assert bool(run.results.verdicts[0].details["views judged for completeness"]) == (outcome == "valid")
-    assert simulate(run.scenario).results.verdicts[0] == run.results.verdicts[0]
+    replayed = simulate(run.scenario)
+    assert (replayed.failure, replayed.results.verdicts[0]) == (run.failure, run.results.verdicts[0])

@@ -51,7 +51,7 @@ them."""
 def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:
     """Every workload, every fault: no violation, and no lost liveness."""
     seeds = campaigns.seeds(0, 1000) if campaigns.IS_NIGHTLY else BY_DAY
-    plan = SweepPlan(workloads=WORKLOADS, time_limit=15.0)
+    plan = SweepPlan(workloads=WORKLOADS)
     if not campaigns.IS_NIGHTLY:  # few operations beside many faults find more than many do
         plan = msgspec.structs.replace(plan, time_limit=6.0, rate=20.0)
     tally = sweep(plan, seeds, jobs=None if campaigns.IS_NIGHTLY else 1, failures=tmp_path)

@@ -242,13 +242,19 @@ def test_we_answer_a_query_if_we_are_asked(socket_agent: Any) -> None:
         async with two_serfs_and_us(socket_agent) as (first, second, ours):
             await join(first, second, ours)
 
-            async def acked(*which: str) -> set[str]:
-                said = await first.run("query", "-format=json", "-timeout=500ms", *which, "up")
-                return set(json.loads(said)["Acks"])
+            async def assert_acked(expected: set[str], *which: str) -> None:
+                # A query is gossiped a few times to random members, so one query may miss a member.
+                acked: set[str] = set()
+                for _ in range(5):
+                    said = await first.run("query", "-format=json", "-timeout=500ms", *which, "up")
+                    acked.update(json.loads(said)["Acks"] or ())
+                    if acked >= expected:
+                        break
+                assert acked == expected
 
-            assert await acked() == {"first", "second", "ours"}
-            assert await acked("-tag=role=te.t") == {"ours"}
-            assert await acked("-node=second") == {"second"}
+            await assert_acked({"first", "second", "ours"})
+            await assert_acked({"ours"}, "-tag=role=te.t")
+            await assert_acked({"second"}, "-node=second")
 
     asyncio.run(scenario())
 
