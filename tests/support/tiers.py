@@ -12,7 +12,7 @@ _QUICK = """
     harness/run/* harness/store/* harness/systems/* harness/worlds/sim/* harness/night/*
     harness/cli/test_advice.py harness/hunt/test_course.py harness/test_trust.py harness/scripted/*
     harness/simulation/test_replay.py harness/simulation/test_strategies.py harness/worlds/test_conformance.py
-    impl/* workloads/controls/* test_tidy.py
+    impl/* workloads/test_register.py workloads/test_lock.py workloads/test_objects.py test_tidy.py
 """
 _EXCEPT = """
     *_oracle.py *_browser.py *_scale.py *_beside_consul.py *_real_*.py *_mutants.py *_simulation.py
@@ -21,6 +21,7 @@ _EXCEPT = """
     harness/history/test_small_histories.py harness/history/test_stored.py harness/night/test_night.py
     harness/run/test_aftermath.py harness/run/test_assertions.py harness/systems/test_maelstrom.py
     harness/systems/test_mistakes.py harness/systems/test_unsettled.py harness/worlds/sim/test_determinism.py
+    checkers/elle/test_shortcuts.py harness/history/test_limits.py nemesis/test_tested.py
     impl/commands/test_watches.py impl/gossip/test_pool.py impl/server/* impl/simulation/* impl/test_*
 """
 _OF_KERNELS = "checkers/* harness/history/*"
