@@ -375,7 +375,10 @@ def _draw_weighted_choice(random: Random, shares: Mapping[_T, float]) -> _T:
 def _list_accesses(op: Op) -> Iterator[Access]:
     if op.f == "write":
         yield from (("w", key, [op.value["revision"]]) for key in op.value["changed"])
+        if op.value["changed"]:
+            yield "w", ROOT, [op.value["revision"]]
     elif op.f == "read":
+        yield "r", ROOT, [op.value["revision"]]  # a node that is behind may have none of the keys
         yield from (("r", key, [revision]) for key, (_, revision) in op.value["items"].items())
     elif op.f == "poll":
         yield from (("r", event[1], [event[0]]) for one in op.value for event in one.get("events", ()))

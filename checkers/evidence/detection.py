@@ -55,9 +55,9 @@ class FailureOutlastsBound(Requirement):
             yield Finding(
                 "missing",
                 "detection",
-                f"Failure detection was not tested: the longest failure lasted {longest:.1f} s, and did not "
-                f"outlast {bound}. Use --time-limit={run.time_limit_min:g} or more, without a short "
-                "--interval or --fault-duration.",
+                f"Failure detection was not tested: the longest failure lasted {longest:.1f} s, and must "
+                f"outlast {bound} by {OBSERVATION_SECONDS:g} s. Use --time-limit={run.time_limit_min:g} or "
+                "more, without a short --interval or --fault-duration.",
             )
 
     def find_fault_to_prolong(self, faults: History) -> Op | None:

@@ -96,7 +96,9 @@ class OperationsRecover(Requirement):
         if attempts.has_recovered and not is_required:
             return None
         if not attempts.has_stopped_working():
-            is_doubtful = attempts.successes and attempts.late >= LATE_FAILURES_MIN
+            is_doubtful = attempts.successes and (
+                attempts.late >= LATE_FAILURES_MIN or attempts.has_timed_out_late
+            )
             if attempts.has_recovered or not (is_doubtful or (is_required and not subject.node)):
                 return None
         if not attempts.failures:
@@ -169,6 +171,8 @@ class _Attempts:
     failing_since_ns: int = 0
     late: int = 0
     """How many of `failures` began more than the bound after `failing_since_ns`."""
+    has_timed_out_late: bool = False
+    """Whether an attempt was still unanswered after the bound. A workload may retry only then."""
     is_decided: bool = False
 
     def record(self, op: Op, began_ns: int, heal_ns: int, bound_ns: int) -> None:
@@ -189,6 +193,7 @@ class _Attempts:
                 self.failing_since_ns = began_ns if self.has_recovered else heal_ns
             self.failures.append(op)
             self.late += began_ns >= self.failing_since_ns + bound_ns
+            self.has_timed_out_late |= op.error_code == ErrorCode.TIMEOUT and op.time >= heal_ns + bound_ns
 
     def has_stopped_working(self) -> bool:
         if not self.successes or self.late < LATE_FAILURES_MIN:

@@ -98,7 +98,9 @@ class WritesAreSeen(Requirement):
                 return Finding("missing", "node-behind", sentence, needs_recovery=True, example=misses[-1])
         writers = ", ".join(sorted(set[str]().union(*sightings.sources.values())))
         readers = ", ".join(sorted(sightings.sources))
-        return Finding("tested", "unseen-writes", f"Reads on {readers} saw writes via {writers}{made}.")
+        return Finding(
+            "tested", "unseen-writes", f"Clients at {readers} saw writes{made} by clients at {writers}."
+        )
 
 
 def _find_nodes_under_load(run: ObservedRun) -> set[str]:

@@ -93,7 +93,7 @@ def check_history_and_decide_outcome(
         operations=sum(sum(count.values()) for count in counts.values()),
         counts=counts,
         tested=_collect_sentences(verdicts, TESTED),
-        untested=_collect_sentences(verdicts, UNTESTED),
+        untested=[] if outcome == "setup failed" else _collect_sentences(verdicts, UNTESTED),
         seconds=(int(history.time[-1]) - int(history.time[0])) / 1e9 if len(history) else 0.0,
     )
 

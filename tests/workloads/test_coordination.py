@@ -34,7 +34,7 @@ def first_failure(workload: str, time_limit: float, nodes: int = 3, **plan: Any)
 
 
 @pytest.mark.parametrize(
-    ("workload", "time_limit"), [("leader", 16.0), ("semaphore", 16.0), ("events", 16.0), ("services", 40.0)]
+    ("workload", "time_limit"), [("leader", 16.0), ("semaphore", 16.0), ("events", 16.0), ("services", 47.0)]
 )
 @pytest.mark.nightly(keep=2)
 def test_proconsul_keeps_its_word(workload: str, time_limit: float) -> None:

@@ -33,9 +33,6 @@ _EXCUSES = (
         "The promise permits any loss, and the summary counts it.",
     ),
     Excuse("stream:at-least-once,consumed", "f-stuck", "valid", "Only n1 is read, and the summary says so."),
-    Excuse(
-        "long-fork", "wipe", "valid", "It claims only that reads agree on an order, and they see new writes."
-    ),
     Excuse("register:given=no set:given=no append:given=no", "wipe", "allowed", _NOT_GIVEN),
     Excuse("mutex:given=no", "islands wipe grant-all", "allowed", _NOT_GIVEN),
     Excuse(
