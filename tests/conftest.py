@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from splitbrain.harness.kernels import dispatch
-from tests.support import privileges, tiers
+from tests.support import campaigns, privileges, tiers
 
 HERE = Path(__file__).parent
 
@@ -43,8 +43,8 @@ os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin in every 
 NIGHTLY = "SPLITBRAIN_NIGHTLY"
 
 INTERPRETER_SECONDS = 600
-TIMEOUT_SECONDS = 1800 if NIGHTLY in os.environ else 600
-"""The limit of one test. It is only meant to end a hang, and a test may have to compile kernels first."""
+TIMEOUT_SECONDS = campaigns.examples(600, 360_000)
+"""The limit of one test. It only ends a hang, so at night it grows with the slice of the campaigns."""
 
 settings.register_profile(
     "splitbrain",

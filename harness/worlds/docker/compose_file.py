@@ -156,15 +156,13 @@ class Project:
             service["networks"][network] = {**(attachment or {}), "aliases": aliases}
 
     def _rename_built_images(self, services: Mapping[str, Any]) -> None:
-        """Name each image after how it is built, unless building it is just what the user's Compose would do.
+        """Name each image after how it is built.
 
-        Otherwise each run would leave an image behind, and runs with other build arguments would replace each
-        other's image, or the user's own.
+        Otherwise a run would replace the user's own image with the present state of its sources, or leave an
+        image behind each time.
         """
         for name, service in services.items():
-            if "build" not in service or (
-                "image" in service and not (self.has_variables and "args" in service["build"])
-            ):
+            if "build" not in service:
                 continue
             digest = hashlib.sha256(json.dumps([name, service["build"]], sort_keys=True).encode()).hexdigest()
             former, service["image"] = service.get("image"), f"splitbrain-compose:{digest[:12]}"

@@ -51,11 +51,14 @@ def _list_default_files(directory: Path) -> tuple[Path, ...]:
     if listed := _read_variable(directory, "COMPOSE_FILE"):
         separator = _read_variable(directory, "COMPOSE_PATH_SEPARATOR") or os.pathsep
         return tuple(Path(os.path.abspath(directory / one)) for one in listed.split(separator))
-    main, overrides = (
-        [directory / name for name in names if os.path.exists(directory / name)]
-        for names in (_MAIN_FILES, _OVERRIDE_FILES)
-    )
-    return (main[0], *overrides[:1]) if main else ()
+    for place in (directory, *directory.parents):
+        main, overrides = (
+            [place / name for name in names if os.path.exists(place / name)]
+            for names in (_MAIN_FILES, _OVERRIDE_FILES)
+        )
+        if main:
+            return main[0], *overrides[:1]
+    return ()
 
 
 def _read_variable(directory: Path, name: str) -> str | None:
@@ -63,14 +66,20 @@ def _read_variable(directory: Path, name: str) -> str | None:
     values = dict(os.environ)
 
     def expand(match: re.Match[str]) -> str:
-        return values.get(match[1] or match[3]) or match[2] or ""
+        braced, colon, operator, word, bare = match.groups()
+        value = values.get(braced or bare)
+        is_set = bool(value) if colon else value is not None
+        if operator == "+":
+            return word if is_set else ""
+        return word if operator == "-" and not is_set else value or ""
 
-    for file in (os.environ.get("COMPOSE_ENV_FILES") or ".env").split(","):
+    is_disabled = os.environ.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "t", "true")
+    for file in (os.environ.get("COMPOSE_ENV_FILES") or (os.devnull if is_disabled else ".env")).split(","):
         with suppress(OSError):
             text = (directory / file).read_text(errors="replace")
             for key, _, value in re.findall(
                 r"""(?m)^(?:export )? *(\w+) *[=:] *(["']?)(.*?)\2(?: +#.*| *)$""", text
             ):
                 if key not in os.environ:
-                    values[key] = re.sub(r"\$\{(\w+)(?::?-([^}]*))?\}|\$(\w+)", expand, value)
+                    values[key] = re.sub(r"\$\{(\w+)(?:(:?)([-+?])([^}]*))?\}|\$(\w+)", expand, value)
     return values.get(name)

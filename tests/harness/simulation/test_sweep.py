@@ -42,21 +42,30 @@ WORKLOADS = tuple(
     name for name in workloads.get_workload_class_paths() if name in PROMISED and name not in LONG
 )
 
+DETECTING = ("gossip", "services")
+"""Workloads that need their default time limit, to see a failure detected."""
+
 BY_DAY = (144, 502)
 """They meet every fault, and find nine of the eleven bugs of `tests/support/mutants` that were tried with
 them."""
 
 
 @pytest.mark.nightly
+def test_no_seed_breaks_failure_detection(tmp_path):
+    tally = sweep(SweepPlan(workloads=DETECTING), campaigns.seeds(0, 1000), jobs=None, failures=tmp_path)
+    assert not tally.failures, "\n".join(tally.format_summary_lines())
+
+
+@pytest.mark.nightly
 def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:
     """Every workload, every fault: no violation, and no lost liveness."""
     seeds = campaigns.seeds(0, 1000) if campaigns.IS_NIGHTLY else BY_DAY
-    plan = SweepPlan(workloads=WORKLOADS)
+    plan = SweepPlan(workloads=tuple(name for name in WORKLOADS if name not in DETECTING), time_limit=15.0)
     if not campaigns.IS_NIGHTLY:  # few operations beside many faults find more than many do
         plan = msgspec.structs.replace(plan, time_limit=6.0, rate=20.0)
     tally = sweep(plan, seeds, jobs=None if campaigns.IS_NIGHTLY else 1, failures=tmp_path)
     assert not tally.failures, "\n".join(tally.format_summary_lines())
-    assert tally.seeds == len(seeds) * len(WORKLOADS)
+    assert tally.seeds == len(seeds) * len(plan.workloads)
     reached = {
         "partition",
         "kill",

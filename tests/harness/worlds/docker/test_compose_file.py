@@ -121,7 +121,34 @@ def test_a_run_neither_joins_the_users_network_nor_replaces_the_users_image(tmp_
     assert not {"external", "name"} & first["networks"]["default"].keys()
 
 
+def test_a_plain_build_does_not_move_the_users_tags(tmp_path):
+    (tmp_path / "x.yaml").write_text("services: {a: {image: mine, build: {context: ., tags: [also]}}}")
+    service = read_project("x.yaml", {}).adapt_to_run("r", {})["services"]["a"]
+    assert service["image"] != "mine" and not service["build"]["tags"]
+
+
 # --- Files and profiles
+
+
+@pytest.mark.parametrize(
+    ("variables", "named", "files"),
+    [
+        ({"MORE": "1"}, "compose.yaml", ["compose.yaml", "more.yaml"]),
+        ({}, ".", ["compose.yaml"]),
+        ({"MORE": "1", "COMPOSE_DISABLE_ENV_FILE": "1"}, ".", ["compose.yaml"]),
+        ({}, "below", ["compose.yaml"]),
+    ],
+)
+def test_the_listed_files_are_those_that_compose_reads(tmp_path, monkeypatch, variables, named, files):
+    (tmp_path / "below").mkdir()
+    (tmp_path / "compose.yaml").write_text(STACK)
+    (tmp_path / "more.yaml").write_text("services: {more: {image: more}}")
+    (tmp_path / ".env").write_text("COMPOSE_FILE=compose.yaml${MORE:+:more.yaml}")
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    project = read_project(named, {})
+    assert [file.name for file in project.files] == files
+    assert ("more" in project.model["services"]) == ("more.yaml" in files)
 
 
 @pytest.mark.parametrize(
