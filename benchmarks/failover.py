@@ -21,7 +21,7 @@ from pathlib import Path
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import grudges

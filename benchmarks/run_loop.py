@@ -23,7 +23,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.run.loop import run
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.clients import KV, Refused
-from splitbrain.harness.systems.memory import Memory as MemorySystem
+from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
 from splitbrain.harness.test import Checker, Client, Environment, Package, Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld

@@ -17,8 +17,8 @@ import sys
 from pathlib import Path
 from time import process_time
 
-from splitbrain.harness.simulation.scenario import encode
-from splitbrain.harness.simulation.shrink import RUNS_MAX, shrink
+from splitbrain.harness.scenarios.scenario import encode
+from splitbrain.harness.shrinking.shrink import RUNS_MAX, shrink
 from splitbrain.harness.simulation.sweep import SeedResult, run_seed
 from tests.support.mutants.catalogue import KEPT, MISSED, MUTANTS, Mutant
 from tests.support.mutants.document import IN_WHOLE_AGENTS, write_section

@@ -22,7 +22,7 @@ import msgspec
 from splitbrain import workloads
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.history import Op
-from splitbrain.harness.simulation import scenario
+from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.simulation.sweep import SweepPlan, parse_seeds
 from splitbrain.harness.store import KEPT, TestRecord
 from splitbrain.harness.workers import capacity

@@ -28,7 +28,7 @@ from splitbrain.harness.store import (
     VerdictSettingsRecord,
 )
 from splitbrain.harness.store.spec import IDLE
-from splitbrain.harness.systems.consul_features import FEATURE_OF_OPERATION, FEATURES, add_features
+from splitbrain.harness.systems.consul_api.features import FEATURE_OF_OPERATION, FEATURES, add_features
 from splitbrain.harness.systems.described import is_system_file
 
 _HOST_DEPENDENT = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})

@@ -19,8 +19,8 @@ from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems import Options, Promise, System
-from splitbrain.harness.systems.keys import Below
 from splitbrain.harness.systems.lookups import LeaderLookup, LeaderLookupRecorder
+from splitbrain.harness.systems.support.keys import Below
 from splitbrain.harness.verdict import Verdict, Violation
 from splitbrain.harness.worlds import (
     Cluster,

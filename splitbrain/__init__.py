@@ -168,11 +168,11 @@ if TYPE_CHECKING:
         Watching,
         Whole,
     )
-    from splitbrain.harness.systems.http import HttpClient
-    from splitbrain.harness.systems.proconsul import Proconsul
+    from splitbrain.harness.systems.proconsul.adapter import Proconsul
     from splitbrain.harness.systems.publishing import Publishing
     from splitbrain.harness.systems.search import SearchSpace, Setting
-    from splitbrain.harness.systems.streams import open_stream
+    from splitbrain.harness.systems.support.http import HttpClient
+    from splitbrain.harness.systems.support.streams import open_stream
     from splitbrain.harness.systems.unsettled import Unsettled
     from splitbrain.harness.test import Checker, Client, Test, Workload
     from splitbrain.harness.verdict import Evidence, Verdict
@@ -205,11 +205,11 @@ else:
             "await_nodes",
         ),
         "harness.scripted.cluster": ("ScriptedCluster",),
-        "harness.systems.http": ("HttpClient",),
-        "harness.systems.proconsul": ("Proconsul",),
+        "harness.systems.support.http": ("HttpClient",),
+        "harness.systems.proconsul.adapter": ("Proconsul",),
         "harness.systems.publishing": ("Publishing",),
         "harness.systems.search": ("SearchSpace", "Setting"),
-        "harness.systems.streams": ("open_stream",),
+        "harness.systems.support.streams": ("open_stream",),
         "harness.test": ("Checker", "Client", "Test", "Workload"),
         "harness.verdict": ("Evidence", "Verdict"),
         "harness.worlds": ("Cluster", "SetupError"),

@@ -8,6 +8,7 @@ import re
 
 import pytest
 
+from splitbrain.harness.registry import SYSTEMS
 from tests.support.imports import ROOT, SOURCE, Import, all_imports, find_cycles, siblings
 
 # Each line may import only from the lines below it. A name without a directory is in `prefix`.
@@ -18,10 +19,11 @@ LAYERS = {
         suite
         cli
         scripted
-        hunt
+        hunt shrinking
         night
         execution
         simulation
+        scenarios
         index
         options
         assembly.py
@@ -120,6 +122,8 @@ def test_the_tree_in_the_manual_lists_every_directory():
     for indent, name in re.findall(r"^( *)([\w.]+)/ ", tree, re.MULTILINE):
         parents[len(indent) // 2 :] = [name]
         listed.add("/".join(parents))
+    listed.remove("harness/systems/NAME")
+    listed |= {f"harness/systems/{name.replace('-', '_')}" for name in SYSTEMS}
     packages = {
         path.parent.relative_to(ROOT).as_posix()
         for top in SOURCE

@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.systems.consul_client import check_response
-from splitbrain.harness.systems.http import HttpClient, HttpResponse
+from splitbrain.harness.systems.consul_api.client import check_response
+from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, SetupError
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._consul_api import ConsulApi

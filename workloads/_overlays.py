@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any
 
-from splitbrain.harness.systems.consul_syntax import format_file
+from splitbrain.harness.systems.consul_api.syntax import format_file
 
 NEEDING_RESTART: Sequence[tuple[Mapping[str, Any], str | None]] = (
     ({"retry_max": 7}, "retry_max"),

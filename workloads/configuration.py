@@ -26,20 +26,20 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.expectations import Expectations
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation, Source
-from splitbrain.harness.systems.certificates import make_client_context
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.consul_client import check_response
-from splitbrain.harness.systems.consul_features import (
+from splitbrain.harness.systems.consul_api.client import check_response
+from splitbrain.harness.systems.consul_api.features import (
     HTTP_PORT,
     HTTPS_PORT,
     MANAGEMENT_TOKEN,
     RECOVERY_TOKEN,
     SERVER_PORT,
 )
-from splitbrain.harness.systems.consul_files import build_certificate_files
-from splitbrain.harness.systems.consul_http import TOKEN_HEADER
-from splitbrain.harness.systems.consul_probes import fetch_certificate_serial, send_bytes
-from splitbrain.harness.systems.consul_syntax import draw_address_template
+from splitbrain.harness.systems.consul_api.files import build_certificate_files
+from splitbrain.harness.systems.consul_api.http import TOKEN_HEADER
+from splitbrain.harness.systems.consul_api.probes import fetch_certificate_serial, send_bytes
+from splitbrain.harness.systems.consul_api.syntax import draw_address_template
+from splitbrain.harness.systems.support.certificates import make_client_context
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers

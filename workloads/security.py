@@ -20,10 +20,10 @@ from splitbrain.checkers.security import Security as SecurityChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.systems import consul_probes
-from splitbrain.harness.systems.certificates import make_client_context
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.consul_features import format_gossip_key
+from splitbrain.harness.systems.consul_api import probes as consul_probes
+from splitbrain.harness.systems.consul_api.features import format_gossip_key
+from splitbrain.harness.systems.support.certificates import make_client_context
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers

@@ -25,8 +25,8 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op, VersionedValue
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.consul_client import check_response
-from splitbrain.harness.systems.consul_http import call_agent
+from splitbrain.harness.systems.consul_api.client import check_response
+from splitbrain.harness.systems.consul_api.http import call_agent
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.attempts import exclude_from_current_attempt

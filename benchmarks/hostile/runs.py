@@ -17,7 +17,7 @@ from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.values import FAULTS
 from splitbrain.harness.night import plan
 from splitbrain.harness.options import list_option_names
-from splitbrain.harness.simulation import formatting, scenario
+from splitbrain.harness.scenarios import formatting, scenario
 from splitbrain.nemesis import NemesisError
 
 from .reader import NUMBERS, TESTS, Reader

@@ -15,10 +15,10 @@ from benchmarks.known_bugs.results import Shrunk
 from benchmarks.known_bugs.rows import Row
 from splitbrain.harness import store
 from splitbrain.harness.cli.scripts import NOT_REPRODUCED
-from splitbrain.harness.hunt.script_extraction import list_symptoms
-from splitbrain.harness.simulation import scenario
-from splitbrain.harness.simulation.candidates import get_script
-from splitbrain.harness.simulation.script_formatting import format_script
+from splitbrain.harness.scenarios import scenario
+from splitbrain.harness.shrinking.candidates import get_script
+from splitbrain.harness.shrinking.script_extraction import list_symptoms
+from splitbrain.harness.shrinking.script_formatting import format_script
 
 REPLAYS = 10
 

@@ -24,25 +24,25 @@ from splitbrain.harness.cli._output import print_error, print_line
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
 from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import History
-from splitbrain.harness.hunt import script_extraction
-from splitbrain.harness.hunt.script_injection import build_script_test
-from splitbrain.harness.hunt.script_runs import (
+from splitbrain.harness.index.hunt import format_duration
+from splitbrain.harness.night.plan import PlanError, parse_duration
+from splitbrain.harness.night.trial import delete_node_data
+from splitbrain.harness.options import SIMULATED_WORLD, WrongOption
+from splitbrain.harness.run.checking import pick_most_severe_outcome, write_results_and_report
+from splitbrain.harness.scenarios import scenario
+from splitbrain.harness.scenarios.fault_script import FaultScript
+from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
+from splitbrain.harness.shrinking import candidates, script_extraction
+from splitbrain.harness.shrinking.script_formatting import format_script, format_script_as_pytest_test
+from splitbrain.harness.shrinking.script_injection import build_script_test
+from splitbrain.harness.shrinking.script_runs import (
     ParallelTrialRunner,
     ScriptRun,
     can_inject_script_faults,
     compute_default_parallelism,
     repeat_script,
 )
-from splitbrain.harness.index.hunt import format_duration
-from splitbrain.harness.night.plan import PlanError, parse_duration
-from splitbrain.harness.night.trial import delete_node_data
-from splitbrain.harness.options import SIMULATED_WORLD, WrongOption
-from splitbrain.harness.run.checking import pick_most_severe_outcome, write_results_and_report
-from splitbrain.harness.simulation import candidates, scenario
-from splitbrain.harness.simulation.fault_script import FaultScript
-from splitbrain.harness.simulation.scenario import BrokenScenario, Scenario
-from splitbrain.harness.simulation.script_formatting import format_script, format_script_as_pytest_test
-from splitbrain.harness.simulation.search import (
+from splitbrain.harness.shrinking.search import (
     REPLAY_SECONDS,
     ScriptSearch,
     TrialResult,

@@ -31,7 +31,7 @@ from splitbrain.harness.options.numbers import parse_count, parse_seconds
 from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
-    from splitbrain.harness.simulation.scenario import Scenario
+    from splitbrain.harness.scenarios.scenario import Scenario
     from splitbrain.harness.simulation.sweep import SeedResult, SweepPlan, SweepTotals
 
 INTERRUPTED = 130
@@ -259,7 +259,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
 
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.run.checking import pick_most_severe_outcome
-    from splitbrain.harness.simulation.scenario import suggest_trust_flag
+    from splitbrain.harness.scenarios.scenario import suggest_trust_flag
     from splitbrain.harness.simulation.sweep import (
         SweepTotals,
         get_sweep_weights,
@@ -384,9 +384,9 @@ def _run_replay(options: argparse.Namespace) -> int:
     from splitbrain.harness import registry
     from splitbrain.harness.cli import scripts
     from splitbrain.harness.run.recorder import UnwritableHistory
-    from splitbrain.harness.simulation import formatting
-    from splitbrain.harness.simulation.replay import replay
-    from splitbrain.harness.simulation.scenario import BrokenScenario, check_trust, read
+    from splitbrain.harness.scenarios import formatting
+    from splitbrain.harness.scenarios.replay import replay
+    from splitbrain.harness.scenarios.scenario import BrokenScenario, check_trust, read
     from splitbrain.harness.store import EXIT_CODES, StoreError
     from splitbrain.harness.trust import TrustRequired
     from splitbrain.nemesis import NemesisError
@@ -427,7 +427,7 @@ def _run_shrink(options: argparse.Namespace) -> int:
     """
     from splitbrain.harness.cli import scripts
     from splitbrain.harness.registry import UnknownName
-    from splitbrain.harness.simulation.scenario import BrokenScenario
+    from splitbrain.harness.scenarios.scenario import BrokenScenario
     from splitbrain.harness.store import StoreError
     from splitbrain.harness.trust import TrustRequired
     from splitbrain.nemesis import NemesisError
@@ -458,9 +458,9 @@ def _run_shrink(options: argparse.Namespace) -> int:
 
 def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
     from splitbrain.harness.registry import UnknownName
-    from splitbrain.harness.simulation import formatting
-    from splitbrain.harness.simulation.names import make_file_stem
-    from splitbrain.harness.simulation.scenario import (
+    from splitbrain.harness.scenarios import formatting
+    from splitbrain.harness.scenarios.names import make_file_stem
+    from splitbrain.harness.scenarios.scenario import (
         BrokenScenario,
         check_trust,
         read,
@@ -469,7 +469,7 @@ def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
         suggest_trust_flag,
         write,
     )
-    from splitbrain.harness.simulation.shrink import ScenarioDoesNotFail, shrink
+    from splitbrain.harness.shrinking.shrink import ScenarioDoesNotFail, shrink
     from splitbrain.harness.trust import TrustRequired, search_path
     from splitbrain.nemesis import NemesisError
 

@@ -240,7 +240,7 @@ def _write_scenario(
     results: Results,
 ) -> None:
     """Write the run as a scenario, which can be replayed and shrunk."""
-    from splitbrain.harness.simulation import scenario
+    from splitbrain.harness.scenarios import scenario
 
     shown = scenario.compute_failure_signature(results, test.nemesis.safety_only)
     recorded = scenario.build_scenario_from_run(record, test, history, phases, world, shown)

@@ -8,7 +8,7 @@ session     runs the trials and shows their progress
 nightly     the hunts of a night's plan
 obstacles   when a hunt stops because its trials do not start
 
-script_extraction  reads from a failed trial the faults that `harness.simulation.search` shrinks
+script_extraction  reads from a failed trial the faults that `harness.shrinking.search` shrinks
 script_injection   injects the faults of a script
 script_runs        runs scripts, for shrinking and for a replay
 

@@ -41,7 +41,9 @@ from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
 from splitbrain.harness.run.checking import write_results_and_report
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.recorder import UnwritableHistory
-from splitbrain.harness.simulation import formatting, scenario, shrink, sweep
+from splitbrain.harness.scenarios import formatting, scenario
+from splitbrain.harness.shrinking import shrink
+from splitbrain.harness.simulation import sweep
 from splitbrain.harness.simulation.stored_run import store_run
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord, night
 from splitbrain.harness.store.night import RERUNS, EntryRecord, RunRecord

@@ -21,7 +21,8 @@ from splitbrain.harness.history import History
 from splitbrain.harness.report.fault_spans import list_kills_at_calls, list_named_nodes
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
-from splitbrain.harness.systems import etcd, proconsul
+from splitbrain.harness.systems.etcd import adapter as etcd
+from splitbrain.harness.systems.proconsul import adapter as proconsul
 
 _PATTERNS = (proconsul.LOG_PATTERNS, etcd.LOG_PATTERNS)
 """The log patterns to try. All are tried on every system, because many systems use etcd's Raft library."""

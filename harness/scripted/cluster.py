@@ -17,7 +17,7 @@ from splitbrain.harness.faults.timeline import SCRIPT_CALL
 from splitbrain.harness.scripted.nemesis import ClusterAction, PendingOperation
 from splitbrain.harness.systems import System, has_settled, try_fetch_leader
 from splitbrain.harness.systems.declared import get_ports
-from splitbrain.harness.systems.http import HttpClient, HttpResponse
+from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster, CommandResult, Link, SetupError

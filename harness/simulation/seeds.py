@@ -17,7 +17,7 @@ from splitbrain.harness.assembly import find_default_time_limit, new_test_record
 from splitbrain.harness.assembly import find_workload as workload_of
 from splitbrain.harness.faults.timeline import hits, is_fault_start
 from splitbrain.harness.options import SIMULATED_WORLD, Options, list_command_options, resolve
-from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
+from splitbrain.harness.scenarios.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS, Topology, draw_candidates
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
 from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names

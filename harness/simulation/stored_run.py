@@ -13,7 +13,7 @@ from splitbrain.harness.assembly import (
 )
 from splitbrain.harness.history import History, encode
 from splitbrain.harness.run.checking import check_and_write_results
-from splitbrain.harness.simulation import scenario
+from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.simulation.sweep import SeedResultWithHistory
 from splitbrain.harness.store import ProblemRecord, TestRecord
 

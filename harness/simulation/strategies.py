@@ -1,7 +1,7 @@
 """Hypothesis strategies: scenarios for simulated runs, and histories for checkers.
 
     from hypothesis import given, settings
-    from splitbrain.harness.simulation.scenario import simulate
+    from splitbrain.harness.scenarios.scenario import simulate
     from splitbrain.harness.simulation.strategies import scenarios
 
     @settings(deadline=None, max_examples=50)
@@ -21,8 +21,8 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.faults.kinds import KILL, PARTITION, PAUSE, POWER
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.simulation.scenario import Fault, Scenario
-from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.scenarios.scenario import Fault, Scenario
+from splitbrain.harness.scenarios.script import Invocation
 
 
 @st.composite

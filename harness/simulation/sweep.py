@@ -24,11 +24,11 @@ from types import FrameType
 import msgspec
 
 from splitbrain.harness.assembly import find_workload
+from splitbrain.harness.scenarios.names import make_file_stem
+from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.simulation.budget import TimeBudget
 from splitbrain.harness.simulation.coverage import CoverageTotals
-from splitbrain.harness.simulation.names import make_file_stem
 from splitbrain.harness.simulation.pool import start_pool
-from splitbrain.harness.simulation.scenario import Scenario, write
 from splitbrain.harness.simulation.seeds import RATES as RATES
 from splitbrain.harness.simulation.seeds import SeedResult as SeedResult
 from splitbrain.harness.simulation.seeds import SeedResultWithHistory as SeedResultWithHistory

@@ -1,7 +1,7 @@
 """The versions of the stored formats, and the refusal of newer ones. docs/compatibility.md lists them.
 
 A file without a version has version 1. The version is read before the rest, which a newer release may have
-changed in any way. A scenario's version is in `harness.simulation.scenario`.
+changed in any way. A scenario's version is in `harness.scenarios.scenario`.
 """
 
 from __future__ import annotations

@@ -149,7 +149,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     from splitbrain.harness import store
     from splitbrain.harness.execution import copy_record_at_normal_speed
     from splitbrain.harness.report.formatting import remove_quoted_evidence
-    from splitbrain.harness.simulation.scenario import suggest_trust_flag
+    from splitbrain.harness.scenarios.scenario import suggest_trust_flag
 
     if record.speed != 1:  # the failure may be that of its repetition at normal speed
         with suppress(store.StoreError, FileNotFoundError):

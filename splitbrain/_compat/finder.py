@@ -21,7 +21,9 @@ if TYPE_CHECKING:
     from typing import Any
 
 _PREFIX = "splitbrain."
-_WITH_MOVED_NAMES = frozenset(_PREFIX + name.rpartition(".")[0] for name in MOVED_NAMES)
+_WITH_MOVED_NAMES = frozenset(_PREFIX + name.rpartition(".")[0] for name in MOVED_NAMES) | {
+    _PREFIX + old for old, new in MOVED.items() if new.startswith(f"{old}.")
+}
 _WITH_ALIASES = frozenset(_PREFIX + name.rpartition(".")[0] for name in ALIASED)
 
 

@@ -187,15 +187,15 @@ RENAMED = {
     "harness.systems.clients.Events": CLIENT_METHODS,
     "harness.systems.clients.DatacenterFailover": CLIENT_METHODS,
     "harness.systems.clients.LatencyEstimates": CLIENT_METHODS,
-    "harness.systems.consul_client.ConsulKV": CLIENT_METHODS,
-    "harness.systems.etcd_client.EtcdKV": CLIENT_METHODS,
+    "harness.systems.consul_api.client.ConsulKV": CLIENT_METHODS,
+    "harness.systems.etcd.client.EtcdKV": CLIENT_METHODS,
     "harness.systems.maelstrom.client.MaelstromClient": CLIENT_METHODS,
-    "harness.systems.memory.MemoryKV": CLIENT_METHODS,
-    "harness.systems.mongodb_client.MongoKV": CLIENT_METHODS,
-    "harness.systems.postgres_client.PostgresClient": CLIENT_METHODS,
-    "harness.systems.pysyncobj.PySyncObjClient": CLIENT_METHODS,
-    "harness.systems.redis_client.RedisKV": CLIENT_METHODS,
-    "harness.systems.zookeeper_client.ZooKeeperKV": CLIENT_METHODS,
+    "harness.systems.memory.adapter.MemoryKV": CLIENT_METHODS,
+    "harness.systems.mongodb.client.MongoKV": CLIENT_METHODS,
+    "harness.systems.postgres.client.PostgresClient": CLIENT_METHODS,
+    "harness.systems.pysyncobj.adapter.PySyncObjClient": CLIENT_METHODS,
+    "harness.systems.redis.client.RedisKV": CLIENT_METHODS,
+    "harness.systems.zookeeper.client.ZooKeeperKV": CLIENT_METHODS,
 }
 """For each class below `splitbrain`, the old and new names of its methods."""
 

@@ -15,8 +15,8 @@ import msgspec
 import pytest
 
 from splitbrain.harness.cli import USAGE_ERROR, main
-from splitbrain.harness.simulation.replay import replay
-from splitbrain.harness.simulation.scenario import (
+from splitbrain.harness.scenarios.replay import replay
+from splitbrain.harness.scenarios.scenario import (
     Scenario,
     SimulatedRun,
     encode,
@@ -24,7 +24,7 @@ from splitbrain.harness.simulation.scenario import (
     simulate,
     simulate_seed,
 )
-from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.worlds.netns.cluster import Netns
 

@@ -17,7 +17,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.loop import Inspect, RunLoopResult, run
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.clients import KV
-from splitbrain.harness.systems.memory import Memory as MemorySystem
+from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
 from splitbrain.harness.test import Checker, Client, OnlineChecker, Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld

@@ -14,7 +14,7 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import Model
 from splitbrain.harness.generator.simulate import simulate_successes
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.simulation import scenario
+from splitbrain.harness.scenarios import scenario
 
 
 def run_example(owner, namespace):

@@ -205,7 +205,7 @@ def test_a_store_that_fills_up_during_the_run_still_ends_with_the_verdict(tmp_pa
 
 def test_what_is_not_promised_and_not_asked_for_by_name_is_skipped_aloud(tmp_path: Path) -> None:
     (tmp_path / "modest.py").write_text(
-        "from splitbrain.harness.systems.memory import Memory\n"
+        "from splitbrain.harness.systems.memory.adapter import Memory\n"
         "class Modest(Memory):\n"
         "    name = 'modest'\n"
         "    def promises(self, options):\n"

@@ -11,7 +11,7 @@ import pytest
 from splitbrain.harness import registry
 from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.registry import UnknownName
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.memory.adapter import Memory
 
 
 def test_an_unknown_name_lists_the_known_ones() -> None:

@@ -17,7 +17,7 @@ from splitbrain.harness import registry, store, trust
 from splitbrain.harness.cli import main
 from splitbrain.harness.index.view import suggest_command
 from splitbrain.harness.report import embedded_run
-from splitbrain.harness.simulation.scenario import Fault, Scenario, check_trust, encode, suggest_trust_flag
+from splitbrain.harness.scenarios.scenario import Fault, Scenario, check_trust, encode, suggest_trust_flag
 from splitbrain.harness.store import night, software_versions
 from splitbrain.harness.suite.run import explain_failure
 
@@ -26,7 +26,7 @@ FORMATS = ["register-ba1630d", "replay-d0c180e", "replay-format-2"]
 RUN = "store/set-none/20260101T000000"
 
 ADAPTER = """
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.workloads.register import Register
 
 open({marker!r}, "w").close()

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.worlds.conformance.suite import PROBE_ARGUMENTS
 
 

@@ -17,7 +17,7 @@ from splitbrain.harness.faults.timeline import hits
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import ResourceLimits
 from splitbrain.harness.worlds.netns.cluster import Netns

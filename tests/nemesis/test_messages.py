@@ -9,7 +9,7 @@ import pytest
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.run.audit import FaultVerifier
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.conformance import ProbeClient

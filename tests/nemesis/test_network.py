@@ -9,7 +9,7 @@ from random import Random
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES

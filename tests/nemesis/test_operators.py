@@ -23,10 +23,10 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.etcd import Etcd
-from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.memory import Memory
-from splitbrain.harness.systems.proconsul import HTTP_PORT, Proconsul
+from splitbrain.harness.systems.etcd.adapter import Etcd
+from splitbrain.harness.systems.memory.adapter import Memory
+from splitbrain.harness.systems.proconsul.adapter import HTTP_PORT, Proconsul
+from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.netns.cluster import Netns

@@ -19,7 +19,7 @@ from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.systems import Options, System
-from splitbrain.harness.systems.memory import Memory as MemorySystem
+from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Cluster, InjectionError, Link, Shape, Skew
 from splitbrain.harness.worlds.netns.cluster import Netns

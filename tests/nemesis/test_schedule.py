@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.nemesis.schedule import (
     LEADER,
     NEXT_LEADER,

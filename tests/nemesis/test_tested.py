@@ -11,7 +11,7 @@ from splitbrain.harness.assembly import build_test
 from splitbrain.harness.cli import main
 from splitbrain.harness.faults.timeline import faults, list_cluster_fault_states, list_effective_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.simulation.scenario import simulate, simulate_seed
+from splitbrain.harness.scenarios.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.worlds.netns.cluster import NetnsCluster
 from splitbrain.harness.worlds.sim.clock import Clock

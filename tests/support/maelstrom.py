@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.simulation.scenario import Scenario
+from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 STRICT = Path(__file__).parents[1] / "harness" / "systems" / "programs" / "strict.py"

@@ -13,7 +13,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator.simulate import filter_invocations, simulate_successes
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.memory import Memory as MemorySystem
+from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import CAPABILITIES, Link, Shape
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES

@@ -51,7 +51,7 @@ def drive(real: Real, directory: Path) -> tuple[TestRecord, Results]:
                  "--seed=7"],
         nemesis=nemesis, nodes=["n1", "n2", "n3", "n4", "n5"], servers=5, agent=None, concurrency=10,
         rate=500.0, time_limit=0.4, operation_timeout=1.0, marks=[],
-        promise="Linearizable: one table behind it all (harness/systems/memory.py).",
+        promise="Linearizable: one table behind it all (harness/systems/memory/adapter.py).",
         extra={"fault": "lose-writes"} if wrong == "loses writes" else {},
         reads="stale" if wrong == "reads stale" else "consistent",
     )  # fmt: skip

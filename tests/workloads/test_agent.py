@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.simulation.scenario import simulate_seed
+from splitbrain.harness.scenarios.scenario import simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.impl.server.guard import AclGuard

@@ -9,11 +9,11 @@ import pytest
 
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness.history import VersionedValue
-from splitbrain.harness.simulation.scenario import SimulatedRun, simulate_seed
+from splitbrain.harness.scenarios.scenario import SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
-from splitbrain.harness.systems.consul import Consul
-from splitbrain.harness.systems.consul_client import ConsulKV
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.consul.adapter import Consul
+from splitbrain.harness.systems.consul_api.client import ConsulKV
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.impl import gossip
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.catalog import members

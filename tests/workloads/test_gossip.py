@@ -4,7 +4,7 @@ import pytest
 
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.faults.timeline import list_injected_faults
-from splitbrain.harness.simulation.scenario import simulate, simulate_seed
+from splitbrain.harness.scenarios.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
 
 

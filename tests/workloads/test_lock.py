@@ -16,10 +16,10 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.checking import verdict_to_outcome
-from splitbrain.harness.simulation.scenario import Scenario, SimulatedRun, simulate_seed
+from splitbrain.harness.scenarios.scenario import Scenario, SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.systems.clients import Disconnected, Refused
-from splitbrain.harness.systems.consul_client import ConsulKV
+from splitbrain.harness.systems.consul_api.client import ConsulKV
 from splitbrain.workloads.lock import USES_MAX, LockClient, LockGenerator, Mutex
 
 

@@ -16,7 +16,7 @@ from splitbrain.checkers.state_machine.machine import list_rules
 from splitbrain.harness import store
 from splitbrain.harness.generator import Context
 from splitbrain.harness.registry import UnknownName
-from splitbrain.harness.simulation.scenario import simulate
+from splitbrain.harness.scenarios.scenario import simulate
 from splitbrain.harness.simulation.seeds import SweepPlan, run_seed_with_history
 from splitbrain.workloads._model_generator import LIST_KEYS, OPEN_WRITES_MAX, ModelGenerator
 from splitbrain.workloads.consul_model.api import ConsulApi

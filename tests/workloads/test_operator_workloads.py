@@ -2,7 +2,7 @@
 
 import pytest
 
-from splitbrain.harness.simulation.scenario import simulate, simulate_seed
+from splitbrain.harness.scenarios.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.state import Store

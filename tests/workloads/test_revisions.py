@@ -14,7 +14,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.generator import Context
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.store import read_results
-from splitbrain.harness.systems.memory import MemoryKV, _SharedStoreState
+from splitbrain.harness.systems.memory.adapter import MemoryKV, _SharedStoreState
 from splitbrain.harness.worlds import ClusterOfExistingNodes
 from splitbrain.workloads.revisions import (
     RevisionGenerator,

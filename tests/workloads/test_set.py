@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.simulation.scenario import Scenario
+from splitbrain.harness.scenarios.scenario import Scenario
 
 MISSED_AT_ONCE = History(
     [

@@ -20,7 +20,7 @@ from splitbrain.harness.generator.simulate import (
 from splitbrain.harness.history import Op, OpType, VersionedValue
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.workloads._atomic import Optimistic
 from splitbrain.workloads._transactions import (
     KEYS_AT_A_TIME,

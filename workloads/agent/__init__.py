@@ -27,7 +27,7 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
-from splitbrain.harness.systems.consul_fixtures import has_only_passing
+from splitbrain.harness.systems.consul_api.fixtures import has_only_passing
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers

@@ -15,8 +15,8 @@ from splitbrain.checkers.agent.registrations import (
 )
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.consul_client import check_response
-from splitbrain.harness.systems.consul_features import HTTP_PORT
+from splitbrain.harness.systems.consul_api.client import check_response
+from splitbrain.harness.systems.consul_api.features import HTTP_PORT
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._consul_api import ConsulApi, decode_body

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from ipaddress import ip_address
 
-from splitbrain.harness.systems.consul_features import GOSSIP_PORT, SERVER_PORT
+from splitbrain.harness.systems.consul_api.features import GOSSIP_PORT, SERVER_PORT
 from splitbrain.workloads.agent.example import Example, ExampleRun, has, text
 
 NO_NAME = ("NXDOMAIN", "SOA")

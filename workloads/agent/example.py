@@ -168,7 +168,9 @@ async def resolve_name(cluster: Cluster, node: str, name: str, record_type: str)
     They are its code, "TTL TYPE DATA" for each answer, "NAME TTL TYPE DATA" for each additional record, and
     the type of each authority record.
     """
-    from splitbrain.harness.systems.consul_dns import query_dns  # imported late: checking needs no dnspython
+    from splitbrain.harness.systems.consul_api.dns import (
+        query_dns,  # imported late: checking needs no dnspython
+    )
 
     response = await query_dns(cluster, node, name, record_type)
     lines = [response.rcode().name, *(one.rdtype.name for one in response.authority)]

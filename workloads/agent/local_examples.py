@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from splitbrain.harness.systems.consul_fixtures import OWN_API
+from splitbrain.harness.systems.consul_api.fixtures import OWN_API
 from splitbrain.workloads.agent.example import Example, ExampleRun, has, text
 
 REGISTER = "agent/service/register"

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from weakref import WeakKeyDictionary
 
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads.consul_model.aliases import Aliases

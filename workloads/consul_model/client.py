@@ -13,9 +13,9 @@ import msgspec
 from splitbrain.checkers.state_machine.machine import list_rules
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.consul_client import check_response
-from splitbrain.harness.systems.consul_dns import query_dns
-from splitbrain.harness.systems.http import HttpClient, HttpResponse
+from splitbrain.harness.systems.consul_api.client import check_response
+from splitbrain.harness.systems.consul_api.dns import query_dns
+from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads.consul_model.aliases import Aliases
 from splitbrain.workloads.consul_model.api import ConsulApi

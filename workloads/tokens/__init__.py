@@ -20,7 +20,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation, Source
 from splitbrain.harness.systems import Options, System
-from splitbrain.harness.systems.consul_fixtures import TOKEN_TTL_SECONDS, get_down_policy
+from splitbrain.harness.systems.consul_api.fixtures import TOKEN_TTL_SECONDS, get_down_policy
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers

@@ -10,7 +10,7 @@ from typing import Any
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.http import HttpResponse
+from splitbrain.harness.systems.support.http import HttpResponse
 from splitbrain.harness.worlds.attempts import exclude_from_current_attempt
 from splitbrain.workloads._consul_api import ConsulApi
 from splitbrain.workloads.tokens.endpoints import BY_AUTHORIZER, ENDPOINTS

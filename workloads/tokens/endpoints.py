@@ -1,6 +1,6 @@
 """The requests that tokens are tried on, with the rights that Consul's API reference requires for each.
 
-They use the name `guarded`. Each agent has a service of that name (`harness.systems.consul_fixtures`).
+They use the name `guarded`. Each agent has a service of that name (`harness.systems.consul_api.fixtures`).
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from splitbrain.harness.systems.consul_features import MANAGEMENT_TOKEN
+from splitbrain.harness.systems.consul_api.features import MANAGEMENT_TOKEN
 
 
 class Endpoint(NamedTuple):

@@ -27,7 +27,7 @@ from splitbrain.harness.systems.described.file import ARGUMENTS, Description, Me
 from splitbrain.harness.systems.described.shapes import KnownShapes, Shape, compute_shape, count_traits
 from splitbrain.harness.systems.described.templates import fill_body, fill_url
 from splitbrain.harness.systems.described.templates import fill_placeholders as fill_placeholders
-from splitbrain.harness.systems.http import HttpClient, HttpResponse
+from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 from splitbrain.harness.worlds import Cluster, SetupError
 
 _SHOWN_MAX = 200

@@ -28,7 +28,7 @@ from splitbrain.harness.systems.described.http import (
     find_named_node,
 )
 from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.systems.streams import open_stream
+from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.worlds import Cluster, SetupError
 
 _LOOKUP_SECONDS = 0.5

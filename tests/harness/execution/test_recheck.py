@@ -17,9 +17,9 @@ from splitbrain.harness.execution.recheck import load_stored_test
 from splitbrain.harness.history import History
 from splitbrain.harness.options import resolve
 from splitbrain.harness.run.checking import check_history_and_decide_outcome
-from splitbrain.harness.simulation.replay import replay
-from splitbrain.harness.simulation.scenario import Fault, Scenario
-from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.scenarios.replay import replay
+from splitbrain.harness.scenarios.scenario import Fault, Scenario
+from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.simulation.sweep import SweepPlan
 
 STORED = Path(__file__).parent / "stored"
@@ -27,7 +27,7 @@ STORED = Path(__file__).parent / "stored"
 
 ADAPTER = """
 from splitbrain import Promise
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.memory.adapter import Memory
 
 class Store(Memory):
     settings = None

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.hunt import script_runs
-from splitbrain.harness.simulation.candidates import list_initial_candidate_scripts
-from splitbrain.harness.simulation.fault_script import FaultScript
-from splitbrain.harness.simulation.scenario import Scenario
+from splitbrain.harness.scenarios.fault_script import FaultScript
+from splitbrain.harness.scenarios.scenario import Scenario
+from splitbrain.harness.shrinking import script_runs
+from splitbrain.harness.shrinking.candidates import list_initial_candidate_scripts
 
 
 @pytest.mark.parametrize(

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.cli import main
-from splitbrain.harness.hunt import script_runs
-from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep
-from splitbrain.harness.simulation.scenario import Scenario, write
-from splitbrain.harness.simulation.search import TrialResult
+from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
+from splitbrain.harness.scenarios.scenario import Scenario, write
+from splitbrain.harness.shrinking import script_runs
+from splitbrain.harness.shrinking.search import TrialResult
 
 STEPS = [ScriptStep(0.3, "start-pause", {"nodes": ["n1"]}), ScriptStep(0.05, "stop-pause")]
 SCRIPT = Scenario(

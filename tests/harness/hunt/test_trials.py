@@ -22,8 +22,8 @@ from splitbrain.harness.night.plan import PlanError, build_entry, parse_entry_op
 from splitbrain.harness.options import get_option_value, parse_options, resolve, validate
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.systems import Exemption, Promise, System
-from splitbrain.harness.systems.memory import Memory
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.memory.adapter import Memory
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.nemesis import list_unsurvivable_fault_factories
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults

@@ -18,8 +18,9 @@ import pytest
 from splitbrain.harness import cli, index, store
 from splitbrain.harness.night import work
 from splitbrain.harness.night.plan import read as read_plan
-from splitbrain.harness.simulation import seeds, shrink
-from splitbrain.harness.simulation.scenario import read, simulate, simulate_seed
+from splitbrain.harness.scenarios.scenario import read, simulate, simulate_seed
+from splitbrain.harness.shrinking import shrink
+from splitbrain.harness.simulation import seeds
 from splitbrain.harness.store import file_locks
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord
@@ -52,7 +53,7 @@ def wait_for(condition: Callable[[], bool]) -> None:
 def test_a_failure_is_done_again_and_a_process_that_dies_costs_its_own_run(tmp_path: Path) -> None:
     (tmp_path / "deadly.py").write_text(
         "import os\n"
-        "from splitbrain.harness.systems.memory import Memory\n"
+        "from splitbrain.harness.systems.memory.adapter import Memory\n"
         "class Deadly(Memory):\n"
         "    async def start(self, cluster, options, node):\n"
         "        os.abort()\n"

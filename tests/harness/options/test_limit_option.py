@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness import limits
 from splitbrain.harness.cli import main
 from splitbrain.harness.options import parse_options, rerun, resolve
-from splitbrain.harness.simulation import formatting, scenario
+from splitbrain.harness.scenarios import formatting, scenario
 
 RUN = '[[runs]]\nworld = "sim"\nworkload = "register"\n'
 

@@ -11,7 +11,8 @@ from splitbrain.harness import options, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.night import plan, work
 from splitbrain.harness.options import TABLE, WrongOption, rerun, resolve, validate
-from splitbrain.harness.simulation import scenario, seeds
+from splitbrain.harness.scenarios import scenario
+from splitbrain.harness.simulation import seeds
 from splitbrain.harness.store.spec import Spec
 
 SAMPLES = {

@@ -6,7 +6,7 @@ from splitbrain.harness import limits
 from splitbrain.harness.cli import main
 from splitbrain.harness.night import plan
 from splitbrain.harness.options import parse_options, validate
-from splitbrain.harness.simulation import scenario
+from splitbrain.harness.scenarios import scenario
 
 RUN = '[[runs]]\nworld = "sim"\nworkload = "register"\n'
 DEEP = "[" * 100_000 + "]" * 100_000

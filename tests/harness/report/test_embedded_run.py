@@ -19,7 +19,7 @@ from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.store import TestRecord
 
 ADAPTER = """
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.memory.adapter import Memory
 
 open("imported", "a").close()
 

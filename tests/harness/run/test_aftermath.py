@@ -8,7 +8,7 @@ from tests.support.commands import SPLITBRAIN, run
 
 OWN = """
 from splitbrain import Nemesis
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.nemesis import clock
 
 clock.OFFSETS = (OFFSET,)

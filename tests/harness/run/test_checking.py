@@ -23,7 +23,7 @@ from splitbrain.harness.run.checking import (
     run_checker_with_timeout,
 )
 from splitbrain.harness.run.problems import Problem, ProblemKind
-from splitbrain.harness.simulation.scenario import compute_failure_signature
+from splitbrain.harness.scenarios.scenario import compute_failure_signature
 from splitbrain.harness.store import EXIT_CODES, Outcome
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 

@@ -20,7 +20,7 @@ from splitbrain.harness.report.findings import locate_failures
 from splitbrain.harness.report.formatting import build_headline
 from splitbrain.harness.run.checking import check_history_and_decide_outcome, write_results_and_report
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.simulation.scenario import compute_failure_signature
+from splitbrain.harness.scenarios.scenario import compute_failure_signature
 from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.store.signatures import list_failure_signatures

@@ -16,7 +16,7 @@ from splitbrain.harness.options.resolve import build_test_record
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.workers.load import CpuSample
 
 LATE = "Did not recover"

@@ -10,7 +10,7 @@ from splitbrain.harness.faults.timeline import Fault, faults
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.worlds import Cluster
 
 if TYPE_CHECKING:

@@ -24,7 +24,7 @@ from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
-from splitbrain.harness.systems.memory import Memory as MemorySystem
+from splitbrain.harness.systems.memory.adapter import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package, Script
 from splitbrain.harness.worlds import Cluster, Exit, InjectionError, SetupError
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.simulation.scenario import SimulatedRun, simulate_seed
+from splitbrain.harness.scenarios.scenario import SimulatedRun, simulate_seed
 from splitbrain.harness.simulation.sweep import SweepPlan
 
 Play = Callable[..., SimulatedRun]

@@ -13,9 +13,9 @@ import msgspec
 from splitbrain.harness.generator import Source
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV, Refused
-from splitbrain.harness.systems.consul_client import ConsulKV, checked
-from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.proconsul import HTTP_PORT, Proconsul
+from splitbrain.harness.systems.consul_api.client import ConsulKV, checked
+from splitbrain.harness.systems.proconsul.adapter import HTTP_PORT, Proconsul
+from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.impl.features.kv import Set

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from splitbrain.harness.simulation.scenario import Fault, Scenario, SimulatedRun, simulate
-from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.scenarios.scenario import Fault, Scenario, SimulatedRun, simulate
+from splitbrain.harness.scenarios.script import Invocation
 
 NODES = ["n1", "n2", "n3"]
 

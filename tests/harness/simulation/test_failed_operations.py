@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.history import Op
-from splitbrain.harness.simulation.scenario import read, simulate
+from splitbrain.harness.scenarios.scenario import read, simulate
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.consul_client import ConsulKV
+from splitbrain.harness.systems.consul_api.client import ConsulKV
 from splitbrain.harness.worlds.attempts import (
     ATTEMPT,
     OperationAttempt,

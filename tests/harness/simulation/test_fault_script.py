@@ -11,23 +11,10 @@ import pytest
 
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import NEMESIS, History, Op
-from splitbrain.harness.hunt.script_extraction import (
-    extract_fault_script_steps,
-    find_first_anomaly_window,
-    list_symptoms,
-    split_off_constant_faults,
-)
-from splitbrain.harness.hunt.script_injection import build_script_test
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.simulation.candidates import (
-    get_script,
-    list_initial_candidate_scripts,
-    list_script_variants,
-    select_fault_steps,
-)
-from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep
-from splitbrain.harness.simulation.scenario import (
+from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
+from splitbrain.harness.scenarios.scenario import (
     BrokenScenario,
     Scenario,
     check_trust,
@@ -35,7 +22,20 @@ from splitbrain.harness.simulation.scenario import (
     read,
     validate,
 )
-from splitbrain.harness.simulation.script_formatting import format_script, format_script_as_pytest_test
+from splitbrain.harness.shrinking.candidates import (
+    get_script,
+    list_initial_candidate_scripts,
+    list_script_variants,
+    select_fault_steps,
+)
+from splitbrain.harness.shrinking.script_extraction import (
+    extract_fault_script_steps,
+    find_first_anomaly_window,
+    list_symptoms,
+    split_off_constant_faults,
+)
+from splitbrain.harness.shrinking.script_formatting import format_script, format_script_as_pytest_test
+from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.store import Results
 from splitbrain.harness.trust import TrustRequired
 from splitbrain.harness.verdict import Evidence, Verdict

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from benchmarks.verdicts import client_events, draw_run, run_twice
-from splitbrain.harness.simulation import scenario
+from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.simulation.sweep import SweepPlan
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.simulation.scenario import read, simulate
+from splitbrain.harness.scenarios.scenario import read, simulate
 
 SHORT_BYTES_MAX = 10_000
 FOUND = [

@@ -10,9 +10,9 @@ import pytest
 from splitbrain import workloads
 from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.cli import main
-from splitbrain.harness.simulation.functions import FUNCTIONS, list_functions
-from splitbrain.harness.simulation.scenario import Scenario, read, write
-from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.scenarios.functions import FUNCTIONS, list_functions
+from splitbrain.harness.scenarios.scenario import Scenario, read, write
+from splitbrain.harness.scenarios.script import Invocation
 
 
 @pytest.mark.parametrize("command", ["replay", "shrink"])

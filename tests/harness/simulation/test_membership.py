@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from splitbrain.harness.simulation.scenario import Fault, Scenario, simulate
-from splitbrain.harness.simulation.script import Invocation
-from splitbrain.harness.systems import consul_timing
+from splitbrain.harness.scenarios.scenario import Fault, Scenario, simulate
+from splitbrain.harness.scenarios.script import Invocation
+from splitbrain.harness.systems.consul_api import timing as consul_timing
 from splitbrain.impl.gossip import Gossip
 
 if TYPE_CHECKING:

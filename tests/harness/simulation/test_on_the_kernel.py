@@ -7,9 +7,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness.simulation.replay import replay
-from splitbrain.harness.simulation.scenario import Fault, Scenario, compute_failure_signature, read, simulate
-from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.scenarios.replay import replay
+from splitbrain.harness.scenarios.scenario import Fault, Scenario, compute_failure_signature, read, simulate
+from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.systems import Reads
 
 SCENARIOS = sorted((Path(__file__).parent / "real").glob("*.json"))

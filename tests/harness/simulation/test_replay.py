@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.cli import main
-from splitbrain.harness.simulation.replay import describe_replay_outcome
-from splitbrain.harness.simulation.scenario import Scenario, write
-from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.scenarios.replay import describe_replay_outcome
+from splitbrain.harness.scenarios.scenario import Scenario, write
+from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.verdict import Verdict
 

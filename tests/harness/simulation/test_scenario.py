@@ -12,7 +12,7 @@ import pytest
 
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import encode as encode_op
-from splitbrain.harness.simulation.scenario import (
+from splitbrain.harness.scenarios.scenario import (
     BrokenScenario,
     Fault,
     PacketOrDiskFault,
@@ -22,7 +22,7 @@ from splitbrain.harness.simulation.scenario import (
     read,
     simulate,
 )
-from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.worlds.sim.cluster import SimCluster
 
 if TYPE_CHECKING:

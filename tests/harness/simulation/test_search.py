@@ -11,14 +11,14 @@ from random import Random
 
 import pytest
 
-from splitbrain.harness.simulation.candidates import (
+from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep
+from splitbrain.harness.scenarios.scenario import Scenario
+from splitbrain.harness.shrinking.candidates import (
     get_script,
     list_initial_candidate_scripts,
     sum_step_delay_seconds,
 )
-from splitbrain.harness.simulation.fault_script import FaultScript, RecordedStep, ScriptStep
-from splitbrain.harness.simulation.scenario import Scenario
-from splitbrain.harness.simulation.search import (
+from splitbrain.harness.shrinking.search import (
     FAULTS_MAX,
     REPLAY_SECONDS,
     ScriptSearch,

@@ -11,10 +11,10 @@ import pytest
 
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import History
-from splitbrain.harness.simulation import formatting
-from splitbrain.harness.simulation.scenario import RunResult, Scenario, encode, read, simulate
-from splitbrain.harness.simulation.script import Invocation
-from splitbrain.harness.simulation.shrink import ScenarioDoesNotFail, shrink
+from splitbrain.harness.scenarios import formatting
+from splitbrain.harness.scenarios.scenario import RunResult, Scenario, encode, read, simulate
+from splitbrain.harness.scenarios.script import Invocation
+from splitbrain.harness.shrinking.shrink import ScenarioDoesNotFail, shrink
 from splitbrain.harness.verdict import Evidence, Verdict
 
 if TYPE_CHECKING:
@@ -127,7 +127,7 @@ def test_the_best_so_far_is_on_disk_whatever_ends_the_search(
             raise SystemExit
         return simulate(scenario)
 
-    monkeypatch.setattr("splitbrain.harness.simulation.shrink.run_scenario", dies_at_last)
+    monkeypatch.setattr("splitbrain.harness.shrinking.shrink.run_scenario", dies_at_last)
     arguments = [
         "--nemesis=none",
         "--nodes=3",
@@ -150,7 +150,7 @@ def test_the_reason_stays_the_same_and_other_keys_go_first(monkeypatch: pytest.M
         results: Any = SimpleNamespace(verdicts=[verdict])
         return RunResult(results, "invalid: linearizable", scenario, History([]))
 
-    monkeypatch.setattr("splitbrain.harness.simulation.shrink.run_scenario", judged)
+    monkeypatch.setattr("splitbrain.harness.shrinking.shrink.run_scenario", judged)
     operations = [Invocation(0.0, 0, "read", key) for key in "abcabcabc"]
     large = Scenario(workload="register", nodes=3, servers=3, time_limit=0.1, operations=operations)
     assert [one.key for one in shrink(large, runs_max=1).operations] == ["b"] * 3

@@ -15,11 +15,11 @@ import pytest
 from splitbrain.harness import execution, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import History
-from splitbrain.harness.hunt.script_runs import repeat_script, run_script
-from splitbrain.harness.simulation.candidates import get_script
-from splitbrain.harness.simulation.fault_script import FaultScript, ScriptStep
-from splitbrain.harness.simulation.scenario import Scenario, read, write
-from splitbrain.harness.simulation.script_formatting import format_script_as_pytest_test
+from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
+from splitbrain.harness.scenarios.scenario import Scenario, read, write
+from splitbrain.harness.shrinking.candidates import get_script
+from splitbrain.harness.shrinking.script_formatting import format_script_as_pytest_test
+from splitbrain.harness.shrinking.script_runs import repeat_script, run_script
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 COMMAND = [sys.executable, "-m", "splitbrain.harness.cli"]

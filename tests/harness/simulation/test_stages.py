@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness.assembly import build_test
-from splitbrain.harness.simulation import formatting
-from splitbrain.harness.simulation.replay import replay
-from splitbrain.harness.simulation.scenario import (
+from splitbrain.harness.scenarios import formatting
+from splitbrain.harness.scenarios.replay import replay
+from splitbrain.harness.scenarios.scenario import (
     BrokenScenario,
     Fault,
     Scenario,
@@ -18,7 +18,7 @@ from splitbrain.harness.simulation.scenario import (
     simulate_seed,
     write,
 )
-from splitbrain.harness.simulation.shrink import shrink
+from splitbrain.harness.shrinking.shrink import shrink
 from splitbrain.harness.simulation.sweep import SweepPlan
 
 SAMPLE = Path(__file__).parent / "scripts" / "version-5.json"

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from splitbrain.harness.history import History
-from splitbrain.harness.simulation.replay import replay
-from splitbrain.harness.simulation.scenario import read, simulate
+from splitbrain.harness.scenarios.replay import replay
+from splitbrain.harness.scenarios.scenario import read, simulate
 from splitbrain.harness.store import protocol_trace
 
 FIGURE_8 = Path(__file__).parents[2] / "support" / "mutants" / "found" / "CommitsOldTermsByCounting.json"

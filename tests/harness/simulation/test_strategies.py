@@ -6,7 +6,7 @@ from hypothesis import HealthCheck, find, given, settings
 
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History
-from splitbrain.harness.simulation.scenario import Scenario, simulate
+from splitbrain.harness.scenarios.scenario import Scenario, simulate
 from splitbrain.harness.simulation.strategies import histories, scenarios
 
 

@@ -16,8 +16,8 @@ from splitbrain import workloads
 from splitbrain.harness import assembly
 from splitbrain.harness.cli import main
 from splitbrain.harness.run.progress import PhaseRecorder
-from splitbrain.harness.simulation.scenario import Fault, Scenario, read, simulate, simulate_seed
-from splitbrain.harness.simulation.shrink import shrink
+from splitbrain.harness.scenarios.scenario import Fault, Scenario, read, simulate, simulate_seed
+from splitbrain.harness.shrinking.shrink import shrink
 from splitbrain.harness.simulation.sweep import (
     SeedResult,
     SweepPlan,
@@ -28,7 +28,7 @@ from splitbrain.harness.simulation.sweep import (
     sweep,
 )
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from tests.support import campaigns
 
 LONG = (

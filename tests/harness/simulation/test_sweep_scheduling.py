@@ -109,6 +109,8 @@ def test_another_adapter_gets_only_the_topologies_that_it_declares(monkeypatch):
 
 
 def test_malformed_topologies_are_refused(monkeypatch):
-    monkeypatch.setattr("splitbrain.harness.systems.proconsul.Proconsul.topologies", [(1, 3)], raising=False)
+    monkeypatch.setattr(
+        "splitbrain.harness.systems.proconsul.adapter.Proconsul.topologies", [(1, 3)], raising=False
+    )
     with pytest.raises(ValueError, match="datacenters, servers, clients"):
         list_topologies("proconsul")

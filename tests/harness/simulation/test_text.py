@@ -8,10 +8,10 @@ import pytest
 from splitbrain import Verdict, workloads
 from splitbrain.harness import assembly
 from splitbrain.harness.cli import main
-from splitbrain.harness.simulation import formatting
-from splitbrain.harness.simulation.names import make_file_stem
-from splitbrain.harness.simulation.scenario import Scenario
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.scenarios import formatting
+from splitbrain.harness.scenarios.names import make_file_stem
+from splitbrain.harness.scenarios.scenario import Scenario
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 
 TEXT = "[/x] [alpha] :smile: \x1b[31m\r\nsecond line²"
 SHOWN = r"[/x] [alpha] :smile: \x1b[31m\r\nsecond line²"

@@ -11,7 +11,7 @@ from splitbrain.impl.simulation.watch import ClusterInvariantChecker
 from tests.support.mutants.catalogue import MUTANTS
 
 if TYPE_CHECKING:
-    from splitbrain.harness.simulation.scenario import SimulatedRun
+    from splitbrain.harness.scenarios.scenario import SimulatedRun
     from splitbrain.harness.verdict import Verdict
     from tests.harness.simulation.conftest import Play
 

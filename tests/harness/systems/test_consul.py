@@ -11,10 +11,10 @@ import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.consul import Consul
-from splitbrain.harness.systems.consul_client import check_response
-from splitbrain.harness.systems.http import HttpResponse
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.consul.adapter import Consul
+from splitbrain.harness.systems.consul_api.client import check_response
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
+from splitbrain.harness.systems.support.http import HttpResponse
 from splitbrain.impl.server.rate_limits import RETRY_LATER
 
 THREE = Options(("n1", "n2", "n3"), 3)

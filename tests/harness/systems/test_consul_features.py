@@ -10,17 +10,17 @@ import pytest
 
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems import consul_probes as probes
-from splitbrain.harness.systems.certificates import make_client_context
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.consul_dns import query_dns
-from splitbrain.harness.systems.consul_http import call_agent
-from splitbrain.harness.systems.consul_syntax import (
+from splitbrain.harness.systems.consul_api import probes as probes
+from splitbrain.harness.systems.consul_api.dns import query_dns
+from splitbrain.harness.systems.consul_api.http import call_agent
+from splitbrain.harness.systems.consul_api.syntax import (
     draw_address_template,
     draw_config_files,
     format_interfaces,
 )
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
+from splitbrain.harness.systems.support.certificates import make_client_context
 from splitbrain.harness.trust.settings import is_harmless_setting
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.impl.net.address_templates import expand_templates

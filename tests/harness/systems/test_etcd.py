@@ -13,9 +13,9 @@ import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.etcd import Etcd, EtcdKV
-from splitbrain.harness.systems.etcd_watch import WatchStream
-from splitbrain.harness.systems.http import HttpResponse
+from splitbrain.harness.systems.etcd.adapter import Etcd, EtcdKV
+from splitbrain.harness.systems.etcd.watch import WatchStream
+from splitbrain.harness.systems.support.http import HttpResponse
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.netns.cluster import Netns

@@ -7,8 +7,8 @@ import shutil
 import pytest
 
 from splitbrain.harness.systems import await_nodes
-from splitbrain.harness.systems.etcd_gateway import GatewayConnection, LeaseExpired
-from splitbrain.harness.systems.http import HttpClient
+from splitbrain.harness.systems.etcd.gateway import GatewayConnection, LeaseExpired
+from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.netns.cluster import Netns
 

@@ -6,7 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.systems import Options, patroni, redis_cluster, redis_topology
+from splitbrain.harness.systems import Options
+from splitbrain.harness.systems.patroni import adapter as patroni
+from splitbrain.harness.systems.redis_cluster import adapter as redis_cluster
+from splitbrain.harness.systems.redis_cluster import topology as redis_topology
 from splitbrain.harness.worlds import SetupError
 
 NODES = ("n1", "n2")

@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.galera import Galera
+from splitbrain.harness.systems.galera.adapter import Galera
 
 pymysql = pytest.importorskip("pymysql")
 
@@ -31,7 +31,7 @@ OPTIONS = Options(("n1", "n2", "n3"), servers=3)
 def test_only_what_was_undone_has_certainly_not_happened(
     monkeypatch: pytest.MonkeyPatch, number: int, component: str, outcome: type[Exception]
 ) -> None:
-    from splitbrain.harness.systems.galera_client import MariaClient
+    from splitbrain.harness.systems.galera.client import MariaClient
 
     class Connection:
         def cursor(self) -> Any:

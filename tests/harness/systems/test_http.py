@@ -9,7 +9,7 @@ from typing import Any, cast
 import pytest
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.http import ANSWER_BYTES_MAX, HEAD_BYTES_MAX, HttpClient, HttpResponse
+from splitbrain.harness.systems.support.http import ANSWER_BYTES_MAX, HEAD_BYTES_MAX, HttpClient, HttpResponse
 from splitbrain.harness.worlds import Cluster
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"

@@ -7,7 +7,7 @@ import base64
 from typing import Any
 from unittest.mock import AsyncMock
 
-from splitbrain.harness.systems.keys import KeyPrefixClient, decode_base64_value
+from splitbrain.harness.systems.support.keys import KeyPrefixClient, decode_base64_value
 
 
 class Store:

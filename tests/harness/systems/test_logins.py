@@ -2,7 +2,7 @@ import asyncio
 
 import pytest
 
-from splitbrain.harness.systems.logins import read_login
+from splitbrain.harness.systems.support.logins import read_login
 
 VARIABLES = {"user": ("USER",), "password": ("PASSWORD", "SECRET")}
 

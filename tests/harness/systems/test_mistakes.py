@@ -39,7 +39,7 @@ from pathlib import Path
 
 from splitbrain.harness.systems import Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.streams import open_stream
+from splitbrain.harness.systems.support.streams import open_stream
 
 class Store(System):
     name = "store"

@@ -7,9 +7,9 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from splitbrain.harness.systems import mongodb_settings
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.mongodb import MongoDB
+from splitbrain.harness.systems.mongodb import settings as mongodb_settings
+from splitbrain.harness.systems.mongodb.adapter import MongoDB
 from tests.support.clusters import agreed_copy, options_of, run_on, wait_until
 
 errors = pytest.importorskip("pymongo.errors")
@@ -23,7 +23,7 @@ needs_mongod = pytest.mark.skipif(
 
 @pytest.fixture
 def kv(monkeypatch):
-    from splitbrain.harness.systems import mongodb_client
+    from splitbrain.harness.systems.mongodb import client as mongodb_client
 
     monkeypatch.setattr(mongodb_client, "_get_shared_client", MagicMock())
     return mongodb_client.MongoKV("", "majority", "linearizable", is_stale=False)
@@ -40,7 +40,7 @@ def test_a_commit_is_retried_while_its_result_is_unknown(kv):
     [(ABORTED, Refused), (UNKNOWN, Indeterminate), (errors.PyMongoError("other"), Indeterminate)],
 )
 def test_only_a_transient_error_proves_that_a_commit_failed(kv, monkeypatch, failure, outcome):
-    monkeypatch.setattr("splitbrain.harness.systems.mongodb_client.COMMIT_SECONDS", 0)
+    monkeypatch.setattr("splitbrain.harness.systems.mongodb.client.COMMIT_SECONDS", 0)
     kv._session.commit_transaction.side_effect = failure
     with pytest.raises(outcome):
         kv.commit()

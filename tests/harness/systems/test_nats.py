@@ -10,12 +10,14 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from splitbrain.harness.systems import Options, nats_admin, nats_settings
+from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.leadership import LEADERSHIP_BY_SYSTEM
-from splitbrain.harness.systems.nats import Nats
-from splitbrain.harness.systems.nats_client import BUCKET, STREAM, NatsClient, translate_errors
-from splitbrain.harness.systems.nats_log import LOG
+from splitbrain.harness.systems.nats import admin as nats_admin
+from splitbrain.harness.systems.nats import settings as nats_settings
+from splitbrain.harness.systems.nats.adapter import Nats
+from splitbrain.harness.systems.nats.client import BUCKET, STREAM, NatsClient, translate_errors
+from splitbrain.harness.systems.nats.log import LOG
 
 NODES = ("n1", "n2", "n3")
 

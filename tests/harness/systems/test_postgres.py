@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.postgres import Postgres
+from splitbrain.harness.systems.postgres.adapter import Postgres
 from tests.support.clusters import agreed_copy, options_of, run_on
 
 psycopg = pytest.importorskip("psycopg")
@@ -44,7 +44,7 @@ class ServerError(psycopg.Error):  # type: ignore[misc, name-defined]
 
 
 def client(monkeypatch: pytest.MonkeyPatch, answer: Callable[[str], Any]) -> Any:
-    from splitbrain.harness.systems.postgres_client import PostgresClient
+    from splitbrain.harness.systems.postgres.client import PostgresClient
 
     monkeypatch.setattr(psycopg, "connect", lambda *_, **__: Connection(answer))
     return PostgresClient("host=n1", "host=n1", "serializable")
@@ -80,7 +80,7 @@ def test_a_commit_that_ends_in_a_rollback_has_committed_nothing(monkeypatch: pyt
 
 
 def test_a_failed_connection_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    from splitbrain.harness.systems.postgres_client import PostgresClient
+    from splitbrain.harness.systems.postgres.client import PostgresClient
 
     def refuse(*_: Any, **__: Any) -> None:
         raise psycopg.OperationalError("the database system is starting up")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness.simulation.scenario import run_scenario
-from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.scenarios.scenario import run_scenario
+from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.systems.maelstrom import Maelstrom
 from tests.support.maelstrom import STRICT, real, scenario
 

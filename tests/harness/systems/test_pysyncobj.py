@@ -12,7 +12,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.pysyncobj import PORT, PySyncObj
+from splitbrain.harness.systems.pysyncobj.adapter import PORT, PySyncObj
 from tests.support.clusters import agreed_copy, options_of, run_on, wait_until
 
 pytest.importorskip("pysyncobj")
@@ -64,7 +64,7 @@ def test_promises_end_with_the_loss_of_what_was_not_stored(settings, after):
 
 
 def test_a_lone_node_serves_each_request_and_restarts_from_its_dump(tmp_path):
-    from splitbrain.harness.systems.pysyncobj_node import HTTP_PORT
+    from splitbrain.harness.systems.pysyncobj.node import HTTP_PORT
 
     assert HTTP_PORT == PORT
     options = options_of(1, useFork="false", appendEntriesUseBatch="false")

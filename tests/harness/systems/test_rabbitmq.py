@@ -13,10 +13,10 @@ import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.rabbitmq import SETTLED, START, RabbitMQ
-from splitbrain.harness.systems.rabbitmq_client import translate_errors
-from splitbrain.harness.systems.rabbitmq_log import _ConfirmModeChannel
-from splitbrain.harness.systems.rabbitmq_settings import (
+from splitbrain.harness.systems.rabbitmq.adapter import SETTLED, START, RabbitMQ
+from splitbrain.harness.systems.rabbitmq.client import translate_errors
+from splitbrain.harness.systems.rabbitmq.log import _ConfirmModeChannel
+from splitbrain.harness.systems.rabbitmq.settings import (
     build_queue_arguments,
     find_unsupported_setting,
     render_config,

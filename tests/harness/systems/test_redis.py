@@ -20,9 +20,10 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness import registry
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.systems import Options, get_unknown_setting_error, redis_admin
+from splitbrain.harness.systems import Options, get_unknown_setting_error
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.redis import Redis, RedisKV, build_start_script
+from splitbrain.harness.systems.redis import admin as redis_admin
+from splitbrain.harness.systems.redis.adapter import Redis, RedisKV, build_start_script
 from splitbrain.workloads.data_types import CollectionClient, Log, MutableSet, PriorityQueue, Stack
 
 redis = pytest.importorskip("redis")

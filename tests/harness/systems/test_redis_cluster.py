@@ -10,8 +10,9 @@ import pytest
 
 from splitbrain.harness import registry
 from splitbrain.harness.store import read_results
-from splitbrain.harness.systems import Options, redis_cluster
+from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.redis_cluster import adapter as redis_cluster
 from tests.support import sessions
 
 SUITE = Path(__file__).parents[3] / "harness" / "test_promises.py"

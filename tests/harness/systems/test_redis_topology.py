@@ -5,8 +5,12 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.harness.run.replicas import find_differences
-from splitbrain.harness.systems.redis_cluster import SLOT, TAG
-from splitbrain.harness.systems.redis_topology import ClusterView, SlotMigrator, _generate_unused_hash_tags
+from splitbrain.harness.systems.redis_cluster.adapter import SLOT, TAG
+from splitbrain.harness.systems.redis_cluster.topology import (
+    ClusterView,
+    SlotMigrator,
+    _generate_unused_hash_tags,
+)
 
 NAMES = {"10.0.0.1": "n1", "10.0.0.2": "n2"}
 BEFORE = ("0-8000", "8001-16383")

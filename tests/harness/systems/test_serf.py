@@ -14,7 +14,7 @@ import pytest
 from splitbrain.harness import store
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.serf import Serf
+from splitbrain.harness.systems.serf.adapter import Serf
 from splitbrain.harness.worlds import Cluster, CommandResult
 
 OPTIONS = Options(("n1", "n2", "n3"), servers=3)

@@ -12,9 +12,9 @@ from functools import partial
 import pytest
 
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.consul import Consul
-from splitbrain.harness.systems.patroni import Patroni
-from splitbrain.harness.systems.rabbitmq import RabbitMQ
+from splitbrain.harness.systems.consul.adapter import Consul
+from splitbrain.harness.systems.patroni.adapter import Patroni
+from splitbrain.harness.systems.rabbitmq.adapter import RabbitMQ
 from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support.clusters import TIMEOUT, options_of, wait_until
 from tests.support.privileges import require_fuse

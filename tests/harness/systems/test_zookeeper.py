@@ -15,10 +15,10 @@ from splitbrain.harness import registry, store
 from splitbrain.harness.assembly import build_in_process_checkers
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.log_times import read_timestamp
-from splitbrain.harness.simulation.scenario import Scenario
+from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.zookeeper import SCRIPT, ZooKeeper, ZooKeeperKV
+from splitbrain.harness.systems.zookeeper.adapter import SCRIPT, ZooKeeper, ZooKeeperKV
 from tests.support import sessions
 
 pytest.importorskip("kazoo")

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.proconsul import HTTP_PORT, Proconsul
+from splitbrain.harness.systems.proconsul.adapter import HTTP_PORT, Proconsul
 from splitbrain.harness.worlds.sim import Sim
 
 CONNECTIONS = 40

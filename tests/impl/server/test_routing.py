@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.systems.clients import Indeterminate
-from splitbrain.harness.systems.consul_client import checked
-from splitbrain.harness.systems.http import HttpResponse
+from splitbrain.harness.systems.consul_api.client import checked
+from splitbrain.harness.systems.support.http import HttpResponse
 from splitbrain.impl.features.kv import PAIRS, Get, Set
 from splitbrain.impl.features.status import GetLeaderAddress, ListPeerAddresses
 from splitbrain.impl.requests import DEFAULT, FailureCode, Options, Reply, RequestFailed

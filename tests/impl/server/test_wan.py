@@ -17,8 +17,8 @@ import msgspec
 import pytest
 
 from splitbrain.harness.systems.clients import Indeterminate
-from splitbrain.harness.systems.consul_client import checked
-from splitbrain.harness.systems.http import HttpResponse
+from splitbrain.harness.systems.consul_api.client import checked
+from splitbrain.harness.systems.support.http import HttpResponse
 from splitbrain.impl.dns.answers import answer_dns_query
 from splitbrain.impl.features.acl.changes import PolicyOrRoleLink
 from splitbrain.impl.features.acl.leader_requests import DeleteToken, SetToken

@@ -9,8 +9,8 @@ import textwrap
 
 import pytest
 
-from splitbrain.harness.simulation.scenario import Fault, Scenario, simulate, simulate_seed
-from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.scenarios.scenario import Fault, Scenario, simulate, simulate_seed
+from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.impl.simulation import watch
 from tests.impl.simulation.docstrings import list_invariants

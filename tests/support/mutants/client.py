@@ -7,7 +7,7 @@ from typing import Any
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.worlds import Cluster
 
 

@@ -2,8 +2,8 @@
 
 import re
 
-from splitbrain.harness.systems.http import HttpClient, HttpResponse
-from splitbrain.harness.systems.proconsul import Proconsul
+from splitbrain.harness.systems.proconsul.adapter import Proconsul
+from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 
 DEFECTS = ("drop", "w-refuse", "h-refuse", "f-noread")
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.options import WrongOption, parse_options, resolve, validate
-from splitbrain.harness.simulation.scenario import Scenario, check_trust
+from splitbrain.harness.scenarios.scenario import Scenario, check_trust
 from splitbrain.harness.trust import TrustRequired
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker.compose_file import find_compose_command, read_project

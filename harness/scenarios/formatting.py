@@ -1,0 +1,164 @@
+"""Formats a scenario as a readable timeline, or as a pytest test."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.scenarios.scenario import Fault, Scenario, SimulatedRun
+from splitbrain.harness.scenarios.script import Invocation
+from splitbrain.harness.store.spec import generate_node_names
+from splitbrain.harness.terminal import make_printable
+
+_BRIEF_LINES_MAX = 50
+_BRIEF_FAULTS = 10
+
+
+def format_timeline(scenario: Scenario, played: SimulatedRun | None = None, *, brief: bool = False) -> str:
+    """Format the scenario as text, with one line for each operation or fault, in order of time.
+
+    The text ends with the failure that the scenario records. If `played`, a run of the scenario, is given,
+    its summary and evidence are appended. If `brief`, a long scenario is cut to its first faults.
+    """
+    lines = [f"{scenario.system}: {scenario.workload}, reads {scenario.reads}: {scenario.describe_size()}"]
+    if scenario.bug:
+        lines.append(f"with the bug {scenario.bug}")
+    if scenario.agent:
+        lines.append(f"agent: {' '.join(scenario.agent)}")
+    lines += [f"{'start-up':>12}  {one.at:.4f} s: {_format_fault(one)}" for one in scenario.startup]
+    events: list[tuple[float, str]] = []
+    events += [(one.at, _format_operation(scenario, one)) for one in scenario.operations]
+    events += [(one.at, _format_fault(one)) for one in scenario.faults]
+    hidden = len(events) + len(scenario.departures) if brief else 0
+    if is_cut := hidden > _BRIEF_LINES_MAX:
+        events = events[len(scenario.operations) :][:_BRIEF_FAULTS]
+    lines += [f"{at:10.3f} s  {text}" for at, text in sorted(events, key=lambda event: event[0])]
+    if is_cut:
+        lines.append(f"{'':12}  and {hidden - len(events):,} more steps, which the file lists")
+    for departed in () if is_cut else scenario.departures:
+        late = f" by {departed.delay_ms:g} ms" if departed.delay_ms else ""
+        lines.append(f"            {departed.place} {departed.number}: {departed.kind}{late}")
+    if scenario.left_out:
+        lines.append(
+            f"{'then':>12}  {', '.join(scenario.left_out)} stay down until the others have recovered"
+        )
+    if scenario.final:
+        lines.append(f"{'at the end':>12}  every client reads once more")
+    if scenario.failure:
+        lines.append(f"{'':12}  -> {scenario.failure}")
+    if played is not None:
+        lines.append(f"{'':12}     {played.results.summary}")
+        for verdict in played.results.verdicts:
+            if verdict.valid in ("invalid", "allowed"):
+                lines += [f"{'':12}     {evidence.summary}" for evidence in verdict.evidence[:1]]
+    return "\n".join(map(make_printable, lines))
+
+
+def _format_operation(scenario: Scenario, one: Invocation) -> str:
+    node = generate_node_names(scenario.nodes, scenario.datacenters)[one.thread % scenario.nodes]
+    what = f"{one.f}"
+    if one.key is not None:
+        what += f" {one.key}"
+    if one.f == "cas" and _is_list_of_length(one.value, 2):
+        what += f": {one.value[0]} -> {one.value[1]}"
+    elif one.f == "txn" and _are_all_lists_of_length(one.value, 3):
+        what = ", ".join(f"{f} {key}" if f == "r" else f"{f} {key} {value}" for f, key, value in one.value)
+    elif one.value is not None:
+        what += f" := {one.value}" if one.f == "write" else f" {one.value}"
+    return f"client {one.thread} of {node}: {what}"
+
+
+def _format_fault(fault: Fault) -> str:
+    return f"{fault.f.replace('-', ' ', 1)} {format_fault_value(fault.value)}".rstrip()
+
+
+def format_fault_value(value: Any) -> str:
+    """Format the nodes, links and other fields of a fault's value."""
+    if not isinstance(value, Mapping):
+        return "" if value is None else str(value)
+    parts = []
+    if "cut" in value:
+        parts.append(_format_links(value["cut"]))
+    if "nodes" in value:
+        nodes = value["nodes"]
+        parts.append(
+            (", ".join(map(str, nodes)) or "no node") if isinstance(nodes, list | tuple) else str(nodes)
+        )
+    for name, item in value.items():
+        if name not in ("cut", "nodes", "target", "note", "links", "waited"):
+            parts.append(f"{name} {item}")
+    if "links" in value:
+        parts.append(f"on {_format_links(value['links'])}")
+    return "; ".join(parts)
+
+
+def _format_links(links: Any) -> str:
+    """Format a list of links as "n1>n2, n2>n3". Any other value, such as "all", is converted with `str`."""
+    if not _are_all_lists_of_length(links, 2):
+        return str(links)
+    return ", ".join(f"{sender}>{receiver}" for sender, receiver in links)
+
+
+def _is_list_of_length(value: Any, length: int) -> bool:
+    """Return whether `value` is a list or tuple of `length` items.
+
+    The check is needed because a hand-written scenario may contain any value.
+    """
+    return isinstance(value, list | tuple) and len(value) == length
+
+
+def _are_all_lists_of_length(values: Any, length: int) -> bool:
+    return isinstance(values, list | tuple) and all(_is_list_of_length(one, length) for one in values)
+
+
+def format_as_pytest_test(scenario: Scenario) -> str:
+    """Return the source of a pytest test that fails until the scenario's bug is fixed."""
+    name = to_python_identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
+    fields = []
+    defaults = Scenario(workload="", time_limit=0.0)
+    for name_of_field, value in msgspec.to_builtins(scenario).items():
+        if name_of_field in ("version", "failure"):
+            continue
+        if name_of_field in _TYPES:
+            if value:
+                fields.append(
+                    f"        {name_of_field}=[\n{_format_constructor_calls(name_of_field, value)}        ],"
+                )
+        elif name_of_field in ("workload", "time_limit") or value != getattr(defaults, name_of_field):
+            fields.append(f"        {name_of_field}={value!r},")
+    body = "\n".join(fields)
+    return ("from splitbrain.harness.systems.lookups import LeaderLookup\n" if scenario.lookups else "") + (
+        "from splitbrain.harness.scenarios.scenario import Fault, PacketOrDiskFault, Scenario, simulate\n"
+        "from splitbrain.harness.scenarios.script import Invocation\n\n\n"
+        f"def test_{name}() -> None:\n"
+        f"    # {make_printable(scenario.failure or 'no failure')}\n"
+        f"    scenario = Scenario(\n{body}\n    )\n"
+        "    assert simulate(scenario).failure is None\n"
+    )
+
+
+def to_python_identifier(text: str) -> str:
+    """Convert the text to lowercase words joined by underscores, for use at the end of a Python identifier.
+
+    Characters that an identifier cannot contain, such as "²", are treated as spaces.
+    """
+    allowed = "".join(one if f"_{one}".isidentifier() else " " for one in text.lower())
+    return re.sub(r"\W+", "_", allowed).strip("_")
+
+
+_TYPES = {
+    "startup": "Fault",
+    "operations": "Invocation",
+    "faults": "Fault",
+    "departures": "PacketOrDiskFault",
+    "lookups": "LeaderLookup",
+}
+
+
+def _format_constructor_calls(field: str, values: list[list[Any]]) -> str:
+    return "".join(
+        f"            {_TYPES[field]}({', '.join(repr(item) for item in value)}),\n" for value in values
+    )

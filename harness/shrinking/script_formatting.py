@@ -1,0 +1,119 @@
+"""Formats a fault script as readable text, or as a pytest test."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+
+import msgspec
+
+from splitbrain.harness.faults.kinds import SYSCALL, SYSCALL_ERROR, get_fault_kind
+from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name, parse_links
+from splitbrain.harness.scenarios.fault_script import ELECTION, LOG, ScriptStep, list_partition_sides
+from splitbrain.harness.scenarios.formatting import format_fault_value, to_python_identifier
+from splitbrain.harness.scenarios.scenario import Scenario
+from splitbrain.harness.shrinking.candidates import get_script
+from splitbrain.harness.store import redaction
+from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.worlds import Skew
+from splitbrain.harness.worlds.file_calls import ANY_FILE
+
+
+def format_script(scenario: Scenario) -> str:
+    """Format the scenario's script with one line for each step, and its measured rate of failure."""
+    script = get_script(scenario)
+    load = f"{scenario.concurrency} clients, {scenario.rate:g} operations a second"
+    lines = [
+        f"{scenario.system}: {scenario.workload}, reads {scenario.reads}: {scenario.describe_size()}, {load}"
+    ]
+    if scenario.speed != 1:
+        lines.append(f"at --speed={scenario.speed}")
+    if scenario.bug:
+        lines.append(f"with the bug {scenario.bug}")
+    if scenario.extra:
+        settings = (f"--setting={name}={value}" for name, value in scenario.extra.items())
+        lines.append(" ".join(map(redaction.redact_argument, settings)))
+    lines += [f"throughout: {_format_step(step)}" for step in script.background]
+    verb = "repeat" if script.steps else "run" if script.background else "run without faults"
+    lines.append(f"{verb} for {scenario.time_limit:g} s:")
+    lines += [f"  after {step.after:>5g} s  {_format_step(step)}" for step in script.steps]
+    lines.append(
+        f"  -> {script.symptom}" + f", in {script.failures} of {script.runs} runs" * bool(script.runs)
+    )
+    return "\n".join(map(make_printable, lines))
+
+
+def _format_step(step: ScriptStep) -> str:
+    name = parse_fault_name(step.f)
+    if not is_fault_start(step.f):
+        kind = get_fault_kind(name)
+        return (
+            "restart the dead nodes" if kind.kills else "resume" if kind.pauses else f"end the {name} fault"
+        )
+    text, value = f"{name} {_format_target(step)}", step.value
+    if name in (SYSCALL.name, SYSCALL_ERROR.name):
+        file = "any file" if value["file"] == ANY_FILE else value["file"]
+        hold = f", held for {value['hold']:g} s" if value.get("hold") else ""
+        restart = "" if value.get("absence") is None else f", after it was down for {value['absence']:g} s"
+        call = f"{value['call']} {value['ordinal']} of {file}"
+        text = f"{value['action']} {', '.join(step.victims)} at {call}{hold}{restart}"
+    if step.leader in step.victims:
+        text = re.sub(rf"\b{step.leader}\b", f"{step.leader} (the leader)", text, count=1)
+    elif step.leader is not None:
+        text += f", while {step.leader} leads"
+    if not step.moment:
+        return text
+    line = step.moment.removeprefix(LOG)
+    event = (
+        "cause an election"
+        if step.moment == ELECTION
+        else f'wait until {step.logger or "a node"} logs "{line}"'
+    )
+    longest = f" to {step.delay + step.jitter:g}" if step.jitter else ""
+    return f"{event}; {f'{step.delay:g}{longest} s later, ' if step.delay or longest else ''}{text}"
+
+
+def _format_target(step: ScriptStep) -> str:
+    if sides := list_partition_sides(parse_links(step.value, "cut") or ()):
+        return " from ".join(", ".join(side) for side in sorted(sides, key=len))
+    assert isinstance(step.value, Mapping)
+    if clocks := step.value.get("clocks"):
+        neutral = asdict(Skew())
+        changed = ((node, *field) for node, skew in clocks.items() for field in skew.items())
+        return ", ".join(f"{node} {name} {item:g}" for node, name, item in changed if item != neutral[name])
+    flags = [name for name, item in step.value.items() if item is True and name != "background"]
+    others = {name: item for name, item in step.value.items() if not isinstance(item, bool)}
+    return "; ".join([format_fault_value(others), *flags])
+
+
+def format_script_as_pytest_test(scenario: Scenario) -> str:
+    """Return the source of a pytest test that replays the script, and fails if its failure returns."""
+    script, defaults = get_script(scenario), Scenario(workload="", time_limit=0.0)
+    fields = "".join(
+        f"        {name}={value!r},\n"
+        for name, value in msgspec.structs.asdict(scenario).items()
+        if name not in ("version", "failure", "script") and value != getattr(defaults, name)
+    )
+    background = _format_steps_argument("background", script.background) if script.background else ""
+    steps = _format_steps_argument("steps", script.steps)
+    return (
+        "from pathlib import Path\n\n"
+        "from splitbrain.harness.shrinking.script_runs import repeat_script\n"
+        "from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep\n"
+        "from splitbrain.harness.scenarios.scenario import Scenario\n\n\n"
+        f"def test_{to_python_identifier(f'{scenario.workload} {script.symptom}')}(tmp_path: Path) -> None:\n"
+        f"    scenario = Scenario(\n{fields}"
+        f"        script=FaultScript(\n            symptom={script.symptom!r},\n"
+        f"{background}{steps}        ),\n    )\n"
+        "    for run in repeat_script(scenario, tmp_path):\n"
+        "        assert run.failure is None, run.directory\n"
+    )
+
+
+def _format_steps_argument(keyword: str, steps: Sequence[ScriptStep]) -> str:
+    lines = "".join(
+        f"                ScriptStep({', '.join(f'{name}={item!r}' for name, item in step.items())}),\n"
+        for step in (one.get_non_default_fields() for one in steps)
+    )
+    return f"            {keyword}=[\n{lines}            ],\n"

@@ -1,0 +1,1 @@
+"""What the adapters for Consul and proconsul share: clients, configuration and promises."""

@@ -1,0 +1,232 @@
+"""What proconsul and Consul promise of each workload.
+
+proconsul's promises are those of docs/proconsul/consul.md. Consul's documentation promises less: it bounds
+neither the staleness of default reads nor the error of coordinates, it does not guarantee the delivery of
+events, and it lets the index of a blocking query go back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from splitbrain.harness.systems import MembershipBounds, Options, Promise
+from splitbrain.harness.systems.consul_api.fixtures import DISCOVERY_KEYS, TOKEN_CACHE_KEYS
+
+MANUAL = "docs/proconsul/consul.md, Promises"
+
+
+def _build_documentation_url(path: str) -> str:
+    return f"https://github.com/hashicorp/consul/blob/v1.15.4/website/content/{path}.mdx"
+
+
+CONSISTENCY = _build_documentation_url("api-docs/features/consistency")
+SESSIONS = _build_documentation_url("docs/dynamic-app-config/sessions")
+SEMAPHORES = _build_documentation_url("commands/lock")
+
+_TRANSACTIONAL = ("append", "wr", "bank", "long-fork")
+
+_CONSUL_SOURCES: Mapping[str, str] = {
+    **dict.fromkeys(("register", "set", "session", "cross-dc"), CONSISTENCY),
+    **dict.fromkeys(_TRANSACTIONAL, _build_documentation_url("api-docs/txn")),
+    **dict.fromkeys(("lock", "mutex", "leader", "leases", "gossip"), SESSIONS),
+    "semaphore": SEMAPHORES,
+    "model": _build_documentation_url("api-docs/index"),
+    "watch": _build_documentation_url("api-docs/features/blocking"),
+    "events": _build_documentation_url("commands/event"),
+    "services": " and ".join(
+        map(_build_documentation_url, ("docs/architecture/anti-entropy", "api-docs/features/blocking"))
+    ),
+    "failover": _build_documentation_url("api-docs/query"),
+    "coordinates": _build_documentation_url("docs/architecture/coordinates"),
+}
+
+_ANYWHERE = ("register", "set", *_TRANSACTIONAL)
+"""Workloads whose clients may be in another datacenter than the keys that they use."""
+
+_TRANSACTIONS: Mapping[str, Promise] = {
+    "consistent": Promise(
+        "Strict serializable: a transaction is one log entry, and a read-only transaction is confirmed with "
+        "a quorum.",
+        model="strict-serializable",
+    ),
+    "default": Promise(
+        "Serializable, and strict but for a short window: a leader that was cut off or paused may answer "
+        "read-only transactions from an old state.",
+        model="serializable",
+    ),
+    "stale": Promise(
+        "Serializable: any server answers read-only transactions from its own state. That state may be old, "
+        "but it is the result of a prefix of the log.",
+        model="serializable",
+    ),
+}
+
+
+def build_proconsul_promises(
+    options: Options, bounds: MembershipBounds | None, max_stale_seconds: float
+) -> dict[str, Promise]:
+    """Return proconsul's promises, by workload name.
+
+    `bounds` is None if the gossip timing is unknown, for example because the user has changed it.
+    `max_stale_seconds` is the number of seconds by which a default read may be stale.
+    """
+    promised = _build_common_promises(options, bounds, max_stale_seconds)
+    promised |= _build_model_promise(options, "proconsul")
+    if bounds is not None:
+        promised |= _build_agent_promises(options)
+    return {name: replace(one, source=MANUAL) for name, one in promised.items()}
+
+
+def _build_agent_promises(options: Options) -> dict[str, Promise]:
+    """Return the promises that rest on `consul_fixtures`, unless the user's settings override those."""
+    settings, promised = options.apply_upgrade().extra or {}, {}
+    if options.datacenters == 1 and DISCOVERY_KEYS.isdisjoint(settings):
+        promised["agent"] = Promise(
+            "An agent keeps its services and checks as they were last registered, and runs the checks on "
+            "time. The catalog follows the agent, and DNS and watches follow the catalog."
+        )
+    if TOKEN_CACHE_KEYS.isdisjoint(settings):
+        promised["tokens"] = Promise(
+            "A token opens only what its policies allow. After a revocation it stops working within the "
+            "token TTL. An agent that is cut off follows its down policy."
+        )
+    return promised
+
+
+def build_consul_promises(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
+    """Return the promises of HashiCorp's Consul, by workload name.
+
+    They are mostly the same as proconsul's. Where Consul's documentation guarantees less, a promise is
+    weakened, or is marked as only assumed (`Promise.given` is False). `bounds` has the time bounds of gossip,
+    or is None if they are unknown.
+    """
+    promised = _build_common_promises(options, bounds, None) | _build_model_promise(options, "consul")
+    unpromised = ["events", "gossip", "coordinates"]
+    if "discovery_max_stale" in (
+        options.apply_upgrade().extra or {}
+    ):  # any server may execute a prepared query
+        unpromised.append("failover")
+    for name in promised.keys() & unpromised:
+        promised[name] = replace(promised[name], given=False)
+    if bounds is not None and "services" in promised:
+        # Blocking health queries are answered from the agent's own view, even with `consistent`
+        # (agent/rpcclient/health/health.go). Without that backend, the index may still go back.
+        discovery = _describe_discovery_promise(bounds, fresh=False)
+        said = f"{discovery} Answers may be stale, and their index may go back."
+        promised["services"] = Promise(said, model="eventual")
+    return {name: replace(one, source=_CONSUL_SOURCES[name]) for name, one in promised.items()}
+
+
+def _build_model_promise(options: Options, variant: str) -> dict[str, Promise]:
+    if options.reads != "consistent" or options.adopted:
+        return {}
+    sentence = (
+        "The servers' API behaves like its sequential model. DNS and stale reads show an earlier state."
+    )
+    return {"model": Promise(sentence, model=variant)}
+
+
+def _build_common_promises(
+    options: Options, bounds: MembershipBounds | None, max_stale_seconds: float | None
+) -> dict[str, Promise]:
+    promised = _build_kv_workload_promises(options, max_stale_seconds)
+    if options.reads == "consistent" and options.datacenters == 1:
+        promised["leases"] = Promise(
+            "A session lasts for at least its TTL after each renewal. When it ends, its keys are deleted."
+        )
+    if options.datacenters == 1:
+        return promised | ({} if bounds is None else _build_gossip_promises(options, bounds))
+    reads = promised["register"]
+    each = "This holds for each datacenter's keys, and for clients in any datacenter."
+    promised = {name: promised[name] for name in _ANYWHERE}
+    promised["cross-dc"] = replace(reads, sentence=f"{reads.sentence} {each}")
+    if bounds is not None:
+        promised["failover"] = Promise(
+            "A query for a lost service finds it in another datacenter, and locally again once it is back. "
+            f"Each switch takes at most {bounds.discover:.1f} s."
+        )
+        promised["coordinates"] = Promise(
+            "Every server knows its distance to the others, with a median error of at most 25%."
+        )
+    return promised
+
+
+def _build_kv_workload_promises(options: Options, max_stale_seconds: float | None) -> dict[str, Promise]:
+    reads = _build_read_mode_promise(options, max_stale_seconds)
+    stale_sessions = Promise(
+        "Any server answers from its own state, which only moves forward through one log. A session may miss "
+        "its own writes.",
+        model="consistent-prefix",
+    )
+    return {
+        **dict.fromkeys(("register", "set"), reads),
+        "session": stale_sessions if options.reads == "stale" else reads,
+        "watch": _build_blocking_query_promise(
+            options,
+            "A blocking query is answered at the first version after its index, or when its wait is over.",
+        ),
+        "lock": Promise(
+            "Each holder of a lock has a greater index than all earlier holders. A write that checks the "
+            "session is refused once the lock is lost. Two clients may believe that they hold the lock."
+        ),
+        "mutex": Promise("A lock has one holder at a time.", given=False),
+        "leader": Promise(
+            "After each renewal, the holder of a key is the only holder for its session's TTL. Each holder "
+            "has a greater index than all earlier holders."
+            + ("" if reads.fresh else " A read may show an earlier holder."),
+            model=reads.model,
+        ),
+        "semaphore": Promise("Holders never exceed the limit, as long as their sessions cannot have ended."),
+        **dict.fromkeys(_TRANSACTIONAL, _TRANSACTIONS[options.reads]),
+    }
+
+
+def _build_read_mode_promise(options: Options, max_stale_seconds: float | None) -> Promise:
+    if options.reads == "consistent":
+        return Promise("Linearizable: each consistent read is confirmed with a quorum.")
+    if options.reads == "stale":
+        said = "Writes are linearizable. Reads may be stale: any server answers from its own state."
+        return Promise(said, model="consistent-prefix")
+    until = "it learns that it was deposed" if max_stale_seconds is None else "its lease runs out"
+    return Promise(
+        "Linearizable but for a short window: a leader that was cut off or paused may serve stale values "
+        f"until {until}.",
+        model="consistent-prefix",
+        staleness=max_stale_seconds,
+    )
+
+
+def _build_gossip_promises(options: Options, bounds: MembershipBounds) -> dict[str, Promise]:
+    return {
+        "gossip": Promise(
+            f"A dead agent is seen failed by all others within {bounds.detect:.1f} s, a live one never, and "
+            f"all agents agree again within {bounds.converge:.1f} s after a heal."
+        ),
+        "events": Promise(f"An event reaches every agent within {bounds.spread:.1f} s, and none twice."),
+        "services": _build_blocking_query_promise(
+            options, _describe_discovery_promise(bounds, fresh=options.reads == "consistent")
+        ),
+    }
+
+
+def _describe_discovery_promise(bounds: MembershipBounds, *, fresh: bool) -> str:
+    clients = "Clients" if fresh else "While all servers are within reach, clients"
+    seconds = f"{bounds.discover:.1f} s"
+    return f"{clients} find exactly the running instances, once {seconds} have passed without a change."
+
+
+def _build_blocking_query_promise(options: Options, sentence: str) -> Promise:
+    """Build the promise for a workload that uses blocking queries.
+
+    Its text starts with `sentence`. A second sentence says whether the index that a query returns can
+    decrease, which depends on the read mode `options.reads`.
+    """
+    order = {
+        "consistent": "The index does not go back.",
+        "default": "The index may go back when the leader changes.",
+        "stale": "The index does not go back on any one server.",
+    }[options.reads]
+    return Promise(
+        f"{sentence} {order}", model=None if options.reads == "consistent" else "consistent-prefix"
+    )

@@ -1,0 +1,560 @@
+"""The adapter for etcd 3.4 and later, over its JSON gateway.
+
+It runs `etcd` from PATH (Debian's package is etcd-server), or `--agent`. The promises follow
+https://etcd.io/docs/v3.4/learning/api_guarantees/.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cached_property, partial
+from itertools import cycle
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.history import VersionedValue
+from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
+from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
+from splitbrain.harness.systems.etcd.client import LOCK_SECONDS as LOCK_SECONDS
+from splitbrain.harness.systems.etcd.client import EtcdKV as EtcdKV
+from splitbrain.harness.systems.etcd.gateway import GatewayConnection, LeaseExpired, NotFound
+from splitbrain.harness.systems.etcd.search import SEARCH_SPACE
+from splitbrain.harness.systems.known import KnownResult
+from splitbrain.harness.systems.log_patterns import LogPatterns
+from splitbrain.harness.systems.support.http import HttpClient
+from splitbrain.harness.systems.support.settings import (
+    CONVERGENCE_SECONDS,
+    list_options_before_and_after_upgrade,
+)
+from splitbrain.harness.systems.support.streams import open_stream
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
+from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes
+
+GUARANTEES = "etcd documentation, KV API guarantees"
+WATCHES = "Watches are ordered, unique, reliable, atomic, resumable and bookmarkable"
+LOCKS = Promise(
+    "A holder may lose the lock without knowing it; revisions are fencing tokens",
+    "etcd documentation, Notes on the usage of lock and lease",
+)
+MUTEX = Promise(
+    "A lock has one holder at a time",
+    "etcd documentation, Notes on the usage of lock and lease",
+    given=False,
+)
+LEASES = Promise(
+    "A lease lasts for its TTL after each keep-alive; when it expires or is revoked, its keys are deleted",
+    "etcd documentation, etcd API: Lease API",
+)
+PERMISSIONS = Promise(
+    "Each request is checked against the users, roles and permissions at its place in the order of requests",
+    "etcd documentation, etcd v3 authentication design",
+)
+UNSYNCED = Exemption(
+    "power cut", "etcd documentation, Configuration options: unsafe-no-fsync", recovers=False
+)
+
+CLIENT_PORT = 2379
+PEER_PORT = 2380
+STATE = "cluster-state"
+"""The file with a node's `--initial-cluster-state`: "new", or "existing" once it has been replaced."""
+
+CHANGE_SECONDS = 15.0
+"""The timeout of a membership change, which may have to wait for an election."""
+JOIN_SECONDS = 30.0
+"""How long a member without a log waits for the others before it starts."""
+_ANY_KEY = {"key": "AA=="}
+BEHIND_MAX = 500
+"""How many entries a member may lag and still count as caught up."""
+_FAILURES = (Refused, Indeterminate, TimeoutError)
+
+
+KNOWN = (
+    KnownResult(
+        "Serializable reads are stale",
+        "--reads=stale --workload=register --nemesis=partition --nodes=3 --time-limit=20",
+        "allowed",
+        "https://github.com/jepsen-io/etcd",
+        shown="stale",
+        short=True,
+    ),
+    KnownResult(
+        "Transactions are strict serializable",
+        "--workload=append --nemesis=partition,kill,pause --time-limit=30",
+        "valid",
+        "https://jepsen.io/analyses/etcd-3.4.3",
+    ),
+    KnownResult(
+        "A lock has two holders while one of them is paused",
+        "--workload=mutex --nemesis=pause --nodes=3 --time-limit=20",
+        "allowed",
+        "https://jepsen.io/analyses/etcd-3.4.3",
+        shown="two holders",
+    ),
+    KnownResult(
+        "Fencing tokens stop the writes of a holder whose lease has expired",
+        "--workload=lock --nemesis=pause --nodes=3 --time-limit=20",
+        "valid",
+        "https://etcd.io/docs/v3.5/learning/why/",
+    ),
+    KnownResult(
+        "A power cut loses no acknowledged write",
+        "--workload=set --rate=200 --nemesis=power:all --nodes=3 --time-limit=12",
+        "valid",
+        "https://etcd.io/docs/v3.4/learning/api_guarantees/",
+    ),
+    KnownResult(
+        "Without fsync a power cut loses acknowledged writes",
+        "--agent='etcd --unsafe-no-fsync' --workload=set --rate=200 --nemesis=power:all --nodes=3 "
+        "--time-limit=12",
+        "allowed",
+        "https://etcd.io/docs/v3.6/op-guide/configuration/",
+        shown="lost",
+    ),
+)
+
+LOG_PATTERNS = LogPatterns(role=re.compile(r"\bbecame ([\w-]+) at term (\d+)"))
+
+
+class Etcd(System):
+    """An etcd cluster in which every node is a member."""
+
+    name = "etcd"
+    settings = None
+    """Any flag of etcd's command line, without the dashes."""
+    search_space = SEARCH_SPACE
+    ports: Sequence[int] = (CLIENT_PORT,)
+
+    # Properties, because a subclass may not call this class's constructor.
+
+    @cached_property
+    def _auth_tokens(self) -> dict[str, dict[str, str]]:
+        """The authentication tokens, by node and user."""
+        return {}
+
+    @cached_property
+    def _learners(self) -> set[str]:
+        """The nodes that were added as learners, and are not known to be promoted."""
+        return set()
+
+    @cached_property
+    def _is_learner_cycle(self) -> Iterator[bool]:
+        """An endless iterator of True, False, True, ... Each new member takes the next value, and joins as a
+        learner if it is True."""
+        return cycle((True, False))
+
+    def promises(self, options: Options) -> Mapping[str, Promise]:
+        keys, transactions = "Linearizable, reads included", "Strict serializable"
+        model, single = "strict-serializable", "linearizable"
+        if options.reads == "stale":
+            keys = (
+                "Writes are linearizable; any member answers serializable reads from its own state, which "
+                "may be stale"
+            )
+            transactions = (
+                "Serializable: any member answers serializable reads from its own state, at one revision"
+            )
+            model, single = "serializable", "consistent-prefix"
+        lag = CONVERGENCE_SECONDS if options.reads == "stale" else None
+        promised = {
+            "register": Promise(keys, GUARANTEES, single),
+            "set": Promise(keys, GUARANTEES, single, lag),
+            "session": Promise(keys, GUARANTEES, single),
+            **dict.fromkeys(("append", "wr", "bank", "long-fork"), Promise(transactions, GUARANTEES, model)),
+            "revisions": Promise(
+                f"{keys}. {WATCHES}", "etcd documentation, API guarantees", f"{single},dense"
+            ),
+            "lock": LOCKS,
+            "mutex": MUTEX,
+            "permissions": PERMISSIONS,
+            **({} if options.reads == "stale" else {"leases": LEASES}),
+        }
+        unless = (
+            (UNSYNCED,)
+            if any(map(_is_fsync_disabled, list_options_before_and_after_upgrade(options)))
+            else ()
+        )
+        return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
+
+    def find_setup_problem(self, options: Options) -> str | None:
+        if options.agent is None and shutil.which("etcd") is None:
+            return "etcd is not installed: apt-get install etcd-server"
+        return _find_flag_error(options) or (
+            _find_flag_error(options.apply_upgrade()) if options.upgrade_to else None
+        )
+
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
+        return ("member/wal/*.wal",) if record == "log" else ("**",)
+
+    async def install(self, cluster: Cluster, options: Options, node: str) -> None:
+        await cluster.write(node, STATE, b"new")
+
+    async def start(self, cluster: Cluster, options: Options, node: str) -> None:
+        peers = ",".join(f"{name}=http://{cluster.address(name)}:{PEER_PORT}" for name in options.nodes)
+        address = cluster.address(node)
+        arguments = {
+            "--name": node,
+            "--data-dir": f"{cluster.get_home_directory(node)}/data",
+            "--listen-client-urls": f"http://0.0.0.0:{CLIENT_PORT}",
+            "--advertise-client-urls": f"http://{address}:{CLIENT_PORT}",
+            "--listen-peer-urls": f"http://{address}:{PEER_PORT}",
+            "--initial-advertise-peer-urls": f"http://{address}:{PEER_PORT}",
+            "--initial-cluster": peers,
+            "--initial-cluster-state": (await cluster.read(node, STATE)).decode(),
+            "--logger": "zap",
+            "--bcrypt-cost": "4",  # the minimum: at the default, each login takes 64 times as long
+            **_convert_settings_to_flags(options),
+        }
+        is_replaced = arguments["--initial-cluster-state"] == "existing"
+        is_joining = is_replaced and not await self._has_joined(cluster, node)
+        if is_joining:
+            await self._await_peers_ready(cluster, options, node)
+        program = options.agent or ["etcd"]
+        await cluster.start(node, [*program, *(f"{name}={value}" for name, value in arguments.items())], {})
+        if is_joining:
+            await self._promote_learners_until_done(cluster, options)
+
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        async def explain_not_ready(node: str) -> str:
+            kv = self._open_client(cluster, node, serializable=False)
+            try:
+                await kv.read("ready")
+            finally:
+                await kv.close()
+            return ""
+
+        await await_nodes(cluster, timeout, explain_not_ready)
+
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
+        """Try to promote the remaining learners, and return whether all members are now voters.
+
+        If the run uses stale reads, every member must also serve a linearizable read. That proves that the
+        member has caught up, which a successful stale (serializable) read does not.
+        """
+
+        async def read_linearizably(node: str) -> str:
+            await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
+            return ""
+
+        if self._learners:
+            with suppress(*_FAILURES):
+                await self._promote_learners(cluster, options)
+        if self._learners:
+            return Unsettled("is still a learner", min(self._learners))
+        return await find_unsettled_node(options.nodes if options.reads == "stale" else (), read_linearizably)
+
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
+        client = HttpClient(cluster, options.nodes[0], CLIENT_PORT)
+        try:
+            result = msgspec.json.decode((await client.request("GET", "/version")).body)
+            return str(result["etcdserver"])
+        finally:
+            await client.close()
+
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
+        """Return the member that most members report as their leader."""
+
+        async def fetch_status(node: str) -> tuple[str, str, str] | None:
+            try:
+                async with asyncio.timeout(1):
+                    status = await self._request_as_admin(cluster, node, "maintenance/status", {})
+                return node, status["header"]["member_id"], status.get("leader", "0")
+            except (*_FAILURES, msgspec.DecodeError, KeyError):
+                return None
+
+        nodes = [node for node in options.nodes if cluster.is_process_running(node)]
+        answers = [answer for answer in await asyncio.gather(*map(fetch_status, nodes)) if answer is not None]
+        node_of = {member: node for node, member, _ in answers}
+        called = [leader for _, _, leader in answers if leader in node_of]
+        return node_of[max(called, key=called.count)] if called else None
+
+    # --- Maintainable
+
+    operations = ("compaction", "defragmentation", "snapshot")
+
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
+        match operation:
+            case "compaction":  # at the newest revision, which another request may have compacted already
+                revision = (await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY))["header"][
+                    "revision"
+                ]
+                try:
+                    await self._request_as_admin(
+                        cluster, node, "kv/compaction", {"revision": revision, "physical": True}
+                    )
+                except (Refused, Indeterminate) as error:
+                    if "has been compacted" not in str(error):
+                        raise
+            case "defragmentation":
+                await self._request_as_admin(cluster, node, "maintenance/defragment", {})
+            case "snapshot":
+                await self._request_as_admin(cluster, node, "maintenance/snapshot", {}, decoded=False)
+
+    # --- Reconfigurable
+
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        others = [one for one in options.nodes if one != node]
+        url = f"http://{cluster.address(node)}:{PEER_PORT}"
+        async with asyncio.timeout(CHANGE_SECONDS):
+            while (gone := (await self._fetch_member_ids(cluster, others)).get(node)) is not None:
+                await self._try_membership_change(cluster, others, "cluster/member/remove", {"ID": gone})
+            await cluster.wipe(node)
+            await cluster.write(node, STATE, b"existing")
+            member = {"peerURLs": [url], "isLearner": next(self._is_learner_cycle)}
+            while node not in await self._fetch_member_ids(cluster, others):
+                await self._try_membership_change(cluster, others, "cluster/member/add", member)
+            if member["isLearner"]:
+                self._learners.add(node)
+
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
+        for node in options.nodes:
+            await self._request_as_admin(
+                cluster, node, "kv/range", _ANY_KEY
+            )  # fails on a learner, and without a quorum
+        members = await self._fetch_member_ids(cluster, options.nodes)
+        states = [
+            await self._request_as_admin(cluster, node, "maintenance/status", {}) for node in options.nodes
+        ]
+        applied = [int(state.get("raftAppliedIndex", 0)) for state in states]
+        ours = [state["header"]["member_id"] for state in states]
+        return set(ours) == set(members.values()) and max(applied) - min(applied) < BEHIND_MAX
+
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
+        leader, members = (
+            await self.fetch_leader_node(cluster, options),
+            await self._fetch_member_ids(cluster, options.nodes),
+        )
+        if leader is None or node not in members:
+            return False
+        if leader != node:
+            await self._request_as_admin(
+                cluster, leader, "maintenance/transfer-leadership", {"targetID": members[node]}
+            )
+        return True
+
+    async def _promote_learners(self, cluster: Cluster, options: Options) -> None:
+        """Try once to make each learner a voter. etcd refuses until the learner has caught up."""
+        for member in (
+            await self._request_from_any_member(cluster, options.nodes, "cluster/member/list", {})
+        )["members"]:
+            if not member.get("isLearner"):
+                self._learners.discard(_find_member_node_name(cluster, member))
+            elif leader := await self.fetch_leader_node(
+                cluster, options
+            ):  # followers forward it without the token
+                await self._request_as_admin(cluster, leader, "cluster/member/promote", {"ID": member["ID"]})
+
+    async def _promote_learners_until_done(self, cluster: Cluster, options: Options) -> None:
+        """Keep trying to promote the learners to voters, for at most CHANGE_SECONDS.
+
+        The aim is to finish before the next fault starts. After a timeout, `has_finished_recovering` tries
+        again.
+        """
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CHANGE_SECONDS):
+                while self._learners:
+                    await asyncio.sleep(0.1)
+                    with suppress(*_FAILURES):
+                        await self._promote_learners(cluster, options)
+
+    async def _has_joined(self, cluster: Cluster, node: str) -> bool:
+        """Return whether the node has joined the cluster, judging by whether it has a write-ahead log on
+        disk.
+
+        The disk is checked because a power cut may discard a new member's files.
+        """
+        files = await cluster.run(node, ["ls", f"{cluster.get_home_directory(node)}/data/member/wal"])
+        return b".wal" in files.stdout
+
+    async def _await_peers_ready(self, cluster: Cluster, options: Options, node: str) -> None:
+        """Wait until the other members are ready for `node` to join, but at most JOIN_SECONDS.
+
+        They are ready if a majority responds, and each one that responds lists all members. The wait is
+        needed because a peer that has just started has an incomplete member list. A new member exits if it
+        fetches such a list.
+        """
+        others = [one for one in options.nodes if one != node]
+        deadline = asyncio.get_running_loop().time() + JOIN_SECONDS
+        while asyncio.get_running_loop().time() < deadline:
+            known = await asyncio.gather(
+                *(self._has_complete_member_list(cluster, options, one) for one in others)
+            )
+            if False not in known and 2 * known.count(True) > len(options.nodes):
+                return
+            await asyncio.sleep(0.2)
+
+    async def _has_complete_member_list(self, cluster: Cluster, options: Options, node: str) -> bool | None:
+        """Return whether the node serves a linearizable read and its member list is complete.
+
+        Return None if the node is down or does not respond in time.
+        """
+        if not cluster.is_process_running(node):
+            return None
+        try:
+            await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
+            listed = await self._request_as_admin(cluster, node, "cluster/member/list", {})
+        except TimeoutError:
+            return None
+        except (Refused, Indeterminate):
+            return False
+        return len(listed["members"]) == len(options.nodes)
+
+    async def _try_membership_change(
+        self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any
+    ) -> None:
+        """Send a request that changes the cluster's members to the API method `what`, and ignore errors.
+
+        The caller must read the member list to learn whether the change succeeded.
+        """
+        try:
+            await self._request_from_any_member(cluster, nodes, what, request)
+        except _FAILURES:
+            await asyncio.sleep(0.2)
+
+    async def _fetch_member_ids(self, cluster: Cluster, nodes: Sequence[str]) -> dict[str, str]:
+        """Fetch etcd's member list from one of `nodes`, and return a mapping from node name to member ID."""
+        listed = await self._request_from_any_member(cluster, nodes, "cluster/member/list", {})
+        return {_find_member_node_name(cluster, member): member["ID"] for member in listed["members"]}
+
+    async def _request_from_any_member(
+        self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any
+    ) -> Any:
+        """Send `request` to the API method `what` of an up-to-date member, and return the response.
+
+        The member is the first of `nodes` that serves a linearizable read. Raises Refused if none does.
+        """
+        for node in nodes:
+            if cluster.is_process_running(node):
+                with suppress(*_FAILURES):
+                    await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY)
+                    return await self._request_as_admin(cluster, node, what, request)
+        raise Refused("no member has a quorum")
+
+    async def _request_as_admin(
+        self, cluster: Cluster, node: str, what: str, request: Any, *, decoded: bool = True
+    ) -> Any:
+        """Send `request` to the node's API method `what` as the administrator, and return the decoded JSON
+        response.
+
+        Pass `decoded=False` to get the raw body instead, which is necessary for a streamed response.
+        """
+        gateway = GatewayConnection(
+            HttpClient(cluster, node, CLIENT_PORT), self._get_auth_tokens(cluster, node)
+        )
+        try:
+            async with asyncio.timeout(2):
+                return await (gateway.call if decoded else gateway.call_without_decoding)(what, request)
+        finally:
+            await gateway.close()
+
+    def _get_auth_tokens(self, cluster: Cluster, node: str) -> dict[str, str] | None:
+        """Return the node's cached authentication tokens, by user.
+
+        Return None for an existing cluster that the harness did not start: the harness has no accounts there.
+        """
+        return None if isinstance(cluster, ClusterOfExistingNodes) else self._auth_tokens.setdefault(node, {})
+
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> KV:
+        return self._open_client(cluster, node, serializable=options.reads == "stale")
+
+    def _open_client(self, cluster: Cluster, node: str, *, serializable: bool) -> EtcdKV:
+        return EtcdKV(
+            HttpClient(cluster, node, CLIENT_PORT),
+            serializable=serializable,
+            connect=partial(open_stream, cluster, node, CLIENT_PORT),
+            tokens=self._get_auth_tokens(cluster, node),
+        )
+
+    # --- Replicated
+
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
+        return options.nodes
+
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, VersionedValue]:
+        """Return the member's local copy of all keys, for comparison with the other members.
+
+        The member's revision, lease IDs and store hash are added under the pseudo-keys `(revision)`,
+        `(leases)` and `(hash)`. A pseudo-key is omitted if it could differ between healthy members in this
+        run.
+        """
+        kv = self._open_client(cluster, node, serializable=True)
+        try:
+            keys = await kv.read_all_keys()
+        finally:
+            await kv.close()
+        if options.adopted:  # its other clients keep changing the revision
+            return keys
+        status = await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY | {"serializable": True})
+        leases = (await self._request_as_admin(cluster, node, "lease/leases", {})).get("leases", ())
+        state = {"(revision)": status["header"]["revision"], "(leases)": sorted(one["ID"] for one in leases)}
+        # Versions hash differently, and the hash of an empty store depends on the progress of its compaction.
+        if keys and not options.upgrade_to:
+            with suppress(NotFound):  # a 404: older gateways have no route to HashKV
+                hashed = await self._request_as_admin(cluster, node, "maintenance/hashkv", {})
+                state["(hash)"] = f"{hashed.get('hash', 0)}, compacted at {hashed.get('compact_revision', 0)}"
+        return keys | {name: VersionedValue(value, 0) for name, value in state.items()}
+
+    def get_fault_duration_seconds(self, options: Options) -> float:
+        return 6.0  # an election takes 1 to 2 s, and as long again each time that votes split
+
+    def get_max_recovery_seconds(self, options: Options) -> float:
+        # An election (1 to 2 s, several if votes split), and TCP's backoff on streams that outlived a cut.
+        return 15.0
+
+
+def _find_member_node_name(cluster: Cluster, member: Mapping[str, Any]) -> str:
+    """Return the name of the node that an entry of etcd's member list describes.
+
+    The entry is matched by its address, because a member that has never run has no name.
+    """
+    nodes = {f"http://{cluster.address(node)}:{PEER_PORT}": node for node in cluster.nodes}
+    return nodes[member["peerURLs"][0]]
+
+
+def _convert_settings_to_flags(options: Options) -> dict[str, str]:
+    """Return the settings as command-line flags."""
+    return {f"--{name.lstrip('-')}": value for name, value in (options.extra or {}).items()}
+
+
+def _is_fsync_disabled(options: Options) -> bool:
+    """Return whether etcd runs with `unsafe-no-fsync`.
+
+    The user can turn it on with `--setting`, or with a flag or an environment variable in the `--agent`
+    command.
+    """
+    words = [
+        *(options.agent or ()),
+        *(f"{name}={value}" for name, value in _convert_settings_to_flags(options).items()),
+    ]
+    found = [re.fullmatch(r"(?:--?unsafe-no-fsync|ETCD_UNSAFE_NO_FSYNC)(?:=(.*))?", word) for word in words]
+    given = [match[1] or "true" for match in found if match]
+    return bool(given) and given[-1].lower() in ("1", "t", "true")  # Go's flags: the last one counts
+
+
+def _find_flag_error(options: Options) -> str | None:
+    """Return an error message if etcd rejects the settings as command-line flags, and otherwise None.
+
+    This runs `etcd --version` with the flags, which etcd parses before it prints its version.
+    """
+    flags = [f"{name}={value}" for name, value in _convert_settings_to_flags(options).items()]
+    if not flags:
+        return None
+    result = subprocess.run(
+        [*(options.agent or ["etcd"]), *flags, "--version"], capture_output=True, text=True, check=False
+    )
+    why = (result.stderr or result.stdout).strip().partition("\n")[0]
+    return f"etcd refuses {' '.join(flags)}: {why}" if result.returncode else None
+
+
+# The name in earlier releases.
+Expired = LeaseExpired

@@ -1,0 +1,3 @@
+"""The adapter for MongoDB."""
+
+from splitbrain.harness.systems.mongodb.adapter import MongoDB as MongoDB

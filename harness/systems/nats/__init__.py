@@ -1,0 +1,3 @@
+"""The adapter for NATS JetStream."""
+
+from splitbrain.harness.systems.nats.adapter import Nats as Nats

@@ -1,0 +1,235 @@
+"""NATS JetStream: streams, and the key-value buckets that are built on them. Each has its own Raft group.
+
+Needs Debian's nats-server (2.9) or a newer one in PATH, and the library nats-py. The promises follow
+https://docs.nats.io/nats-concepts/jetstream.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.nats import settings as nats_settings
+from splitbrain.harness.systems.nats.admin import MOVES, OPERATIONS, NatsAdmin, fetch_monitoring_data
+from splitbrain.harness.systems.nats.client import connect
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
+from splitbrain.harness.worlds import Cluster, SetupError
+
+if TYPE_CHECKING:
+    from splitbrain.harness.history import VersionedValue
+
+_CREATION_SECONDS = 15.0
+_MOVE = "change of replicas"
+
+STORAGE = "NATS documentation, JetStream: Persistent and Consistent distributed storage"
+UNSYNCED = Exemption("power cut", "NATS documentation, JetStream: Syncing data to disk", recovers=False)
+"""One node is enough: it can rejoin without its last writes, and form a majority with a node that lags. Its
+files may also be torn, and the documentation promises no automatic recovery from that."""
+
+LOST_UPDATE = "https://github.com/nats-io/nats-server/issues/4320"
+STALE_LEADER = "https://github.com/nats-io/nats-server/pull/7748"
+JEPSEN = "https://jepsen.io/analyses/nats-2.12.1"
+
+KNOWN = (
+    KnownResult(
+        "A power cut of a majority loses acknowledged messages: 2.9 syncs once a minute",
+        "--workload=queue --nemesis=power:majority --nodes=3 --time-limit=15",
+        "allowed",
+        JEPSEN,
+        shown="Lost",
+    ),
+    KnownResult(
+        "A compare-and-set succeeds on an outdated revision, without any fault (up to 2.9.20)",
+        "--workload=register --nodes=3 --time-limit=20",
+        "invalid",
+        LOST_UPDATE,
+    ),
+    KnownResult(
+        "An isolated leader serves stale reads",
+        "--workload=register --nemesis=partition:leader --nodes=3 --time-limit=20 --rate=30",
+        "allowed",
+        STALE_LEADER,
+        shown="Stale read",
+    ),
+    KnownResult(
+        "No acknowledged message is lost if servers are killed",
+        "--workload=queue --nemesis=kill --nodes=3 --time-limit=25",
+        "valid",
+        JEPSEN,
+    ),
+    KnownResult(
+        "No acknowledged message is lost if servers are cut off",
+        "--workload=queue --nemesis=partition --nodes=3 --time-limit=25",
+        "valid",
+        JEPSEN,
+    ),
+)
+
+
+class Nats(System):
+    """The adapter for a NATS JetStream cluster with a work queue, a log stream and a key-value bucket.
+
+    The module `nats_settings` lists its settings.
+    """
+
+    name = "nats"
+    settings = None
+    search_space = nats_settings.SEARCH_SPACE
+    operations = OPERATIONS
+
+    def __init__(self) -> None:
+        self._under_way: set[tuple[Cluster, str]] = set()
+        """The operations in progress. Two changes of replicas at once could remove a majority."""
+
+    def promises(self, options: Options) -> Mapping[str, Promise]:
+        unless = () if nats_settings.is_every_write_fsynced(options) else (UNSYNCED,)
+        keys = "Writes are linearizable; reads may be stale"
+        queue = "An acknowledged message has been persisted, and is delivered at least once"
+        stream = "An acknowledged message has been persisted, once and in one global order"
+        return {
+            "queue": Promise(queue, STORAGE, "at-least-once", unless=unless),
+            "register": Promise(keys, STORAGE, "consistent-prefix", unless=unless),
+            "stream": Promise(
+                stream, STORAGE, unless=unless, given=nats_settings.is_log_stream_durable(options)
+            ),
+        }
+
+    def find_setup_problem(self, options: Options) -> str | None:
+        if len(options.nodes) == 1:
+            return "a JetStream cluster elects no leader with one server: use --nodes=3"
+        return (
+            nats_settings.find_setting_error(options)
+            or describe_missing_dependency(
+                {nats_settings.get_server_command(options)[0]: "nats-server"}, {"nats": "nats-py"}
+            )
+            or nats_settings.find_unsupported_setting(options)
+        )
+
+    async def start(self, cluster: Cluster, options: Options, node: str) -> None:
+        text = nats_settings.render_config(
+            options,
+            name=await NatsAdmin(cluster, options).read_server_name(node),
+            address=cluster.address(node),
+            routes=[cluster.address(one) for one in options.nodes],
+            store=f"{cluster.get_home_directory(node)}/data",
+        )
+        await cluster.write(node, "nats.conf", text.encode())
+        arguments = ["--config", f"{cluster.get_home_directory(node)}/nats.conf"]
+        await cluster.start(node, [*nats_settings.get_server_command(options), *arguments], {})
+
+    async def join_nodes_into_cluster(self, cluster: Cluster, options: Options) -> None:
+        async def explain_not_ready(node: str) -> str:
+            """Return why JetStream is not ready on the node, or "" if it is ready."""
+            group = (await fetch_monitoring_data(cluster, node, "/jsz")).get("meta_cluster", {})
+            known = group.get("cluster_size") == len(options.nodes) and group.get("leader")
+            return "" if known else "JetStream has no leader"
+
+        await await_nodes(cluster, 30.0, explain_not_ready)
+        wanted = nats_settings.build_log_stream_config(options)
+        config = await self._create_streams(cluster, options, wanted)
+        if ignored := [name for name, value in wanted.items() if value and name not in config]:
+            raise SetupError(f"this nats-server ignores stream.{ignored[0]}: check the setting's name")
+
+    async def _create_streams(self, cluster: Cluster, options: Options, log: Mapping[str, Any]) -> Any:
+        """Create the work queues, the bucket and the log stream, and return the log stream's configuration.
+
+        `log` has extra fields for that configuration. Failed attempts are retried, because a new leader may
+        not know its peers' capacity yet. Raises SetupError if they keep failing.
+        """
+        deadline = time.monotonic() + _CREATION_SECONDS
+        client = await self.open_key_value_client(cluster, options, options.nodes[0])
+        try:
+            while True:
+                try:
+                    return await client.create_streams(
+                        nats_settings.get_replica_count(options), options.reads == "stale", log
+                    )
+                except (Refused, Indeterminate) as error:
+                    if time.monotonic() > deadline:
+                        raise SetupError(f"there is no stream: {error}") from error
+                await asyncio.sleep(0.2)
+        finally:
+            await client.close()
+
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
+        """Return whether each server has caught up with all of its streams."""
+
+        async def explain(node: str) -> str:
+            health = await fetch_monitoring_data(cluster, node, "/healthz")
+            return (
+                ""
+                if health["status"] == "ok"
+                else f"is not healthy ({health.get('error', health['status'])})"
+            )
+
+        return await find_unsettled_node(options.nodes, explain)
+
+    async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
+        return str((await fetch_monitoring_data(cluster, options.nodes[0], "/varz"))["version"])
+
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
+        """Return the leader of the workload's stream: the node that most servers name.
+
+        Return None if no server names one.
+        """
+        return await NatsAdmin(cluster, options).find_leader()
+
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
+        return await cluster.create_client_in_network(
+            connect, cluster.address(node), nats_settings.get_payload_bytes(options)
+        )
+
+    def get_fault_duration_seconds(self, options: Options) -> float:
+        return 12.0  # an election begins 4 to 9 s after the leader's last heartbeat
+
+    def get_max_recovery_seconds(self, options: Options) -> float:
+        return 30.0  # two elections, if votes split, and the streams' catch-up
+
+    # --- Operated
+
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
+        task = cluster, _MOVE if operation in MOVES else operation
+        if task in self._under_way and operation != "reload":  # the others concern the whole cluster
+            raise Refused(f"another {task[1]} is under way")
+        self._under_way.add(task)
+        try:
+            await NatsAdmin(cluster, options).run_maintenance(node, operation)
+        finally:
+            self._under_way.discard(task)
+
+    # --- Reconfigurable
+
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        await NatsAdmin(cluster, options).remove_server(node)
+
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
+        return (cluster, _MOVE) not in self._under_way and await NatsAdmin(
+            cluster, options
+        ).can_tolerate_server_loss()
+
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
+        return await NatsAdmin(cluster, options).transfer_leadership_to(node)
+
+    # --- Replicated
+
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
+        return options.nodes
+
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, VersionedValue]:
+        """Return a summary of the node's streams, for comparison with the other nodes.
+
+        It maps each stream's name to its size (the value) and its last sequence number (the version).
+        """
+        from splitbrain.harness.history import VersionedValue
+
+        sizes = await NatsAdmin(cluster, options).fetch_stream_sizes(node)
+        return {stream: VersionedValue(*size) for stream, size in sizes.items()}

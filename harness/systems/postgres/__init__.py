@@ -1,0 +1,3 @@
+"""The adapter for PostgreSQL."""
+
+from splitbrain.harness.systems.postgres.adapter import Postgres as Postgres

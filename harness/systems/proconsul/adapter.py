@@ -1,0 +1,522 @@
+"""The adapter for proconsul, the reference system, over Consul's HTTP API.
+
+It uses only the API and the command line, so Consul's adapter (`consul.py`) inherits from it. The promises of
+both are in `consul_promises.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from random import Random
+from typing import Any
+
+import msgspec
+
+from splitbrain._compat.moved import NEW_BUG_NAMES
+from splitbrain.harness.history import VersionedValue
+from splitbrain.harness.systems import MembershipBounds, Options, Promise, System, await_nodes
+from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
+from splitbrain.harness.systems.consul_api import promises as consul_promises
+from splitbrain.harness.systems.consul_api import timing as timing
+from splitbrain.harness.systems.consul_api.client import (
+    DATACENTERS_MAX,
+    ConsulKV,
+    check_response,
+)
+from splitbrain.harness.systems.consul_api.features import (
+    FEATURE_OF_OPERATION,
+    FEATURE_SETS,
+    RECOVERY_TOKEN,
+    build_feature_config,
+    decode_settings,
+    find_features_error,
+    get_config_style,
+    get_features,
+)
+from splitbrain.harness.systems.consul_api.features import HTTP_PORT as HTTP_PORT
+from splitbrain.harness.systems.consul_api.files import AgentFiles
+from splitbrain.harness.systems.consul_api.fixtures import add_fixtures
+from splitbrain.harness.systems.consul_api.http import call_agent, open_agent_client
+from splitbrain.harness.systems.consul_api.operator import Operator
+from splitbrain.harness.systems.consul_api.syntax import draw_address_template, format_interfaces
+from splitbrain.harness.systems.log_patterns import LogPatterns
+from splitbrain.harness.systems.proconsul.search import SEARCH_SPACE, draw_settings
+from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
+from splitbrain.harness.systems.support.keys import decode_base64_value
+from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
+from splitbrain.harness.worlds import Cluster
+
+_STATUS = {1: "alive", 2: "left", 3: "left", 4: "failed"}
+"""Serf's member status (serf.go): alive, leaving, left, failed."""
+
+_OPERATOR_PROMISES = {
+    "security": "No agent accepts plaintext, an invalid certificate, or a key that all agents have removed.",
+    "snapshot": "A snapshot has all acknowledged writes, and a restore atomically brings back its state.",
+    "configuration": "A reload applies a valid configuration, and refuses a broken one as a whole.",
+}
+
+LOG_PATTERNS = LogPatterns(
+    role=re.compile(r"entering ([\w-]+) state: term (\d+)"),
+    started=re.compile(r"agent \S+ of datacenter \S+ started: server, id (\S+)"),
+    vote=re.compile(r"votes for (\S+): term (\d+)"),
+    leader=re.compile(r"leader is (\S+): term (\d+)"),
+    member=re.compile(r"member (\S+) (joined|suspected|cleared|failed|left)\b"),
+)
+
+
+class Proconsul(System):
+    """The adapter for a cluster of proconsul agents.
+
+    The first `servers` nodes of each datacenter are servers, and the rest are client agents. Subclass it to
+    test another program with Consul's API and configuration file.
+    """
+
+    name = "proconsul"
+    ports: Sequence[int] = (HTTP_PORT,)
+    settings = None
+    _new_bug_names = NEW_BUG_NAMES  # lets `get_unknown_bug_error` accept the earlier names
+    """Any key of the agent's configuration file."""
+    choices: Mapping[str, Sequence[str]] = {"features": FEATURE_SETS}
+    datacenters_max = DATACENTERS_MAX
+    search_space = SEARCH_SPACE
+    _kv_type = ConsulKV
+    packages: tuple[str, ...] = (
+        *("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop"),
+        *("cryptography", "dns", "re2"),  # imported on first use
+    )
+
+    def __init__(self) -> None:
+        self._names: dict[str, str] = {}
+        """The current names of the nodes that were renamed."""
+        self._impostors: dict[str, str] = {}
+        """The ID that each cloned node has taken from another node."""
+        self._reloads: dict[str, int] = {}
+        self._gossip_keys: dict[str, int] = {}
+        """The cluster's key when each node was last wiped. Its keyring file must override that key later."""
+        self._agent_files = AgentFiles()
+        self._maintenance = Operator()
+
+    def get_agent_files(self) -> AgentFiles:
+        """Return the writer of the agents' configuration files."""
+        return self._agent_files
+
+    def get_maintenance_operator(self) -> Operator:
+        """Return the object that performs maintenance operations, and tracks the rotation of keys."""
+        return self._maintenance
+
+    @cached_property
+    def operator(self) -> Operator:
+        """The name of `get_maintenance_operator()` in 0.2.0. A subclass may use it for anything else."""
+        return self._maintenance
+
+    def promises(self, options: Options) -> Mapping[str, Promise]:
+        multiplier = (
+            timing.RAFT_MULTIPLIER_MAX if options.adopted else timing.get_max_raft_multiplier(options)
+        )
+        own = (
+            {}
+            if options.adopted or options.datacenters > 1 or self.name != "proconsul"
+            else _OPERATOR_PROMISES
+        )
+        promises = consul_promises.build_proconsul_promises(
+            options, self._get_gossip_bounds_if_known(options), timing.LEASE * multiplier + timing.SLACK
+        )
+        return promises | {name: Promise(text, consul_promises.MANUAL) for name, text in own.items()}
+
+    def _get_gossip_bounds_if_known(self, options: Options) -> MembershipBounds | None:
+        """Return the time bounds of gossip, or None if they are unknown.
+
+        They are unknown if the user has changed the gossip settings, or if the harness did not start the
+        agents.
+        """
+        tuned = {"gossip_lan", "gossip_wan"} & (options.apply_upgrade().extra or {}).keys()
+        return None if options.adopted or tuned else self.membership_bounds(options)
+
+    def find_setup_problem(self, options: Options) -> str | None:
+        return find_features_error(options)
+
+    def draw_random_settings(self, random: Random) -> Mapping[str, str]:
+        return draw_settings(random)
+
+    def list_deliberate_bugs(self) -> Mapping[str, str]:
+        command = [sys.executable, "-P", "-m", "splitbrain.impl.bugs"]
+        listed = subprocess.run(command, capture_output=True, text=True, check=True)
+        return dict(line.split(": ", 1) for line in listed.stdout.splitlines())
+
+    def get_data_file_patterns(self, record: str) -> Sequence[str]:
+        return ("log-*",) if record == "log" else ("**",)
+
+    async def start(self, cluster: Cluster, options: Options, node: str) -> None:
+        self._maintenance.rotation.restarts += 1
+        arguments = await self._write_config(cluster, options, node)
+        program = options.agent or self._build_agent_command(cluster, options, node)
+        environment = {}
+        if self.has_address_templates(cluster, options, node):
+            environment["PROCONSUL_INTERFACES"] = format_interfaces(cluster.address(node))
+        await cluster.start(node, [*program, "agent", *arguments], environment)
+
+    def has_address_templates(self, cluster: Cluster, options: Options, node: str) -> bool:
+        """Return whether the node's configuration may use `consul_syntax.draw_address_template`."""
+        is_wanted = get_config_style(options) > 0 or "overlay" in get_features(options)
+        return (
+            is_wanted
+            and self.name == "proconsul"
+            and not options.agent
+            and cluster.address(node).startswith("10.")
+        )
+
+    def _build_agent_command(self, cluster: Cluster, options: Options, node: str) -> Sequence[str]:
+        module = ["splitbrain.impl.bugs", options.bug] if options.bug else ["splitbrain.impl"]
+        return [*cluster.get_python_command(node), "-m", *module]
+
+    async def _write_config(self, cluster: Cluster, options: Options, node: str) -> list[str]:
+        """Write the node's files, and return the agent's arguments. Each reload has a new certificate."""
+        config = self._build_config(cluster, options, node)
+        if self.has_address_templates(cluster, options, node) and config["bind_addr"] == cluster.address(
+            node
+        ):
+            random = Random(f"{get_config_style(options)}/{node}/address")
+            config["bind_addr"] = draw_address_template(cluster.address(node), random)
+        return await self._agent_files.write_config(
+            cluster, options, node, config, self._reloads.get(node, 0) + 1
+        )
+
+    def _build_config(self, cluster: Cluster, global_options: Options, node: str) -> dict[str, Any]:
+        options = global_options.restrict_to_datacenter_of(node)
+        server = node in options.nodes[: options.servers]
+        settings = dict(options.extra or {})
+        settings.pop("features", None)
+        settings.pop("config_style", None)
+        expect = settings.pop("bootstrap_expect", options.servers)
+        if expect == "majority":
+            expect = options.servers // 2 + 1
+        config: dict[str, Any] = {
+            "node_name": self._get_current_node_name(node),
+            **({"node_id": self._impostors[node]} if node in self._impostors else {}),
+            "server": server,
+            "datacenter": global_options.get_datacenter_of(node),
+            **({"bootstrap_expect": int(expect)} if server else {}),
+            "bind_addr": cluster.address(node),
+            "client_addr": "0.0.0.0",
+            "ports": {"dns": -1, "serf_wan": 8302 if global_options.datacenters > 1 else -1},
+            "data_dir": f"{cluster.get_home_directory(node)}/data",
+            "retry_join": [cluster.address(name) for name in options.nodes if name != node],
+            "retry_interval": f"{timing.RETRY_INTERVAL}s",
+            "log_level": "info",
+            "performance": {"raft_multiplier": 1},
+            "autopilot": {"server_stabilization_time": "1s"},
+            "session_ttl_min": "1s",
+            "limits": {"http_max_conns_per_client": 0},  # all of the harness's clients have one address
+            "gossip_lan": self._build_gossip_config(timing.PROBE_INTERVAL, timing.PROBE_TIMEOUT),
+            **(
+                self._build_wan_config(cluster, global_options, node)
+                if server and global_options.datacenters > 1
+                else {}
+            ),
+        }
+        features = build_feature_config(
+            options, cluster.get_home_directory(node), self._gossip_keys.get(node, 0)
+        )
+        config |= features | {"ports": config["ports"] | features["ports"]}
+        config = add_fixtures(config, get_features(options), global_options, node)
+        for name, value in decode_settings(settings).items():
+            is_merged = name in ("gossip_lan", "gossip_wan", "acl") and isinstance(value, dict)
+            config[name] = config.get(name, {}) | value if is_merged else value
+        return config | (
+            {"services": [self._build_reload_test_service(node)]} if node in self._reloads else {}
+        )
+
+    def _build_wan_config(self, cluster: Cluster, global_options: Options, node: str) -> dict[str, Any]:
+        """Return a server's configuration for the WAN gossip pool, which it joins through the first server of
+        each other datacenter."""
+        others = [one for one in global_options.split_by_datacenter() if node not in one.nodes]
+        there_and_back = 2 * global_options.wan_latency / 1000
+        return {
+            "retry_join_wan": [cluster.address(one.nodes[0]) for one in others],
+            "retry_interval_wan": f"{timing.RETRY_INTERVAL}s",
+            "gossip_wan": self._build_gossip_config(
+                timing.WAN_PROBE_INTERVAL + there_and_back, timing.WAN_PROBE_TIMEOUT + there_and_back
+            ),
+        }
+
+    def _build_gossip_config(self, probe_interval: float, probe_timeout: float) -> dict[str, Any]:
+        return {
+            "probe_interval": f"{probe_interval}s",
+            "probe_timeout": f"{probe_timeout}s",
+            "gossip_interval": f"{timing.GOSSIP_INTERVAL}s",
+            "suspicion_mult": timing.SUSPICION_MULT,
+            "push_pull_interval": f"{timing.PUSH_PULL_INTERVAL}s",
+            "reconnect_interval": f"{timing.RECONNECT_INTERVAL}s",
+            "dead_node_reclaim_time": f"{timing.DEAD_NODE_RECLAIM_TIME}s",
+            "tcp_timeout": f"{timing.STREAM_TIMEOUT}s",
+        }
+
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        clients = {node: HttpClient(cluster, node, HTTP_PORT) for node in options.nodes}
+
+        async def explain_not_ready(node: str) -> str:
+            why = await self._explain_not_ready(clients[node], options.restrict_to_datacenter_of(node))
+            why = why or await self._explain_unreachable_datacenter(clients[node], options)
+            if not why:
+                await clients[node].close()
+            return why
+
+        try:
+            await await_nodes(cluster, timeout, explain_not_ready)
+        finally:
+            await asyncio.gather(*(client.close() for client in clients.values()))
+
+    async def _explain_not_ready(self, client: HttpClient, options: Options) -> str:
+        """Return why the client's node is not ready, or "" if it is.
+
+        A node is ready when it sees all members alive, knows all Raft peers, and serves a consistent read.
+        """
+        try:
+            members = self._parse_members(await client.request("GET", "/v1/agent/members"))
+            alive = sum(status == "alive" for status in members.values())
+            if alive < len(options.nodes):
+                return f"it sees {alive} of {len(options.nodes)} members alive"
+            peers = msgspec.json.decode((await client.request("GET", "/v1/status/peers")).body)
+            if len(peers) < options.servers:
+                return f"it knows {len(peers)} of {options.servers} Raft peers"
+            answer = await client.request("GET", "/v1/kv/ready?consistent")
+            return "" if answer.status in (200, 404) else answer.text()
+        except msgspec.DecodeError as error:
+            return str(error)
+
+    async def _explain_unreachable_datacenter(self, client: HttpClient, options: Options) -> str:
+        """Read from every datacenter through `client`, and return an error message for the first read that
+        fails.
+
+        Return "" if all reads succeed, or if there is only one datacenter.
+        """
+        for number in range(1, options.datacenters + 1) if options.datacenters > 1 else ():
+            try:
+                async with asyncio.timeout(2 + 4 * options.wan_latency / 1000):
+                    answer = await client.request("GET", f"/v1/kv/ready?consistent&dc=dc{number}")
+            except TimeoutError:
+                return f"dc{number}: no response"
+            if answer.status not in (200, 404):
+                return f"dc{number}: {answer.text()}"
+        return ""
+
+    async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
+        """Return whether every node can read from every datacenter.
+
+        An interrupted key rotation is finished first, because a node that was wiped during it lacks a key.
+        """
+        if self._maintenance.rotation.is_switching:
+            try:
+                await self._maintenance.rotation.rotate(cluster, options, options.nodes[0])
+            except (Refused, Indeterminate, OSError) as error:
+                why = str(error) or "a request timed out"
+                return Unsettled(f"cannot finish the rotation of the gossip key ({why})", options.nodes[0])
+
+        async def explain(node: str) -> str:
+            client = HttpClient(cluster, node, HTTP_PORT)
+            try:
+                why = await self._explain_unreachable_datacenter(client, options)
+            finally:
+                await client.close()
+            return why and f"cannot read from {why}"
+
+        return await find_unsettled_node(options.nodes if options.datacenters > 1 else (), explain)
+
+    async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
+        async def fetch_leader(node: str) -> str | None:
+            client = HttpClient(cluster, node, HTTP_PORT)
+            try:
+                async with asyncio.timeout(1):
+                    answer = await client.request("GET", "/v1/status/leader")
+                address = msgspec.json.decode(answer.body, type=str).rpartition(":")[0]
+                return next((n for n in options.nodes if cluster.address(n) == address), None)
+            except (Refused, Indeterminate, TimeoutError, msgspec.DecodeError):
+                return None
+            finally:
+                await client.close()
+
+        servers = [node for node in options.nodes[: options.servers] if cluster.is_process_running(node)]
+        answers = [node for node in await asyncio.gather(*map(fetch_leader, servers)) if node is not None]
+        return max(answers, key=answers.count) if answers else None
+
+    # --- Maintainable
+
+    operations: Sequence[str] = (
+        "reload",
+        "snapshot",
+        "autopilot",
+        "remove-peer",
+        "force-leave",
+        *FEATURE_OF_OPERATION,
+    )
+
+    def is_operation_available(self, options: Options, operation: str) -> bool:
+        """Return whether the run has the feature that a maintenance operation needs."""
+        return FEATURE_OF_OPERATION.get(operation) in (None, *get_features(options))
+
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
+        """Perform an operation of `consul_operator`, or a reload.
+
+        A reload changes a test service in the node's configuration, and its certificate. Services that were
+        registered through the API must survive it.
+        """
+        if operation != "reload":
+            await self._maintenance.perform(cluster, options, node, operation)
+            return
+        self._reloads[node] = self._reloads.get(node, 0) + 1
+        await self._write_config(cluster, options, node)
+        await call_agent(cluster, options, node, "PUT", "/v1/agent/reload", token=RECOVERY_TOKEN)
+
+    def _build_reload_test_service(self, node: str) -> Mapping[str, Any]:
+        return {"name": "reloaded", "meta": {"times": str(self._reloads[node])}}
+
+    # --- Renamable
+
+    def _get_current_node_name(self, node: str) -> str:
+        return self._names.get(node, node)
+
+    def assign_generated_name(self, node: str) -> None:
+        name, _, number = self._get_current_node_name(node).partition("-")
+        self._names[node] = f"{name}-{int(number or 0) + 1}"
+
+    def record_disk_swap(self, node: str, other: str) -> None:
+        self._names[node], self._names[other] = (
+            self._get_current_node_name(other),
+            self._get_current_node_name(node),
+        )
+
+    async def impersonate(self, cluster: Cluster, options: Options, node: str, other: str) -> None:
+        known = (await self._fetch_live_member_ids(cluster, options, other)).get(
+            self._get_current_node_name(other)
+        )
+        if known is None:
+            raise Refused(f"{other} does not know itself")
+        self._impostors[node] = known
+        await self._wipe(cluster, node)
+
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        self._impostors.pop(node, None)
+        # The others forget a dead server once a new one votes in its place.
+        await self._wipe(cluster, node)
+
+    async def _wipe(self, cluster: Cluster, node: str) -> None:
+        self._maintenance.record_wipe()
+        self._gossip_keys[node] = self._maintenance.rotation.key
+        await cluster.wipe(node)
+
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
+        path = "/v1/operator/raft/configuration"
+        answer = await self._request_from_any_server(cluster, options, "GET", path)
+        voters = {peer["ID"] for peer in msgspec.json.decode(answer.body)["Servers"] if peer["Voter"]}
+        # The others may confuse a new server with the one that had its address.
+        servers = options.nodes[: options.servers]
+        ids = await asyncio.gather(*(self._fetch_live_member_ids(cluster, options, node) for node in servers))
+        if not self._maintenance.is_wipe_safe():
+            return False
+        return all(set(known.values()) >= voters for known in ids) and voters == {
+            known.get(self._get_current_node_name(node), "") for node, known in zip(servers, ids, strict=True)
+        }
+
+    async def _fetch_live_member_ids(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, str]:
+        """Return a mapping from member name to node ID, for the gossip members that `node` considers
+        alive."""
+        answer = await call_agent(cluster, options, node, "GET", "/v1/agent/members", token=RECOVERY_TOKEN)
+        members = msgspec.json.decode(answer.body)
+        alive = (member for member in members if _STATUS.get(member["Status"]) == "alive")
+        return {member["Name"]: member["Tags"]["id"] for member in alive}
+
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
+        answer = await self._request_from_any_server(
+            cluster, options, "GET", "/v1/operator/raft/configuration"
+        )
+        peers = {peer["Node"]: peer["ID"] for peer in msgspec.json.decode(answer.body)["Servers"]}
+        path = f"/v1/operator/raft/transfer-leader?id={peers.get(self._get_current_node_name(node), node)}"
+        answer = await self._request_from_any_server(cluster, options, "PUT", path)
+        return bool(msgspec.json.decode(answer.body)["Success"])
+
+    async def _request_from_any_server(
+        self, cluster: Cluster, options: Options, method: str, path: str
+    ) -> HttpResponse:
+        """Send a request to the first running server, and return the response. Raises Refused if no server is
+        running."""
+        for node in options.nodes[: options.servers]:
+            if cluster.is_process_running(node):
+                try:
+                    return await call_agent(cluster, options, node, method, path)
+                except Refused as error:  # a server that is stopping closes its API first
+                    if not isinstance(error.__cause__, ConnectionRefusedError):
+                        raise
+        raise Refused("no server runs")
+
+    def open_http_client(self, cluster: Cluster, options: Options, node: str) -> HttpClient:
+        """Return a client of the node's HTTP API.
+
+        With the feature `acl`, it sends the management token, unless a request has its own `X-Consul-Token`.
+        """
+        return open_agent_client(cluster, options, node)
+
+    async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> KV:
+        client = open_agent_client(cluster, options, node, route_keys=options.datacenters > 1)
+        return self._kv_type(client, options.reads, self._get_current_node_name)
+
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
+        return options.nodes[: options.servers]
+
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, VersionedValue]:
+        client = self.open_http_client(cluster, options, node)
+        try:
+            answer = await client.request("GET", "/v1/kv/?recurse&stale")
+        finally:
+            await client.close()
+        if answer.status == 404:
+            return {}
+        entries = msgspec.json.decode(check_response(answer).body, type=list[dict[str, Any]])
+        # No workload sets flags, so a node that has any must differ from the others.
+        values = [decode_base64_value(entry["Value"]) for entry in entries]
+        return {
+            entry["Key"]: VersionedValue(
+                [value, flags] if (flags := entry["Flags"]) else value, entry["ModifyIndex"]
+            )
+            for entry, value in zip(entries, values, strict=True)
+        }
+
+    async def read_member_statuses(self, cluster: Cluster, options: Options, node: str) -> dict[str, str]:
+        path = "/v1/agent/members"
+        return self._parse_members(
+            await call_agent(cluster, options, node, "GET", path, token=RECOVERY_TOKEN, timeout=None)
+        )
+
+    def _parse_members(self, answer: HttpResponse) -> dict[str, str]:
+        """Return each member's status by node, ignoring the former names of renamed nodes."""
+        members = msgspec.json.decode(check_response(answer).body, type=list[dict[str, Any]])
+        nodes = {name: node for node, name in self._names.items()}
+        return {
+            nodes.get(member["Name"], member["Name"]): _STATUS.get(member["Status"], "unknown")
+            for member in members
+            if member["Name"] in nodes or member["Name"] not in self._names
+        }
+
+    def membership_bounds(self, options: Options) -> MembershipBounds:
+        return timing.compute_membership_bounds(options)
+
+    def get_max_recovery_seconds(self, options: Options) -> float:
+        return timing.compute_max_recovery_seconds(options)
+
+
+def __getattr__(name: str) -> Any:
+    """Find the constants and functions that earlier releases had here, and that `consul_timing` has now."""
+    name = "compute_failure_detection_bounds" if name == "detection" else name
+    if name.startswith("_") or not hasattr(timing, name):
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(timing, name)

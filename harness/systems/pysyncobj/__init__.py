@@ -1,0 +1,3 @@
+"""The adapter for PySyncObj."""
+
+from splitbrain.harness.systems.pysyncobj.adapter import PySyncObj as PySyncObj

@@ -1,0 +1,3 @@
+"""The adapter for RabbitMQ."""
+
+from splitbrain.harness.systems.rabbitmq.adapter import RabbitMQ as RabbitMQ

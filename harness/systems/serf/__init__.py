@@ -1,0 +1,3 @@
+"""The adapter for Serf."""
+
+from splitbrain.harness.systems.serf.adapter import Serf as Serf

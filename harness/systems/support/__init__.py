@@ -1,0 +1,1 @@
+"""Code that several adapters share: HTTP, TLS, logins and settings."""

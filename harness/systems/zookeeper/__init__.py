@@ -1,0 +1,3 @@
+"""The adapter for ZooKeeper."""
+
+from splitbrain.harness.systems.zookeeper.adapter import ZooKeeper as ZooKeeper
