@@ -262,6 +262,8 @@ class Environment:
     _starting: dict[str, asyncio.Lock] = field(default_factory=dict)
     link_shapes: dict[str, Mapping[Link, Shape]] = field(default_factory=dict)
     """The shapes that each nemesis has given to links (`nemesis.messages.set_link_shapes`)."""
+    victims: Sequence[str] | None = None
+    """The nodes that a plan has chosen for this fault, in place of its target."""
 
     def __post_init__(self) -> None:
         accept_old_names(self.cluster, Cluster)
