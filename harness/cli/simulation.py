@@ -20,11 +20,12 @@ from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR, print_erro
 from splitbrain.harness.cli._trust import Command, add_trust_option
 from splitbrain.harness.options import (
     SIMULATED_WORLD,
+    TABLE,
+    RunOptions,
     WrongOption,
     add_limit_option,
     add_option_groups,
-    get_option_value,
-    list_non_default_arguments,
+    read_options,
     validate,
 )
 from splitbrain.harness.options.numbers import parse_count, parse_seconds
@@ -82,8 +83,8 @@ def add_simulation_commands(commands: Any) -> None:
         metavar="DIR",
         help="the directory for the scenarios of failures (default: failures)",
     )
-    add_option_groups(sweep, "sweep", store=_TrackExplicitOptionAction)
-    sweep.set_defaults(run=_run_sweep, splitbrain_world=SIMULATED_WORLD, given=())
+    add_option_groups(sweep, "sweep")
+    sweep.set_defaults(run=_run_sweep, splitbrain_world=SIMULATED_WORLD)
 
     replay = commands.add_parser(
         "replay",
@@ -148,26 +149,9 @@ def add_simulation_commands(commands: Any) -> None:
         action="store_true",
         help="keep single client operations instead of the workload, for a failure that needs no race",
     )
-    add_option_groups(shrink, "shrink", store=_TrackExplicitOptionAction, title_suffix=" (only with a SEED)")
+    add_option_groups(shrink, "shrink", title_suffix=" (only with a SEED)")
     add_trust_option(shrink, partial(_run_with_scenario_import_path, _run_shrink), _TRUST)
-    shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
-
-
-class _TrackExplicitOptionAction(argparse.Action):
-    """An argparse action that stores an option's value, and also appends the option to `namespace.given`.
-
-    This distinguishes an option that the user set to its default value from one that the user left out.
-    """
-
-    def __call__(
-        self,
-        parser: argparse.ArgumentParser,
-        namespace: argparse.Namespace,
-        values: Any,
-        option_string: str | None = None,
-    ) -> None:
-        setattr(namespace, self.dest, values)
-        namespace.given = (*namespace.given, f"{option_string}={values}")
+    shrink.set_defaults(splitbrain_world=SIMULATED_WORLD)
 
 
 def _run_with_scenario_import_path(command: Command, options: argparse.Namespace) -> int:
@@ -177,7 +161,7 @@ def _run_with_scenario_import_path(command: Command, options: argparse.Namespace
         return command(options)
 
 
-def _build_sweep_plan(options: argparse.Namespace) -> SweepPlan:
+def _build_sweep_plan(options: RunOptions) -> SweepPlan:
     """Build the sweep's plan from the command line. Workloads for which the system promises nothing are left
     out.
 
@@ -192,7 +176,7 @@ def _build_sweep_plan(options: argparse.Namespace) -> SweepPlan:
     validate.validate_options(options)
     if (unused := validate.explain_ignored_timing_option(options)) is not None:
         raise WrongOption(unused)
-    plan = SweepPlan.from_options(options, workloads.named(get_option_value(options, "workload")))
+    plan = SweepPlan.from_options(options, workloads.named(options.workload or ""))
     plan = _add_topologies(plan, options)
     refusals = {
         name: why
@@ -201,14 +185,14 @@ def _build_sweep_plan(options: argparse.Namespace) -> SweepPlan:
     }
     promised = tuple(name for name in plan.workloads if name not in refusals)
     for name, why in refusals.items():
-        if get_option_value(options, "workload") != "all" or not promised:
+        if options.workload != "all" or not promised:
             raise WrongOption(f"--workload={name}: {why}")
     if refusals:
         _print_line(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
     return msgspec.structs.replace(plan, workloads=promised)
 
 
-def _add_topologies(plan: SweepPlan, options: argparse.Namespace) -> SweepPlan:
+def _add_topologies(plan: SweepPlan, options: RunOptions) -> SweepPlan:
     """Give the plan the system's topologies that suit the nemesis, unless the options fix the size."""
     from msgspec.structs import replace
 
@@ -216,15 +200,14 @@ def _add_topologies(plan: SweepPlan, options: argparse.Namespace) -> SweepPlan:
     from splitbrain.harness.simulation.topologies import list_topologies
     from splitbrain.nemesis import NemesisError
 
-    given = {argument.partition("=")[0].removeprefix("--").replace("-", "_") for argument in options.given}
-    if given & {"nodes", "servers"}:
+    if options.given & {"nodes", "servers"}:
         return plan
     record, suitable = plan.build_test_record(plan.workloads[0], 0), []
     for topology in list_topologies(plan.system):
         with suppress(NemesisError):  # if none suits it, the plan's own topology reports the error
             build_test(replace(record, **topology.build_spec_fields()))
             suitable.append(topology)
-    drawn = tuple(name for name in plan.drawn_fields if name not in given)
+    drawn = tuple(name for name in plan.drawn_fields if name not in options.given)
     return replace(plan, topologies=tuple(suitable), drawn_fields=drawn)
 
 
@@ -272,7 +255,9 @@ def _run_sweep(options: argparse.Namespace) -> int:
 
     try:
         seeds = None if options.seeds is None else parse_seeds(options.seeds)
-        plan = msgspec.structs.replace(_build_sweep_plan(options), coverage=options.coverage is not None)
+        plan = msgspec.structs.replace(
+            _build_sweep_plan(read_options(options)), coverage=options.coverage is not None
+        )
         get_sweep_weights(plan)
         _check_sweep_options(options)
     except (ValueError, WrongOption, UnknownName, NemesisError) as error:
@@ -435,8 +420,9 @@ def _run_shrink(options: argparse.Namespace) -> int:
     path = Path(options.scenario)
     try:
         is_seed = options.scenario.isdecimal()
-        if not is_seed and (given := [*options.given, *list_non_default_arguments(options, "shrink")]):
-            for word in dict.fromkeys(given):
+        run = read_options(options)
+        for option in (option for option in TABLE if option.attribute in run.given and not is_seed):
+            for word in option.format_arguments(getattr(run, option.attribute)):
                 print_error(
                     f"warning: ignoring {word}: it applies only to a seed; to change a scenario, edit {path}"
                 )
@@ -496,7 +482,7 @@ def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
     record, interrupted = None, False
     try:
         if options.scenario.isdecimal():
-            plan = _build_sweep_plan(options)
+            plan = _build_sweep_plan(read_options(options))
             if len(plan.workloads) != 1:
                 return _report_error("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
             record = plan.build_test_record(plan.workloads[0], int(options.scenario))

@@ -34,7 +34,7 @@ import itertools
 import math
 import shlex
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -46,11 +46,12 @@ from splitbrain.harness.options import (
     SIMULATED_WORLD,
     TABLE,
     Options,
+    RunOptions,
     WrongOption,
-    get_option_value,
     list_non_default_arguments,
     list_option_names,
-    parse_options,
+    parse_run_options,
+    read_options,
     resolve,
     validate,
 )
@@ -188,10 +189,10 @@ def parse_duration(text: object) -> float:
     raise PlanError(f'budget: must be a time like "8h" or "90min", not {text!r}')
 
 
-def parse_entry_options(entry: EntryRecord, store: Path) -> Options:
+def parse_entry_options(entry: EntryRecord, store: Path) -> RunOptions:
     """Parse the command-line options with which a plan entry is run, including its seed and `store`."""
     words = [f"--{key}={getattr(entry, key)}" for key in _KEYS]
-    return parse_options([*words, *entry.options, f"--seed={entry.seed}", f"--store={store}"])
+    return parse_run_options([*words, *entry.options, f"--seed={entry.seed}", f"--store={store}"])
 
 
 # --- From tables to runs -----------------------------------------------------------------------------------
@@ -215,13 +216,12 @@ def _build_entries_from_table(
         if key not in known:
             raise PlanError(f"no key {key!r}; there are seeds, {', '.join(known)}")
     for words in itertools.product(*(_expand_plan_option(key, item) for key, item in table.items())):
-        options = parse_options([*itertools.chain(*words), *override_arguments])
-        resolve.choose_world(options)
+        options, _ = resolve.fill_in_world(parse_run_options([*itertools.chain(*words), *override_arguments]))
         validate.validate_options(options)
-        simulated = get_option_value(options, "world") == SIMULATED_WORLD
+        simulated = options.world == SIMULATED_WORLD
         if seeds > 1 and not simulated and not _includes_simulated_world(table):
             raise PlanError(f'seeds: only the simulator sweeps seeds; add world = "{SIMULATED_WORLD}"')
-        for workload in workloads.named(get_option_value(options, "workload") or "all"):
+        for workload in workloads.named(options.workload or "all"):
             yield build_entry(options, workload, seed, seeds if simulated else 1)
 
 
@@ -241,8 +241,9 @@ def _list_hunts(tables: Any, override_arguments: Sequence[str]) -> list[PlannedH
                     f"no key {key!r}; there are budget, trials, {', '.join(list_option_names('plan'))}"
                 )
             for words in itertools.product(*(_expand_plan_option(key, item) for key, item in table.items())):
-                options = parse_options([*itertools.chain(*words), *override_arguments], "hunt")
-                resolve.choose_world(options)
+                options, _ = resolve.fill_in_world(
+                    parse_run_options([*itertools.chain(*words), *override_arguments], "hunt")
+                )
                 hunts.append(PlannedHunt(number, list_non_default_arguments(options, "hunt"), budget, trials))
         except (PlanError, WrongOption, UnknownName) as error:
             raise PlanError(f"[[hunts]] number {number}: {error}") from error
@@ -264,8 +265,8 @@ def _list_survey_entries(override_arguments: Sequence[str], seed: int) -> Iterat
     for system, known in registry.iter_known_results(()):
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
         if set(override_arguments) <= set(words):
-            options = parse_options(words)
-            entry = build_entry(options, get_option_value(options, "workload"), seed)
+            options = parse_run_options(words)
+            entry = build_entry(options, options.workload or "", seed)
             entry.known = known
             yield entry
 
@@ -287,7 +288,7 @@ def _expand_plan_option(key: str, item: Any) -> list[list[str]]:
     return [words] if key == "setting" else [[word] for word in words]
 
 
-def build_entry(options: Options, workload: str, seed: int, seeds: int = 1) -> EntryRecord:
+def build_entry(options: RunOptions | Options, workload: str, seed: int, seeds: int = 1) -> EntryRecord:
     """Build the plan entry for one run. Raises PlanError.
 
     The entry is marked as skipped if the system promises nothing for the workload, or the world cannot run
@@ -296,10 +297,11 @@ def build_entry(options: Options, workload: str, seed: int, seeds: int = 1) -> E
     from splitbrain.harness import assembly
     from splitbrain.nemesis import NemesisError
 
-    nemesis = get_option_value(options, "nemesis")
+    options = replace(read_options(options), seed=seed)
+    nemesis = options.nemesis
     entry = EntryRecord(
-        system=get_option_value(options, "system"),
-        world=get_option_value(options, "world"),
+        system=options.system,
+        world=options.world,
         workload=workload,
         nemesis=nemesis,
         options=[
@@ -310,7 +312,6 @@ def build_entry(options: Options, workload: str, seed: int, seeds: int = 1) -> E
         seed=seed,
         seeds=seeds,
     )
-    options.splitbrain_seed = seed
     try:
         why_not = assembly.explain_missing_promise(
             assembly.build_test(resolve.build_test_record(options, workload, nemesis))
@@ -327,37 +328,37 @@ _FIELD_PREFIXES = tuple(f"--{name}=" for name in _KEYS)
 """The prefixes of the options that an entry stores as fields."""
 
 
-def _check_nemesis(options: Options) -> None:
+def _check_nemesis(options: RunOptions) -> None:
     """Raise PlanError if `--nemesis` would be invalid even in a world that supports every fault."""
     from splitbrain import nemesis
     from splitbrain.harness.systems import ABILITIES, Operated
     from splitbrain.harness.worlds import CAPABILITIES
     from splitbrain.nemesis.maintenance import OPERATION
 
-    system = registry.create_system(get_option_value(options, "system"))
+    system = registry.create_system(options.system)
     operations = [OPERATION + name for name in system.operations] if isinstance(system, Operated) else []
     everything = frozenset(
         [
             *CAPABILITIES,
             *ABILITIES,
             *operations,
-            *(["upgrade"] if get_option_value(options, "upgrade-to") else []),
+            *(["upgrade"] if options.upgrade_to else []),
         ]
     )
     timing = nemesis.FaultTiming(10.0, 1.0, 1.0)
     try:
         nemesis.build_package(
-            get_option_value(options, "nemesis"),
+            options.nemesis,
             capabilities=everything,
             nodes=5,
             timing=timing,
             seed=0,
-            moment=get_option_value(options, "moment"),
+            moment=options.moment,
         )
     except nemesis.NemesisError as error:
         raise PlanError(f"nemesis: {error}") from error
 
 
-def list_plan_override_arguments(options: Options) -> list[str]:
+def list_plan_override_arguments(options: RunOptions | Options) -> list[str]:
     """Return the options of the command line that apply to every run of a night."""
     return list_non_default_arguments(options, "plan")

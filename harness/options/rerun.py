@@ -12,12 +12,11 @@ from typing import TYPE_CHECKING
 
 from splitbrain.harness import limits
 from splitbrain.harness.options import TABLE, build_parser, get_default_node_count, get_default_server_count
+from splitbrain.harness.options.parsing import TYPED as TYPED
 
 if TYPE_CHECKING:
     from splitbrain.harness.store.spec import Spec
 
-TYPED = "splitbrain_typed"
-"""The attribute of pytest's options that holds the result of `reconstruct_pytest_command`."""
 GIVEN = "splitbrain_given"
 """The attribute that holds the run options as words, before a world or a system file's options were added."""
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
@@ -18,12 +19,15 @@ from splitbrain.harness.options import (
     SIMULATED_WORLD,
     TABLE,
     Options,
+    RunOptions,
     WrongOption,
     get_default_node_count,
     get_default_server_count,
     get_option_value,
+    read_options,
     rerun,
 )
+from splitbrain.harness.options.parsing import write_options
 
 if TYPE_CHECKING:
     from splitbrain.harness.store import TestRecord
@@ -32,58 +36,53 @@ if TYPE_CHECKING:
     from splitbrain.harness.worlds import World
 
 
-def choose_world(options: Options) -> str | None:
-    """Choose a world and store it in `options`, unless `--world` was given.
+def fill_in_world(options: RunOptions) -> tuple[RunOptions, str | None]:
+    """Return the options with a world and with those of their system file, and why they use the simulator.
 
     An option such as `--hosts` implies its world. Otherwise prefer real processes, and fall back to the
-    simulator if this machine cannot run them. Return the reason for that fallback, or None.
+    simulator if this machine cannot run them. The reason is None without that fallback.
     """
-    _apply_system_file(options)
-    if get_option_value(options, "world") is not None:
-        return None
-    missing = None
-    implied = [
-        option.world
-        for option in TABLE
-        if option.world and get_option_value(options, option.name) is not None
-    ]
-    if implied:
-        chosen = implied[0]
-    elif get_option_value(options, "system") == IN_MEMORY:
-        chosen = IN_MEMORY
-    else:
-        missing = _find_missing_netns_dependency()
-        chosen = REAL_WORLD if missing is None else SIMULATED_WORLD
-    options.splitbrain_world = chosen
+    options = _apply_system_file(options)
+    if options.world or "world" in options.given:
+        return options, None
+    for option in TABLE:
+        if option.world and getattr(options, option.attribute) is not None:
+            return replace(options, world=option.world), None
+    if options.system == IN_MEMORY:
+        return replace(options, world=IN_MEMORY), None
+    missing = _find_missing_netns_dependency()
+    return replace(options, world=REAL_WORLD if missing is None else SIMULATED_WORLD), missing
+
+
+def choose_world(options: Options) -> str | None:
+    """Apply `fill_in_world` to argparse's or pytest's namespace, and return the reason for a fallback."""
+    chosen, missing = fill_in_world(read_options(options))
+    write_options(chosen, options)
     return missing
 
 
-def _apply_system_file(options: Options) -> None:
-    """Set the options that a system file implies, such as `--compose`, unless the user has given them."""
+def _apply_system_file(options: RunOptions) -> RunOptions:
+    """Add the options that a system file implies, such as `--compose`, unless the user has given them."""
     if (description := read_system_file(options)) is None:
-        return
-    has_own_nodes = any(
-        get_option_value(options, name) for name in ("compose", "containers", "image", "hosts")
+        return options
+    replaced = {name for name in description.options if getattr(options, name)}
+    if options.compose or options.containers or options.image or options.hosts:
+        replaced |= {"compose", "image", "share"}
+    if options.containers is not None:
+        replaced.add("services")
+    return replace(
+        options, **{name: description.options[name] for name in description.options.keys() - replaced}
     )
-    for option in TABLE:
-        is_replaced = has_own_nodes and option.name in ("compose", "image", "share")
-        is_replaced |= option.name == "services" and get_option_value(options, "containers") is not None
-        if (
-            option.name in description.options
-            and not is_replaced
-            and not get_option_value(options, option.name)
-        ):
-            setattr(options, option.destination, description.options[option.name])
 
 
-def read_system_file(options: Options) -> Description | None:
+def read_system_file(options: RunOptions | Options) -> Description | None:
     """Return the contents of the file that `--system` names, or None if it names an adapter.
 
     An invalid file gives None too. `validate.validate_options` reports it.
     """
     from splitbrain.harness.systems.described import is_system_file
 
-    if not is_system_file(name := get_option_value(options, "system")):
+    if not is_system_file(name := read_options(options).system):
         return None
     from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
 
@@ -100,18 +99,18 @@ def _find_missing_netns_dependency() -> str | None:
     return registry.create_world(REAL_WORLD).find_setup_problem()
 
 
-def build_world(options: Options) -> World:
+def build_world(options: RunOptions | Options) -> World:
     """Return the world, configured with its options. Raises `registry.UnknownName`."""
     from splitbrain.harness import registry
     from splitbrain.harness.worlds import ConfigurableWorld
 
-    made = registry.create_world(get_option_value(options, "world"))
+    made = registry.create_world(read_options(options).world)
     if isinstance(made, ConfigurableWorld):
         made.options.update({name: get_option_value(options, name) for name in made.options})
     return made
 
 
-def list_user_specified_hosts(options: Options) -> Sequence[str] | None:
+def list_user_specified_hosts(options: RunOptions | Options) -> Sequence[str] | None:
     """Return the hosts or containers that the user listed, for example with `--hosts`. Raises SetupError.
 
     Return None if the user listed none.
@@ -122,7 +121,7 @@ def list_user_specified_hosts(options: Options) -> Sequence[str] | None:
     return chosen.list_configured_hosts() if isinstance(chosen, ConfigurableWorld) else None
 
 
-def is_using_running_cluster(options: Options) -> bool:
+def is_using_running_cluster(options: RunOptions | Options) -> bool:
     """Return whether the options select an existing cluster, which another tool has started."""
     from splitbrain.harness.worlds import WorldWithExistingNodes
 
@@ -130,7 +129,7 @@ def is_using_running_cluster(options: Options) -> bool:
     return isinstance(chosen, WorldWithExistingNodes) and chosen.adopts
 
 
-def list_node_names(options: Options) -> list[str]:
+def list_node_names(options: RunOptions | Options) -> list[str]:
     """Return the names of the run's nodes, ordered by datacenter.
 
     Without `--nodes`, there is one node for each host or container that the options list. Raises SetupError
@@ -139,9 +138,10 @@ def list_node_names(options: Options) -> list[str]:
     from splitbrain.harness.store.spec import generate_node_names
     from splitbrain.harness.worlds import SetupError
 
-    there, datacenters = list_user_specified_hosts(options), get_option_value(options, "datacenters")
-    number = get_option_value(options, "nodes")
-    if there is not None and get_option_value(options, "compose") is not None:
+    options = read_options(options)
+    there, datacenters = list_user_specified_hosts(options), options.datacenters
+    number = options.nodes
+    if there is not None and options.compose is not None:
         if (number or len(there) // datacenters) * datacenters != len(there):
             raise SetupError(
                 f"--compose has the {len(there)} nodes {', '.join(there)}; choose them with --services"
@@ -152,7 +152,7 @@ def list_node_names(options: Options) -> list[str]:
     if there is None and (description := read_system_file(options)) is not None:
         return generate_node_names(description.nodes * datacenters, datacenters)
     if there is None:
-        number = get_default_node_count(datacenters, get_option_value(options, "system"))
+        number = get_default_node_count(datacenters, options.system)
         return generate_node_names(number * datacenters, datacenters)
     if len(there) % datacenters:
         raise SetupError(
@@ -161,7 +161,7 @@ def list_node_names(options: Options) -> list[str]:
     return generate_node_names(len(there), datacenters)
 
 
-def build_spec_fields(options: Options) -> dict[str, Any]:
+def build_spec_fields(options: RunOptions | Options) -> dict[str, Any]:
     """Convert the parsed options to keyword arguments for `Spec`. Defaults that depend on the workload are
     left out."""
     given = {
@@ -173,12 +173,13 @@ def build_spec_fields(options: Options) -> dict[str, Any]:
     return {"servers": get_default_server_count(len(names) // given["datacenters"]), **given, "nodes": names}
 
 
-def build_spec(options: Options, workload: str, nemesis: str) -> Spec:
+def build_spec(options: RunOptions | Options, workload: str, nemesis: str) -> Spec:
     """Build the `Spec` of one run from the options, a workload and a nemesis. Raises
     `registry.UnknownName`."""
     from splitbrain.harness import assembly
     from splitbrain.harness.store.spec import Spec
 
+    options = read_options(options)
     defaults = assembly.find_workload(workload)
     complete: dict[str, Any] = {
         "seed": 0,
@@ -189,12 +190,12 @@ def build_spec(options: Options, workload: str, nemesis: str) -> Spec:
         "nemesis": nemesis,
     }
     spec = Spec(**complete)
-    if get_option_value(options, "time-limit") is None:
+    if options.time_limit is None:
         return msgspec.structs.replace(spec, time_limit=assembly.find_default_time_limit(spec))
     return spec
 
 
-def build_test_record(options: Options, workload: str, nemesis: str) -> TestRecord:
+def build_test_record(options: RunOptions | Options, workload: str, nemesis: str) -> TestRecord:
     """Build the `TestRecord` of a run that starts now.
 
     The record has the run's `Spec`, its start time, and the faults that its hosts support. Finding those
@@ -204,6 +205,7 @@ def build_test_record(options: Options, workload: str, nemesis: str) -> TestReco
     from splitbrain.harness.store import format_current_time
     from splitbrain.harness.worlds import SetupError
 
+    options = read_options(options)
     described = build_spec(options, workload, nemesis)
     try:
         capabilities = assembly.probe_world_capabilities(build_world(options), nemesis)
@@ -212,7 +214,7 @@ def build_test_record(options: Options, workload: str, nemesis: str) -> TestReco
     return msgspec.structs.replace(
         assembly.new_test_record(described),
         started=format_current_time(),
-        command=rerun.build_rerun_command(described, getattr(options, rerun.TYPED, None)),
+        command=rerun.build_rerun_command(described, options.command_prefix),
         adopted=is_using_running_cluster(options),
         **capabilities,
     )

@@ -5,15 +5,16 @@ from __future__ import annotations
 import shlex
 import shutil
 
-from splitbrain.harness import limits
+from splitbrain.harness import limits, registry
 from splitbrain.harness.options import (
     IN_MEMORY,
     SIMULATED_WORLD,
     TABLE,
     Options,
+    RunOptions,
     WrongOption,
     get_default_node_count,
-    get_option_value,
+    read_options,
     resolve,
 )
 from splitbrain.harness.options import limits as run_limits
@@ -22,12 +23,12 @@ _USUAL_TIME_LIMIT_SECONDS = 60.0
 """Stands for the workload's own time limit, because these checks do not know the workload."""
 
 
-def validate_options(options: Options) -> None:
-    """Raise WrongOption if the options are invalid, whichever workload is run. Call `resolve.choose_world`
+def validate_options(options: RunOptions | Options) -> None:
+    """Raise WrongOption if the options are invalid, whichever workload is run. Call `resolve.fill_in_world`
     first."""
-    from splitbrain.harness import registry
     from splitbrain.harness.worlds import SetupError
 
+    options = read_options(options)
     _check_limits(options)
     _check_fault_options(options)
     try:
@@ -35,107 +36,104 @@ def validate_options(options: Options) -> None:
         _check_ports(options)
         _check_client(options)
         _check_system_file(options)
-        nodes = len(resolve.list_node_names(options)) // get_option_value(options, "datacenters")
+        nodes = len(resolve.list_node_names(options)) // options.datacenters
         _check_datacenters(options)
         _check_speed(options)
         _check_settings(options)
         _check_bug_option(options)
     except (registry.UnknownName, SetupError) as error:
         raise WrongOption(str(error)) from error
-    if (servers := get_option_value(options, "servers")) is not None and servers > nodes:
-        where = " in each datacenter" if get_option_value(options, "datacenters") > 1 else ""
+    if (servers := options.servers) is not None and servers > nodes:
+        where = " in each datacenter" if options.datacenters > 1 else ""
         raise WrongOption(f"--servers={servers}: there are only {nodes} nodes{where}")
 
 
-def check_nightly_options(options: Options) -> None:
+def check_nightly_options(options: RunOptions | Options) -> None:
     """Raise WrongOption if the options conflict with the presence or absence of `--nightly`.
 
     `--plan` and `--budget` require `--nightly`, and `--stop-on-violation` cannot be combined with it.
     """
-    if get_option_value(options, "nightly"):
-        if get_option_value(options, "stop-on-violation"):
+    options = read_options(options)
+    if options.nightly:
+        if options.stop_on_violation:
             raise WrongOption("--stop-on-violation: a night runs unattended; leave it out, or --nightly")
         return
-    for name in ("plan", "budget"):
-        if get_option_value(options, name) is not None:
+    for name, value in (("plan", options.plan), ("budget", options.budget)):
+        if value is not None:
             raise WrongOption(f"--{name}: it has no effect without --nightly")
 
 
-def explain_ignored_timing_option(options: Options) -> str | None:
+def explain_ignored_timing_option(options: RunOptions | Options) -> str | None:
     """Return a message if `--interval` or `--fault-duration` is given for a run without faults, or else None.
 
     This is not an error in `validate_options`, because a nightly plan applies one interval to all its
     nemeses, including `none`.
     """
-    for name in ("interval", "fault-duration"):
-        if get_option_value(options, name) is not None and _list_nemeses(options) == {"none"}:
+    options = read_options(options)
+    for name, value in (("interval", options.interval), ("fault-duration", options.fault_duration)):
+        if value is not None and _list_nemeses(options) == {"none"}:
             return f"--{name}: it has no effect without a --nemesis"
     return None
 
 
-def _check_limits(options: Options) -> None:
+def _check_limits(options: RunOptions) -> None:
     """Raise WrongOption if the options ask for too many nodes, clients or faults.
 
     This must be checked before anything is allocated for each of them.
     """
-    nodes, datacenters, clients = (
-        get_option_value(options, name) for name in ("nodes", "datacenters", "concurrency")
-    )
+    nodes, datacenters, clients = options.nodes, options.datacenters, options.concurrency
     given = [f"--nodes={nodes}"] * (nodes is not None) + [f"--datacenters={datacenters}"] * (datacenters > 1)
     try:
-        total = (
-            nodes or get_default_node_count(datacenters, get_option_value(options, "system"))
-        ) * datacenters
-        run_limits.check_node_count(total, get_option_value(options, "world"), " ".join(given) or "--nodes")
+        total = (nodes or get_default_node_count(datacenters, options.system)) * datacenters
+        run_limits.check_node_count(total, options.world, " ".join(given) or "--nodes")
         limits.CLIENTS.check(clients, f"--concurrency={clients}")
         if _list_nemeses(options) != {"none"}:
-            times = {name: get_option_value(options, name) for name in ("time-limit", "interval")}
+            times = {"time-limit": options.time_limit, "interval": options.interval}
             place = " ".join(f"--{name}={seconds:g}" for name, seconds in times.items() if seconds)
-            seconds = times["time-limit"] or _USUAL_TIME_LIMIT_SECONDS
-            run_limits.check_fault_count(seconds, times["interval"], place or "--time-limit")
+            seconds = options.time_limit or _USUAL_TIME_LIMIT_SECONDS
+            run_limits.check_fault_count(seconds, options.interval, place or "--time-limit")
     except (limits.LimitExceeded, limits.InvalidSetting) as error:
         raise WrongOption(str(error)) from error
 
 
-def _list_nemeses(options: Options) -> set[str]:
-    return {name.strip().partition(":")[0] for name in get_option_value(options, "nemesis").split(",")}
+def _list_nemeses(options: RunOptions) -> set[str]:
+    return {name.strip().partition(":")[0] for name in options.nemesis.split(",")}
 
 
-def _check_fault_options(options: Options) -> None:
+def _check_fault_options(options: RunOptions) -> None:
     """Raise WrongOption if an option about faults, such as `--moment`, conflicts with `--nemesis` or
     `--interval`."""
     nemeses = _list_nemeses(options)
-    if get_option_value(options, "moment") and nemeses == {"none"}:
+    if options.moment and nemeses == {"none"}:
         raise WrongOption("--moment: it sets the timing of faults, so it needs a --nemesis")
-    interval, duration = get_option_value(options, "interval"), get_option_value(options, "fault-duration")
+    interval, duration = options.interval, options.fault_duration
     if interval is not None and duration is not None and duration >= interval:
         raise WrongOption(f"--fault-duration={duration:g}: it must be shorter than --interval={interval:g}")
-    if get_option_value(options, "upgrade-to") and not nemeses & {"upgrade", "all"}:
+    if options.upgrade_to and not nemeses & {"upgrade", "all"}:
         raise WrongOption("--upgrade-to: it has no effect without --nemesis=upgrade")
 
 
-def _check_speed(options: Options) -> None:
+def _check_speed(options: RunOptions) -> None:
     """Raise WrongOption if `--speed` is given for nodes whose clocks the harness cannot speed up."""
-    if (speed := get_option_value(options, "speed")) in (None, 1):
+    if (speed := options.speed) == 1:
         return
-    if (world := get_option_value(options, "world")) in (SIMULATED_WORLD, IN_MEMORY):
+    if (world := options.world) in (SIMULATED_WORLD, IN_MEMORY):
         raise WrongOption(f"--speed={speed}: it speeds up real processes, and the {world} world has none")
     if resolve.is_using_running_cluster(options):
         raise WrongOption(f"--speed={speed}: processes that are already running cannot be sped up")
-    if get_option_value(options, "clocks") is not None:
+    if options.clocks is not None:
         raise WrongOption(f"--speed={speed}: it would multiply the jumps of --clocks=hosts; leave one out")
 
 
-def _check_settings(options: Options) -> None:
+def _check_settings(options: RunOptions) -> None:
     """Raise WrongOption if `--setting` or `--upgrade-to` names a setting or program that does not exist."""
-    from splitbrain.harness import registry
     from splitbrain.harness.systems import get_unknown_setting_error, is_setting
 
-    system = registry.create_system(get_option_value(options, "system"))
-    for setting in get_option_value(options, "setting"):
+    system = registry.create_system(options.system)
+    for setting in options.setting:
         if why := get_unknown_setting_error(system, setting) if is_setting(setting) else "must be NAME=VALUE":
             raise WrongOption(f"--setting={setting}: {why}")
-    for change in get_option_value(options, "upgrade-to"):
+    for change in options.upgrade_to:
         if (
             why := get_unknown_setting_error(system, change)
             if is_setting(change)
@@ -144,16 +142,15 @@ def _check_settings(options: Options) -> None:
             raise WrongOption(f"--upgrade-to={change}: {why}")
 
 
-def _check_ports(options: Options) -> None:
+def _check_ports(options: RunOptions) -> None:
     """Raise WrongOption if the adapter would ignore `--ports` or `--tls`."""
-    from splitbrain.harness import registry
     from splitbrain.harness.systems.declared import get_ports
     from splitbrain.harness.worlds.endpoints import parse_endpoints
 
-    name, ports = get_option_value(options, "system"), get_option_value(options, "ports")
-    if name not in registry.SYSTEMS or not (ports or get_option_value(options, "tls")):
+    name, ports = options.system, options.ports
+    if name not in registry.SYSTEMS or not (ports or options.tls):
         return
-    if get_option_value(options, "client") is not None:
+    if options.client is not None:
         return
     if not (usual := get_ports(registry.create_system(name))):
         raise WrongOption(
@@ -166,19 +163,19 @@ def _check_ports(options: Options) -> None:
         )
 
 
-def _check_client(options: Options) -> None:
+def _check_client(options: RunOptions) -> None:
     """Raise WrongOption if `--client` or `--assertions` cannot work in the world."""
-    world = get_option_value(options, "world")
-    for name in ("client", "assertions"):
-        if get_option_value(options, name) and world in (SIMULATED_WORLD, IN_MEMORY):
+    world = options.world
+    for name, value in (("client", options.client), ("assertions", options.assertions)):
+        if value and world in (SIMULATED_WORLD, IN_MEMORY):
             raise WrongOption(f"--{name}: it needs real processes, and the {world} world has none")
-    if get_option_value(options, "client") and get_option_value(options, "speed") not in (None, 1):
+    if options.client and options.speed != 1:
         raise WrongOption("--speed: the program of --client cannot be sped up; leave one out")
-    if get_option_value(options, "assertions") and get_option_value(options, "containers"):
+    if options.assertions and options.containers:
         raise WrongOption("--assertions: a container that already runs cannot get a variable; use --compose")
 
 
-def _check_system_file(options: Options) -> None:
+def _check_system_file(options: RunOptions) -> None:
     """Raise WrongOption if a system file does not fit the workloads, the world or its Compose file."""
     from splitbrain.harness.assembly import list_workload_names
     from splitbrain.harness.store.spec import BaseSpec
@@ -189,7 +186,7 @@ def _check_system_file(options: Options) -> None:
     file, known = description.file, list_workload_names()
     for name in description.promises.keys() - set(known):
         raise WrongOption(f"{file}: promises: no workload {name!r}; there are {', '.join(known)}")
-    if (world := get_option_value(options, "world")) in (SIMULATED_WORLD, IN_MEMORY):
+    if (world := options.world) in (SIMULATED_WORLD, IN_MEMORY):
         raise WrongOption(
             f"{file} needs real processes, and the {world} world has none; see `splitbrain doctor`"
         )
@@ -200,10 +197,10 @@ def _check_system_file(options: Options) -> None:
         spec.build_system_options(fields["nodes"], adopted=adopted)
     ):
         raise WrongOption(why)
-    if (compose := get_option_value(options, "compose")) is not None:
+    if (compose := options.compose) is not None:
         from splitbrain.harness.worlds.docker.compose_file import read_project
 
-        services = get_option_value(options, "services")
+        services = options.services
         project = read_project(compose, {}, services)
         if description.via not in (None, *project.services):
             raise WrongOption(f"{file}: http.via: {compose} has only {', '.join(project.services)}")
@@ -215,19 +212,18 @@ def _check_system_file(options: Options) -> None:
                 )
 
 
-def _check_bug_option(options: Options) -> None:
+def _check_bug_option(options: RunOptions) -> None:
     """Raise WrongOption if `--bug` names a bug that cannot be injected into the selected system."""
-    from splitbrain.harness import registry
     from splitbrain.harness.systems import get_unknown_bug_error
 
-    if bug := get_option_value(options, "bug"):
-        if get_option_value(options, "agent") is not None:
+    if bug := options.bug:
+        if options.agent is not None:
             raise WrongOption("--bug: known bugs are in the system's own agent, which --agent replaces")
-        if why := get_unknown_bug_error(registry.create_system(get_option_value(options, "system")), bug):
+        if why := get_unknown_bug_error(registry.create_system(options.system), bug):
             raise WrongOption(f"--bug={bug}: {why}")
 
 
-def _explain_unrunnable_command(options: Options, command: str) -> str | None:
+def _explain_unrunnable_command(options: RunOptions, command: str) -> str | None:
     """Return why `command` cannot run, or None. Programs on other machines are not checked."""
     try:
         program = next(iter(shlex.split(command)), "")
@@ -239,47 +235,38 @@ def _explain_unrunnable_command(options: Options, command: str) -> str | None:
     return f"there is no program {program!r}{advice}"
 
 
-def _check_datacenters(options: Options) -> None:
+def _check_datacenters(options: RunOptions) -> None:
     """Raise WrongOption if the system or the world cannot support `--datacenters` or `--wan-latency`."""
-    from splitbrain.harness import registry
-
-    number, latency = get_option_value(options, "datacenters"), get_option_value(options, "wan-latency")
-    most = registry.create_system(get_option_value(options, "system")).datacenters_max
+    number, latency = options.datacenters, options.wan_latency
+    most = registry.create_system(options.system).datacenters_max
     if number == 1 and latency is not None:
         raise WrongOption("--wan-latency: there is one datacenter; add more, as in --datacenters=3")
     if number > most:
-        raise WrongOption(
-            f"--datacenters={number}: {get_option_value(options, 'system')} can have {most} at most"
-        )
+        raise WrongOption(f"--datacenters={number}: {options.system} can have {most} at most")
     if latency is not None and "delay" not in (chosen := resolve.build_world(options)).capabilities:
         raise WrongOption(f"--wan-latency: the {chosen.name} world cannot delay traffic between nodes")
 
 
-def _check_world_options(options: Options) -> None:
+def _check_world_options(options: RunOptions) -> None:
     """Raise WrongOption if the options do not suit the selected world.
 
     They do not suit it if an option belongs to another world, if `--nodes` exceeds the listed hosts or
     containers, or if the system cannot run in the world.
     """
-    from splitbrain.harness import registry
     from splitbrain.harness.worlds import ConfigurableWorld
 
-    registry.create_system(get_option_value(options, "system"))
+    registry.create_system(options.system)
     chosen = resolve.build_world(options)
     taken = chosen.options if isinstance(chosen, ConfigurableWorld) else {}
     for option in TABLE:
-        if option.world and get_option_value(options, option.name) is not None and option.name not in taken:
+        if option.world and getattr(options, option.attribute) is not None and option.name not in taken:
             raise WrongOption(f"--{option.name}: the {chosen.name} world does not use this option")
-    if resolve.is_using_running_cluster(options) and get_option_value(options, "agent") is not None:
+    if resolve.is_using_running_cluster(options) and options.agent is not None:
         raise WrongOption("--agent: the nodes run a system already, and nothing else is started there")
-    there, wanted = resolve.list_user_specified_hosts(options), get_option_value(options, "nodes")
-    if (
-        there is not None
-        and wanted is not None
-        and wanted * get_option_value(options, "datacenters") > len(there)
-    ):
+    there, wanted = resolve.list_user_specified_hosts(options), options.nodes
+    if there is not None and wanted is not None and wanted * options.datacenters > len(there):
         raise WrongOption(f"--nodes={wanted}: there are only {len(there)}: {', '.join(there)}")
-    name, system = get_option_value(options, "world"), get_option_value(options, "system")
+    name, system = options.world, options.system
     if name != system and IN_MEMORY in (name, system) and ":" not in name + system:
         raise WrongOption(
             f"--system={system} cannot run in --world={name}: the memory world and the memory system work "
