@@ -8,10 +8,11 @@ from __future__ import annotations
 import asyncio
 import inspect
 from abc import abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
-from typing import TYPE_CHECKING, Any, ClassVar, Protocol, runtime_checkable
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, cast, runtime_checkable
 
 from splitbrain._compat.renamed import KeepsOldNames, accept_old_client_names, accept_old_names
 from splitbrain.harness.faults.kinds import NETWORK
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
 
 SINGLE_KEYS = frozenset({"linearizable", "consistent-prefix"})
 """The consistency models of registers and sets: one for fresh reads, and one for stale reads."""
+
+Anomaly = Literal["lost write", "stale read", "early expiry"]
 
 
 class Client(Protocol):
@@ -112,7 +115,43 @@ class OnlineChecker(Protocol, metaclass=KeepsOldNames):
     def check_event(self, op: Op) -> Violation | None: ...
 
 
-class Workload(Protocol, metaclass=KeepsOldNames):
+class WorkloadTraits(Protocol):
+    """The optional attributes of a `Workload`. The harness reads them with `get_traits`."""
+
+    detects: Collection[Anomaly] = ()
+    """The anomalies of which it shows a single occurrence. A hunt pairs it with faults that aim at them."""
+    writes_steadily: bool = True
+    """False if its clients mostly watch or pause, and so build up no backlog at any rate."""
+    needs_true_clocks: bool = False
+    """Whether it checks expiry times, which it cannot do while the clocks are apart."""
+    needs_all_nodes: bool = False
+    """Whether `get_seconds_to_run_after_heal` applies only once every node is back."""
+    has_rare_functions: bool = False
+    """Whether a function may never succeed in a run, because it is seldom drawn."""
+    is_passive: bool = False
+    """Whether it only observes the system."""
+    is_idle: bool = False
+    """Whether it has no operations."""
+    features: frozenset[str] = frozenset()
+    """The features that the agents of Consul's API need for it, such as "acl" and "dns"."""
+    hunt_weight: float = 1.0
+    """Its relative share of a hunt, such as the number of promises that it tests at once."""
+    sweep_weight: float = 1.0
+    """Its relative share of a sweep's time."""
+    sweep_rates: Sequence[float] = ()
+    """The rates that a sweep draws from, in place of the system's."""
+
+
+def get_traits(workload: object) -> WorkloadTraits:
+    """Return a workload's traits. It need not inherit the defaults, and may have methods of these names."""
+    traits = {}
+    for name in WorkloadTraits.__annotations__:
+        own = getattr(workload, name, None)
+        traits[name] = getattr(WorkloadTraits, name) if own is None or callable(own) else own
+    return cast(WorkloadTraits, SimpleNamespace(**traits))
+
+
+class Workload(WorkloadTraits, Protocol, metaclass=KeepsOldNames):
     """The operations, clients and checkers that test one promise of a system.
 
     A subclass sets `name`, and implements `generator`, `make_probe_operation`, `open` and `checkers`. The
@@ -134,8 +173,7 @@ class Workload(Protocol, metaclass=KeepsOldNames):
             def checkers(self, test):
                 return [NonNegative()]
 
-    Run it with `--workload=my_module:Reads`. A workload for Consul's API may name the features that its
-    agents need, as in `features = frozenset({"acl", "dns"})`.
+    Run it with `--workload=my_module:Reads`. `WorkloadTraits` has further attributes, such as `detects`.
     """
 
     name: str
@@ -452,7 +490,7 @@ class Test:
     @property
     def has_load(self) -> bool:
         """Whether clients perform a workload. A scripted test may have only its own requests."""
-        return not getattr(self.workload, "is_idle", False)
+        return not get_traits(self.workload).is_idle
 
     @property
     def requires_evidence(self) -> bool:

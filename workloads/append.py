@@ -8,7 +8,7 @@ Source: Jepsen's list-append workload (jepsen.tests.cycle.append) and Kingsbury 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from splitbrain.checkers.elle import consistency
 from splitbrain.checkers.elle.transactions import Workload as Model
@@ -17,7 +17,7 @@ from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.test import Anomaly, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import open_atomic_client
 from splitbrain.workloads._checkers import build_common_checkers
@@ -37,6 +37,7 @@ class Append(Workload):
     strict serializability."""
 
     name = "append"
+    detects: Collection[Anomaly] = ("lost write",)
     models = frozenset({*consistency.MODELS, *consistency.SYNONYMS})
     model: Model = "list-append"
     """The data model by which `elle-py` interprets the transactions."""

@@ -22,6 +22,7 @@ class CrossDatacenterWorkload(Register):
     linearizable."""
 
     name = "cross-dc"
+    detects = ()
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
         writes = [f"write in dc{number}" for number in range(1, test.options.datacenters + 1)]

@@ -25,6 +25,7 @@ class UniqueIdsWorkload(Workload):
     """A workload that requests IDs from the system, and checks that they are unique."""
 
     name = "ids"
+    detects = ("lost write",)
 
     def generator(self, test: Test) -> Source:
         return gen.repeat(self.make_probe_operation())

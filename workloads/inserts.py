@@ -29,6 +29,7 @@ class Inserts(Append):
     """A list-append workload that tests the isolation of transactions which create new keys."""
 
     name = "inserts"
+    detects = ()
     rate = 200.0
 
     def generator(self, test: Test) -> Source:

@@ -39,6 +39,7 @@ class Kafka(Workload):
     that consumers miss no message."""
 
     name = "kafka"
+    detects = ("lost write",)
 
     def generator(self, test: Test) -> Source:
         return _generate_operations(test.make_random_generator("kafka"))

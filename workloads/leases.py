@@ -50,6 +50,8 @@ class Leases(Workload):
     and are deleted together when it ends."""
 
     name = "leases"
+    detects = ("early expiry",)
+    needs_true_clocks = True
 
     def generator(self, test: Test) -> Source:
         return LeaseGenerator(len(test.nodes), grant_at=gen.nanoseconds(test.time_limit))

@@ -39,6 +39,7 @@ class Queue(Workload):
     """A workload that enqueues and dequeues elements, and checks that no acknowledged element is lost."""
 
     name = "queue"
+    detects = ("lost write",)
     models = frozenset(
         {
             "linearizable",

@@ -12,7 +12,7 @@ search, and is retired sooner.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
 import msgspec
@@ -35,7 +35,7 @@ from splitbrain.harness.generator import (
 )
 from splitbrain.harness.history import UNSUPPORTED, History, Op
 from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
-from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
+from splitbrain.harness.test import SINGLE_KEYS, Anomaly, Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._requirements import require_visible_writes
@@ -66,6 +66,7 @@ class Register(Workload):
     linearizable."""
 
     name = "register"
+    detects: Collection[Anomaly] = ("stale read",)
     models = SINGLE_KEYS
 
     def generator(self, test: Test) -> Source:

@@ -83,6 +83,9 @@ class Revisions(Workload):
     """
 
     name = "revisions"
+    detects = ("lost write",)
+    writes_steadily = False
+    hunt_weight = 3  # reads and writes, the history of revisions, and watches
     rate = 300.0
     models = SINGLE_KEYS | {f"{model},dense" for model in SINGLE_KEYS}
 

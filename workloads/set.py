@@ -34,6 +34,7 @@ class Set(Workload):
     """A workload that adds elements to a set, and checks that no acknowledged element is lost."""
 
     name = "set"
+    detects = ("lost write",)
     models = SINGLE_KEYS
 
     def generator(self, test: Test) -> Source:

@@ -51,6 +51,7 @@ class Stream(Workload):
     acknowledged message, once and in order."""
 
     name = "stream"
+    detects = ("lost write",)
     rate = 150.0
     models = frozenset({"exactly-once", "at-least-once", "at-least-once,consumed"})
     """The default is "exactly-once". With "consumed" a read removes messages, so only one client reads."""

@@ -30,6 +30,7 @@ class WriteReadRegisterWorkload(Append):
     strict serializability."""
 
     name = "wr"
+    detects = ()
     model = "rw-register"
     write = "w"
 

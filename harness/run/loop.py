@@ -61,7 +61,7 @@ from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import get_packages
-from splitbrain.harness.test import OnlineChecker, Test
+from splitbrain.harness.test import OnlineChecker, Test, get_traits
 from splitbrain.harness.worlds import (
     Cluster,
     Exit,
@@ -190,7 +190,7 @@ class _TestRunner:
                 await self._run_on_cluster(recorder)
         finally:
             recorder.close()
-        if self.test.has_load and not getattr(self.test.workload, "has_rare_functions", False):
+        if self.test.has_load and not get_traits(self.test.workload).has_rare_functions:
             self.problems.report_operations_that_never_succeeded(
                 recorder.counts, self.errors, self._error_codes
             )

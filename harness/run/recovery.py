@@ -26,7 +26,7 @@ from splitbrain.harness.run.evidence import EvidenceCollection
 from splitbrain.harness.run.lateness import Overtime
 from splitbrain.harness.run.settling import SettlingPoller
 from splitbrain.harness.systems import MayRejectReadinessProbes
-from splitbrain.harness.test import Test
+from splitbrain.harness.test import Test, get_traits
 from splitbrain.harness.worlds import Cluster
 
 QUIET = 0.5
@@ -183,12 +183,10 @@ class RecoveryPhase:
         """Return when the phase may end at the earliest, and how long clients observe the settled system."""
         workload, script = self.test.workload, self.test.script
         earliest_ns = 0 if script is None else script.rejoined_ns if self.left_out else script.recovered_ns
-        if self.problems.has_kind("interrupted") or (
-            self.left_out and getattr(workload, "needs_all_nodes", False)
-        ):
+        if self.problems.has_kind("interrupted") or (self.left_out and get_traits(workload).needs_all_nodes):
             return earliest_ns, 0
         observation_ns = gen.nanoseconds(workload.get_seconds_to_run_after_heal(self.test))
-        if getattr(workload, "is_passive", False) and fault_free_since_ns is not None:
+        if get_traits(workload).is_passive and fault_free_since_ns is not None:
             # The workload has been observing the recovery since the last fault ended.
             return max(earliest_ns, fault_free_since_ns + observation_ns), 0
         return earliest_ns, observation_ns

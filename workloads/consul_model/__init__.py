@@ -27,6 +27,7 @@ class ConsulModel(ModelWorkload):
     """A workload of valid and invalid calls on keys, sessions, the catalog, queries, ACLs and DNS."""
 
     name = "model"
+    needs_true_clocks = True
     model = ConsulApi
     claim = None
     models = frozenset({"consul", "proconsul"})
