@@ -37,9 +37,11 @@ from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
     DROPPED,
     LEADER_TARGETS,
+    PLANNED_FAULT,
     SPARED_SERVICES,
     ClusterFaultState,
     Fault,
+    collect_fault_names,
     describe_target,
     find_unsurvivable_fault_times,
     has_fault_taken_effect,
@@ -100,7 +102,7 @@ class FaultEffectiveness:
             details["faults without effect"] = len(done) - len(effective)
         if self.safety_only and (times := find_unsurvivable_fault_times(history)):
             details[SAFETY_ONLY_FROM] = times
-        kinds = {fault.kind for fault in effective}
+        kinds = collect_fault_names(effective)
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
         if (moment := _find_unfired_fault_trigger(history, done)) is not None and not cut_short:
@@ -386,12 +388,17 @@ def _find_unfired_fault_trigger(history: History, done: Sequence[Fault]) -> str 
     """Return the name of the cluster event that the faults waited for, if that event never occurred.
 
     `nemesis.moments` defines these trigger events, and `done` lists the injected faults. Return None if no
-    fault waited for a trigger, or if the trigger fired for any fault.
+    fault waited for a trigger, or if each trigger fired at least once.
     """
     values = [fault.value for fault in done if isinstance(fault.value, dict) and "moment" in fault.value]
-    if not all(value.get("missed") for value in values):
-        return None
     watches = [end.value for begun, end in history.nemesis if begun.f == AWAIT_MOMENT and end is not None]
+    on_time = {value.get(PLANNED_FAULT) for value in values if not value.get("missed")}
+    for watch in watches:
+        for label, awaited in watch.get("waiting", {}).items() if isinstance(watch, dict) else ():
+            if label not in on_time:
+                return f"{awaited}, for {label}"
+    if on_time:
+        return None
     moments = [value["moment"] for value in values]
     moments += [value["awaited"] for value in watches if isinstance(value, dict)]
     return next(iter(moments), None)

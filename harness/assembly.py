@@ -18,7 +18,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.faults.kinds import MAINTENANCE, PAUSE, get_fault_kind
+from splitbrain.harness.faults.plan import FaultPlan, InvalidFault, NemesisError
+from splitbrain.harness.faults.plan_files import is_plan_file, load_plan, locate_mistake
+from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.store import (
     ADAPTER,
     FORMAT,
@@ -29,10 +32,8 @@ from splitbrain.harness.store import (
 )
 from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.systems.consul_api.features import FEATURE_OF_OPERATION, FEATURES, add_features
+from splitbrain.harness.systems.declared import list_maintenance_operations
 from splitbrain.harness.systems.described import is_system_file
-
-_HOST_DEPENDENT = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
-"""The nemeses whose available faults depend on the host, and not only on the world."""
 
 _FIRST_FORMAT_WITH_EVIDENCE = 3
 
@@ -47,19 +48,41 @@ def new_test_record(spec: Spec) -> TestRecord:
     """Build the `TestRecord` for a run that has not started yet.
 
     The record's fields `started`, `command`, `promise` and `marks` are left empty. Raises
-    `registry.UnknownName` if the spec's workload is unknown.
+    `registry.UnknownName` if the spec's workload is unknown, and NemesisError for a mistake in a plan's file.
     """
+    from splitbrain.harness.test import get_traits
+
     workload = find_workload(spec.workload)
-    name = re.sub(r"[^\w.-]+", "-", f"{workload.name}-{spec.nemesis}")
-    features = getattr(workload, "features", None)
+    if is_plan_file(spec.nemesis):
+        text = format_plan(load_plan(spec.nemesis))
+        spec = msgspec.structs.replace(spec, nemesis=text, plan_file=spec.nemesis)
+    plan = _load_plan_if_valid(spec.nemesis)
+    faults = (
+        Path(spec.plan_file).stem
+        if spec.plan_file
+        else spec.nemesis
+        if plan.is_pooled
+        else "-".join(plan.kinds)
+    )
+    name = re.sub(r"[^\w.-]+", "-", f"{workload.name}-{faults}")
+    features = get_traits(workload).features
     if isinstance(features, frozenset) and not features.isdisjoint(FEATURES):
         spec = msgspec.structs.replace(spec, extra=add_features(spec.extra, features))
-    needed = [feature for operation, feature in FEATURE_OF_OPERATION.items() if operation in spec.nemesis]
+    operations = plan.list_words(MAINTENANCE.name)
+    needed = [feature for operation, feature in FEATURE_OF_OPERATION.items() if operation in operations]
     if needed and spec.system in ("proconsul", "consul"):
         spec = msgspec.structs.replace(spec, extra=add_features(spec.extra, needed))
     if spec.world == "sim":  # a scenario may come from a faster run, but virtual time has no speed
         spec = msgspec.structs.replace(spec, speed=1)
     return TestRecord(**msgspec.structs.asdict(spec), name=name, started="", command=[], promise="", marks=[])
+
+
+def _load_plan_if_valid(nemesis: str) -> FaultPlan:
+    """Return the plan, or an empty one if it has a mistake, which `build_test` reports."""
+    try:
+        return load_plan(nemesis)
+    except NemesisError:
+        return FaultPlan()
 
 
 def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
@@ -88,18 +111,17 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     timing = replace(
         timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0, nodes=options.nodes
     )
-    if record.world == "sim":  # Simulated time is cheap, so each seed draws its own fault timing.
+    plan = record.plan
+    if record.world == "sim" and plan.is_pooled:  # Simulated time is cheap, so each seed draws a timing.
         timing = schedule.vary_timing(timing, Random(f"{record.seed}/timing"))
-    has_room_for_long_fault = not (record.interval or record.fault_duration) and (
-        record.time_limit >= compute_min_time_limit(timing.long_fault_seconds)
+    has_room_for_long_fault = (
+        plan.is_pooled
+        and not (record.interval or record.fault_duration)
+        and (record.time_limit >= compute_min_time_limit(timing.long_fault_seconds))
     )
-    test = Test(
-        name=record.name,
-        system=system,
-        options=options,
-        workload=chosen,
-        nemesis=nemesis.build_package(
-            record.nemesis,
+    try:
+        package = nemesis.build_package(
+            plan,
             capabilities=capabilities.union(
                 record.besides,
                 _get_adapter_capabilities(system, options)
@@ -111,9 +133,18 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
             timing=timing,
             seed=record.seed,
             from_record=from_record,
-            moment=record.moment,
             forbidden=record.forbidden,
-        ),
+        )
+    except InvalidFault as error:
+        if record.plan_file is None or from_record:
+            raise
+        raise locate_mistake(record.plan_file, error) from None
+    test = Test(
+        name=record.name,
+        system=system,
+        options=options,
+        workload=chosen,
+        nemesis=package,
         concurrency=record.concurrency,
         rate=record.rate,
         time_limit=record.time_limit,
@@ -141,13 +172,18 @@ def find_default_time_limit(spec: Spec) -> float:
     """Return the time limit that the run has without `--time-limit`. Raises `registry.UnknownName`."""
     from splitbrain.harness import registry
     from splitbrain.harness.worlds import SetupError
+    from splitbrain.nemesis.planned import USUAL_SECONDS, compute_min_plan_seconds
 
     workload = find_workload(spec.workload)
-    if spec.nemesis == "none":
+    plan = _load_plan_if_valid(spec.nemesis)
+    if plan.is_empty:
         return workload.time_limit
     try:
         options = spec.build_system_options(spec.nodes)
-        return compute_default_time_limit(workload, registry.create_system(spec.system), options)
+        system = registry.create_system(spec.system)
+        timed = msgspec.structs.replace(plan, interval=spec.interval, duration=spec.fault_duration)
+        planned = compute_min_plan_seconds(timed, system.get_fault_duration_seconds(options))
+        return max(compute_default_time_limit(workload, system, options), planned and planned + USUAL_SECONDS)
     except (registry.UnknownName, SetupError):  # building the test reports it
         return workload.time_limit
 
@@ -215,10 +251,13 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     do not depend on its hosts, or if `nemesis` needs no optional capability.
     """
     from splitbrain.harness.worlds import WorldWithHostSpecificCapabilities
-    from splitbrain.nemesis.pause import HELD
+    from splitbrain.nemesis.pause import HELD_TARGETS
 
-    named = {name.strip().partition(":")[0] for name in nemesis.split(",")}
-    depends_on_host = not _HOST_DEPENDENT.isdisjoint(named) or f":{HELD}" in nemesis
+    plan = _load_plan_if_valid(nemesis)
+    holds_messages = {"held", *HELD_TARGETS}.intersection(plan.list_words(PAUSE.name))
+    depends_on_host = (
+        plan.mixture or holds_messages or any(get_fault_kind(kind).depends_on_host for kind in plan.kinds)
+    )
     if not isinstance(world, WorldWithHostSpecificCapabilities) or not depends_on_host:
         return {}
     return {
@@ -234,9 +273,7 @@ def _get_adapter_capabilities(system: System, options: Options) -> frozenset[str
 
     kinds = {"membership": Reconfigurable, "identity": Renamable, "operations": Operated}
     able = {ability for ability, kind in kinds.items() if isinstance(system, kind)}
-    is_available = getattr(system, "is_operation_available", lambda options, operation: True)
-    operations = system.operations if isinstance(system, Operated) else ()
-    own = {OPERATION + one for one in operations if is_available(options, one)}
+    own = {OPERATION + one for one in list_maintenance_operations(system, options)}
     return frozenset(able | own | ({"upgrade"} if options.upgrade_to else set()))
 
 

@@ -23,10 +23,11 @@ from typing import Any
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import NO_SKEW, InjectionError, Skew
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.schedule import CONSTANT, FaultTiming, UnknownTarget, schedule_faults
 
 RATES = (0.85, 1.15)
@@ -158,13 +159,12 @@ def build_clock_package(
         schedule = [Operation("start-clock", CONSTANT, time=0)]
     else:
         raise UnknownTarget(f"{CONSTANT} sets all clocks apart all the time: name no other target")
-    return Package(
+    return build_package_of_kind(
         name="clock",
         capabilities=frozenset({"clock offset"} if needs_offset else ()),
         nemesis=ClockNemesis(),
         generator=gen.any_of(schedule, readings) if "clock reading" in capabilities else schedule,
-        final_generator=Operation("stop-clock"),
-        marks=(FaultChartStyle("clock", frozenset({"start-clock"}), frozenset({"stop-clock"}), "#386cb0"),),
+        colour="#386cb0",
     )
 
 

@@ -8,12 +8,13 @@ from typing import Any
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults import values
 from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.plan import Place
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import ABILITIES
 from splitbrain.harness.test import Environment, Nemesis, Package
 from splitbrain.harness.worlds import CAPABILITIES, InjectionError
 from splitbrain.nemesis.factory import Factory
-from splitbrain.nemesis.moments import delay_faults_until_trigger_event
+from splitbrain.nemesis.moments import delay_faults_until_trigger_event, repeat_at_moment
 from splitbrain.nemesis.redraw import build_package_with_fallback_schedules
 from splitbrain.nemesis.schedule import FaultTiming
 
@@ -53,7 +54,7 @@ def describe_missing_capabilities(missing: frozenset[str], forbidden: Mapping[st
 
 
 def compose(
-    packages: Sequence[Package], *, name: str, skipped: Mapping[str, str], moment: str = ""
+    packages: Sequence[Package], *, name: str, skipped: Mapping[str, str], moment: Place | str | None = ""
 ) -> Package:
     """Combine several packages (nemeses with their schedules) into one package called `name`.
 
@@ -93,6 +94,8 @@ class ComposedNemesis:
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if wrong := values.validate_fault_value(operation.f, operation.value, environment.cluster.nodes):
             raise InjectionError(wrong)
+        if isinstance(operation.value, Mapping) and "moment" in operation.value:
+            return await repeat_at_moment(self._by_f[operation.f], environment, operation)
         return await self._by_f[operation.f].invoke(environment, operation)
 
 

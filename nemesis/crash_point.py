@@ -19,9 +19,10 @@ from typing import Any
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import try_fetch_leader
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.kill import restart_nodes
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
@@ -228,17 +229,13 @@ def build_crash_point_package(
             [target, step, "any"] for step in STEPS for target in ("majority", "all", "one", VOTERS, WRITERS)
         ]
         specifications += [[target, "written", "any"] for target in (VOTERS, VOTERS, WRITERS, WRITERS)]
-    return Package(
+    return build_package_of_kind(
         name="crash-point",
         capabilities=frozenset({trap, "kill"}),
         nemesis=CrashPointNemesis(),
         generator=schedule_faults("crash-point", specifications, timing, random),
-        final_generator=Operation("stop-crash-point"),
-        marks=(
-            FaultChartStyle(
-                "crash point", frozenset({"start-crash-point"}), frozenset({"stop-crash-point"}), "#b2182b"
-            ),
-        ),
+        colour="#b2182b",
+        label="crash point",
     )
 
 

@@ -28,10 +28,10 @@ from typing import Any
 from splitbrain.harness import registry
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Cluster
 from splitbrain.nemesis import targets as nodes_of
-from splitbrain.nemesis.factory import Factory, NemesisError
+from splitbrain.nemesis.factory import Factory, NemesisError, build_package_of_kind
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 
@@ -110,15 +110,12 @@ def load_user_nemesis_factory(name: str, from_record: bool) -> Factory:
     def build_package(
         nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
     ) -> Package:
-        return Package(
+        return build_package_of_kind(
             name=kind,
             capabilities=own.needs,
             nemesis=_UserNemesisAdapter(own, kind),
             generator=schedule_faults(kind, list(own.targets), timing, random),
-            final_generator=Operation(f"stop-{kind}"),
-            marks=(
-                FaultChartStyle(kind, frozenset({f"start-{kind}"}), frozenset({f"stop-{kind}"}), "#525252"),
-            ),
+            colour="#525252",
         )
 
     return build_package

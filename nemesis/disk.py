@@ -8,8 +8,9 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.grudges import compute_majority_size
 from splitbrain.nemesis.kill import restart_nodes
 from splitbrain.nemesis.schedule import CONSTANT, LEADER, FaultTiming, UnknownTarget, schedule_faults
@@ -134,13 +135,12 @@ def build_slow_disk_package(
         schedule = [Operation("start-disk", ["all", condition], time=0)]
     else:
         raise UnknownTarget(f"{CONSTANT} slows all disks all the time: name no other target")
-    return Package(
+    return build_package_of_kind(
         name="disk",
         capabilities=frozenset({f"{condition} disk"}),
         nemesis=DiskNemesis(),
         generator=schedule,
-        final_generator=Operation("stop-disk"),
-        marks=(FaultChartStyle("disk", frozenset({"start-disk"}), frozenset({"stop-disk"}), "#666666"),),
+        colour="#666666",
     )
 
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from splitbrain.harness.test import Package
+from splitbrain.harness.faults.plan import NemesisError as NemesisError
+from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.test import FaultChartStyle, Nemesis, Package
 from splitbrain.nemesis.schedule import FaultTiming
 
 Factory = Callable[[int, FaultTiming, Random, frozenset[str]], Package]
@@ -15,6 +17,15 @@ If the world can do none of its faults, the package's `capabilities` say what is
 """
 
 
-class NemesisError(Exception):
-    """The error for a nemesis that is unknown, or that the world does not support. The message lists the
-    alternatives."""
+def build_package_of_kind(
+    *,
+    name: str,
+    capabilities: frozenset[str],
+    nemesis: Nemesis,
+    generator: Source,
+    colour: str,
+    label: str = "",
+) -> Package:
+    """Return the package of a nemesis whose operations are `start-<name>` and `stop-<name>`."""
+    mark = FaultChartStyle(label or name, frozenset({f"start-{name}"}), frozenset({f"stop-{name}"}), colour)
+    return Package(name, capabilities, nemesis, generator, Operation(f"stop-{name}"), (mark,))

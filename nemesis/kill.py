@@ -8,9 +8,10 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.schedule import (
     SEVERAL_DATACENTERS,
     FaultTiming,
@@ -55,13 +56,12 @@ def build_kill_package(
     nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule for kills."""
-    return Package(
+    return build_package_of_kind(
         name="kill",
         capabilities=frozenset({"kill"}),
         nemesis=KillNemesis(),
         generator=schedule_kills("kill", nodes, timing, random, capabilities),
-        final_generator=Operation("stop-kill"),
-        marks=(FaultChartStyle("kill", frozenset({"start-kill"}), frozenset({"stop-kill"}), "#7f4fbf"),),
+        colour="#7f4fbf",
     )
 
 

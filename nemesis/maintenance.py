@@ -13,8 +13,9 @@ from typing import Any
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 OPERATION = "operation: "
@@ -114,17 +115,12 @@ def build_maintenance_package(
         capabilities -= SHRINKING
     works = sorted(one.removeprefix(OPERATION) for one in capabilities if one.startswith(OPERATION))
     specifications = [[target, work] for work in works or ("none",) for target in ("leader", "one", "all")]
-    return Package(
+    return build_package_of_kind(
         name="maintenance",
         capabilities=frozenset({"operations"}),
         nemesis=MaintenanceNemesis(background=not timing.alone),
         generator=schedule_faults("maintenance", specifications, timing, random),
-        final_generator=Operation("stop-maintenance"),
-        marks=(
-            FaultChartStyle(
-                "maintenance", frozenset({"start-maintenance"}), frozenset({"stop-maintenance"}), "#8073ac"
-            ),
-        ),
+        colour="#8073ac",
     )
 
 

@@ -30,9 +30,10 @@ from typing import Any
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 CHANGES = ("replace", "restart", "hand-over", "rename", "move", "clone")
@@ -259,17 +260,12 @@ def build_membership_package(
         # cluster gets the absence, because removing its dead servers would shrink its quorum.
         first = Operation("start-membership", several[0 if nodes % 2 else -1], time=0)
         schedule = [first, Operation("stop-membership", time=0), *schedule]
-    return Package(
+    return build_package_of_kind(
         name="membership",
         capabilities=frozenset({"membership"}),
         nemesis=MembershipNemesis(),
         generator=schedule,
-        final_generator=Operation("stop-membership"),
-        marks=(
-            FaultChartStyle(
-                "membership", frozenset({"start-membership"}), frozenset({"stop-membership"}), "#17becf"
-            ),
-        ),
+        colour="#17becf",
     )
 
 

@@ -13,7 +13,7 @@ and the history records that. The wait postpones the schedule and lengthens the 
 length. Clients keep working meanwhile.
 
 An operator's action may be what logs the line. So in a run with both, the actions keep their times, and each
-fault waits for its moment until the time limit (`MergedActionAndFaultSchedule`). The faults share one
+fault waits for its moment until the time limit (`nemesis.tracks`). The faults share one
 schedule, so a fault that waits also prolongs any other fault that is active.
 """
 
@@ -21,8 +21,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -32,9 +31,10 @@ import msgspec
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import KILL, get_fault_kind
+from splitbrain.harness.faults.plan import Place
+from splitbrain.harness.faults.plan_text import parse_place
 from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_fault_start
-from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
-from splitbrain.harness.history import Op
+from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Nemesis, Package
@@ -42,18 +42,17 @@ from splitbrain.harness.worlds import Cluster, InjectionError, SetupError, node_
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import NemesisError
-from splitbrain.nemesis.schedule import PostponedSchedule, compute_delayed_step
+from splitbrain.nemesis.schedule import PostponedSchedule
+from splitbrain.nemesis.tracks import Track, TriggeredSchedule
 
 ELECTION, ACTION, LOG = "election", "action", "log:"
 
 MOMENT_TIMEOUT_SECONDS = 5.0
 """How long a fault waits for its moment. An election is over by then."""
 _POLL_SECONDS = 0.01
-_LOG_POLL_SECONDS = 0.001
+LOG_POLL_SECONDS = 0.001
 """How often the logs are polled. The work that a line announces may be over within milliseconds."""
-_WATCH_SECONDS = 1.0
-"""The maximum duration of an `await-moment` operation. The run cannot end while one lasts."""
-_ACTION_SECONDS = 0.1
+ACTION_SECONDS = 0.1
 """How long after its start an action still counts as a moment."""
 
 
@@ -62,19 +61,13 @@ def parse_moment_option(text: str) -> tuple[str, float]:
 
     For example, "log+0.05:TEXT" gives ("log:TEXT", 0.05). Raises NemesisError.
     """
-    head, colon, line = text.partition(":")
-    name, plus, delay = head.partition("+")
-    moment = name + colon + line
-    is_known = moment in (ELECTION, ACTION) or (moment.startswith(LOG) and moment != LOG)
-    if not is_known or (plus and not re.fullmatch(r"\d{1,3}(\.\d+)?", delay)):
-        raise NemesisError(
-            f"no moment {text!r}; there are {ELECTION}, {ACTION}, and {LOG}TEXT for a line in a log "
-            "(with a delay: log+0.05:TEXT)"
-        )
-    return moment, float(delay or 0)
+    place = parse_place(text)
+    return place.label, place.jitter
 
 
-def delay_faults_until_trigger_event(moment: str, composed: Package, parts: Sequence[Package]) -> Package:
+def delay_faults_until_trigger_event(
+    moment: Place | str, composed: Package, parts: Sequence[Package]
+) -> Package:
     """Return a copy of the package `composed` in which each fault waits for an event, such as an election,
     before it starts.
 
@@ -83,7 +76,7 @@ def delay_faults_until_trigger_event(moment: str, composed: Package, parts: Sequ
     """
     actions = [part for part in parts if all(get_fault_kind(name).operator_action for name in part.kinds)]
     faults = [part for part in parts if part not in actions and part.generator is not None]
-    name, _ = parse_moment_option(moment)
+    name = (parse_place(moment) if isinstance(moment, str) else moment).event
     if name == ACTION and not (actions and faults):
         raise NemesisError(
             f"the moment {ACTION} needs an operator's action and a fault: maintenance,kill:one"
@@ -96,61 +89,14 @@ def delay_faults_until_trigger_event(moment: str, composed: Package, parts: Sequ
         nemesis=EventTriggeredNemesis(
             composed.nemesis, moment, frozenset(f for part in actions for f in part.nemesis.fs)
         ),
-        generator=MergedActionAndFaultSchedule(
-            actions=gen.any_of(*(part.generator for part in actions)),
-            faults=gen.any_of(*(part.generator for part in faults)),
+        generator=TriggeredSchedule(
+            (
+                Track(gen.any_of(*(part.generator for part in actions))),
+                Track(gen.any_of(*(part.generator for part in faults)), waits=True),
+            )
         ),
         spare={kind: spare for part in actions for kind, spare in part.spare.items()},
     )
-
-
-class MergedActionAndFaultSchedule(msgspec.Struct, frozen=True):
-    """A generator that merges a schedule of operator actions, such as maintenance, with a schedule of faults.
-
-    The actions keep their planned times, but each fault waits for the event that `--moment` names. The
-    nemesis performs one operation at a time, so a long wait would delay the actions. The wait is therefore
-    split into short `await-moment` operations, each of which ends before the next action is due.
-    """
-
-    actions: Generator
-    faults: Generator
-    late: int = 0
-    """Nanoseconds by which the faults are postponed."""
-    waiting_since: int | None = None
-    has_come: bool = False
-    """Whether the moment has just come."""
-
-    def op(self, context: Context) -> Step:
-        action, fault = self.actions.op(context), compute_delayed_step(self.faults, context, self.late)
-        action_ns, fault_ns = _get_step_time(action), _get_step_time(fault)
-        if isinstance(action, tuple) and action_ns <= fault_ns and not self.has_come:
-            return action[0], msgspec.structs.replace(self, actions=action[1])
-        if not isinstance(fault, tuple):
-            return PENDING if PENDING in (action, fault) else None
-        operation, faults = fault
-        if not is_fault_start(operation.f):
-            return operation, msgspec.structs.replace(self, faults=faults)
-        if self.has_come:
-            return operation, MergedActionAndFaultSchedule(self.actions, faults, self.late)
-        seconds = min(_WATCH_SECONDS, (action_ns - fault_ns) / 1e9)
-        since = operation.time if self.waiting_since is None else self.waiting_since
-        watch = msgspec.structs.replace(operation, f=AWAIT_MOMENT, value=seconds)
-        return watch, msgspec.structs.replace(self, waiting_since=since)
-
-    def update(self, context: Context, event: Op) -> Generator:
-        actions, faults = self.actions.update(context, event), self.faults.update(context, event)
-        if event.f == AWAIT_MOMENT and isinstance(event.value, Mapping) and event.value["node"] is not None:
-            assert self.waiting_since is not None
-            return MergedActionAndFaultSchedule(
-                actions, faults, self.late + event.time - self.waiting_since, has_come=True
-            )
-        has_waited = is_fault_start(event.f) and isinstance(event.value, Mapping) and "moment" in event.value
-        late = self.late + (nanoseconds(event.value["waited"]) if has_waited else 0)
-        return msgspec.structs.replace(self, actions=actions, faults=faults, late=late)
-
-
-def _get_step_time(step: Step) -> float:
-    return step[0].time if isinstance(step, tuple) and step[0].time is not None else float("inf")
 
 
 class EventTriggeredNemesis:
@@ -159,13 +105,14 @@ class EventTriggeredNemesis:
     Operations whose `f` is in `exempt` are not delayed.
     """
 
-    def __init__(self, nemesis: Nemesis, moment: str, exempt: frozenset[str] = frozenset()) -> None:
+    def __init__(self, nemesis: Nemesis, moment: Place | str, exempt: frozenset[str] = frozenset()) -> None:
         """Wrap `nemesis`. Raises NemesisError if `moment` is invalid."""
         self.fs = nemesis.fs
         self._nemesis = nemesis
-        self._moment, self._delay_max = parse_moment_option(moment)
+        self._place = parse_place(moment) if isinstance(moment, str) else moment
+        self._moment = self._place.label
         self._exempt = exempt
-        self._logs: _LogFollower | None = None
+        self._logs: LogFollower | None = None
         """The positions in the logs, shared by consecutive `await-moment` operations."""
         self._logged: str | None = None
         """The node at which the last `await-moment` operation saw the moment."""
@@ -177,12 +124,8 @@ class EventTriggeredNemesis:
             return await self._await_trigger_event(environment, operation.value)
         self._logs = None
         given = operation.value if isinstance(operation.value, Mapping) else {}
-        if "deposed" in given:
-            await _replay_election(environment, given)
         if "moment" in given:
-            repeated = await self._nemesis.invoke(environment, operation)
-            kept = ("moment", "missed", "deposed", *(["waited"] if "deposed" in given else []))
-            return {**repeated, "waited": 0.0, **{name: given[name] for name in kept if name in given}}
+            return await repeat_at_moment(self._nemesis, environment, operation)
         loop = asyncio.get_running_loop()
         if is_fault_start(operation.f) and operation.f in self._exempt:
             action = await self._nemesis.invoke(environment, operation)
@@ -199,40 +142,60 @@ class EventTriggeredNemesis:
                 if self._moment == ELECTION:
                     await _cause_election(environment, note, limit)
                 else:
-                    logged = logged or await _LogFollower(environment.cluster).await_line(
-                        self._awaited_log_text
-                    )
+                    logged = logged or await LogFollower(environment.cluster).await_line(self._place.text)
                     environment = replace(environment, one=logged)
         except TimeoutError:
             note |= {
                 "note": f"{self._moment} did not come within {MOMENT_TIMEOUT_SECONDS:g} s",
                 "missed": True,
             }
-        if self._delay_max and "missed" not in note:
-            await asyncio.sleep(environment.random.uniform(0.0, self._delay_max))
-        await await_idle()
-        waited = loop.time() - began
-        completion: dict[str, Any] = await self._nemesis.invoke(environment, operation)
-        # Without `waited`, a fault begins at its completion: after it has waited for a leader, too.
-        waited = waited + completion["waited"] if "waited" in completion else loop.time() - began
-        return {**completion, "moment": self._moment, "waited": round(waited, 9), **note}
-
-    @property
-    def _awaited_log_text(self) -> str:
-        return self._moment.removeprefix(LOG)
+        done = await start_at_moment(self._nemesis, environment, operation, self._place, note, began)
+        return {**done, "moment": self._moment}
 
     async def _await_trigger_event(self, environment: Environment, seconds: float) -> dict[str, Any]:
         began, nodes = self._action
         if self._moment != ACTION:
-            logs = self._logs = self._logs or _LogFollower(environment.cluster)
+            logs = self._logs = self._logs or LogFollower(environment.cluster)
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
-                    self._logged = await logs.await_line(self._awaited_log_text)
-        elif nodes and asyncio.get_running_loop().time() - began <= _ACTION_SECONDS:
+                    self._logged = await logs.await_line(self._place.text)
+        elif nodes and asyncio.get_running_loop().time() - began <= ACTION_SECONDS:
             self._logged, self._action = environment.random.choice(nodes), (-math.inf, ())
         else:
             await asyncio.sleep(seconds)
         return {"awaited": self._moment, "node": self._logged}
+
+
+async def start_at_moment(
+    nemesis: Nemesis,
+    environment: Environment,
+    operation: Operation,
+    place: Place | None,
+    note: Mapping[str, Any],
+    began: float | None = None,
+) -> dict[str, Any]:
+    """Start a fault after the place's jitter. `began` is the loop's time of its invocation, if earlier."""
+    loop = asyncio.get_running_loop()
+    began = loop.time() if began is None else began
+    if place and place.jitter and "missed" not in note:
+        await asyncio.sleep(environment.random.uniform(0.0, place.jitter))
+    await await_idle()
+    waited = loop.time() - began
+    completion: dict[str, Any] = await nemesis.invoke(environment, operation)
+    # Without `waited`, a fault begins at its completion: after it has waited for a leader, too.
+    waited = waited + completion["waited"] if "waited" in completion else loop.time() - began
+    return {**completion, "waited": round(waited, 9), **note}
+
+
+async def repeat_at_moment(nemesis: Nemesis, environment: Environment, operation: Operation) -> Any:
+    """Replay a recorded fault that waited for a moment, with the election that it caused."""
+    given = operation.value
+    if "deposed" in given:
+        await _replay_election(environment, given)
+    names = ("moment", "missed", "deposed", *(["waited"] if "deposed" in given else []))
+    order = {name: one for name, one in given.items() if name not in names}
+    repeated = await nemesis.invoke(environment, msgspec.structs.replace(operation, value=order))
+    return {**repeated, "waited": 0.0, **{name: given[name] for name in names if name in given}}
 
 
 async def _cause_election(environment: Environment, note: dict[str, Any], limit: asyncio.Timeout) -> None:
@@ -307,7 +270,7 @@ async def _depose_leader(
     limit.reschedule(deadline + (loop.time() - began))
 
 
-class _LogFollower:
+class LogFollower:
     """Follows the logs of all nodes, like `tail -f`. It sees only the lines that are written after its
     creation."""
 
@@ -317,15 +280,19 @@ class _LogFollower:
 
     async def await_line(self, text: str) -> str:
         """Wait until `text` appears in the log of any node, and return that node."""
-        wanted = text.encode()
         while True:
-            for node, path in self._paths.items():
-                self._read[node] = node_logs.find_resume_offset(path, self._read[node])
-                new = _read_from_offset(path, self._read[node])
-                self._read[node] += new.rfind(b"\n") + 1  # the last line may be incomplete
-                if wanted in new:
-                    return node
-            await asyncio.sleep(_LOG_POLL_SECONDS)
+            for node in self.iter_loggers(text):
+                return node
+            await asyncio.sleep(LOG_POLL_SECONDS)
+
+    def iter_loggers(self, text: str) -> Iterator[str]:
+        """Yield the nodes that have logged `text` since their logs were last read."""
+        for node, path in self._paths.items():
+            self._read[node] = node_logs.find_resume_offset(path, self._read[node])
+            new = _read_from_offset(path, self._read[node])
+            self._read[node] += new.rfind(b"\n") + 1  # the last line may be incomplete
+            if text.encode(errors="replace") in new:
+                yield node
 
 
 def _get_file_size(log: Path) -> int:

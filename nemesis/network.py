@@ -22,9 +22,10 @@ from typing import Any
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults import values
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, Link, Shape
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.messages import LinkMessageHolder, set_link_shapes
 from splitbrain.nemesis.schedule import (
     LEAD_IN,
@@ -208,7 +209,7 @@ def build_network_package(
         for specification in offered
         if (kept := _remove_unsupported_effects(specification, capabilities))
     ]
-    return Package(
+    return build_package_of_kind(
         name="network",
         capabilities=frozenset()
         if possible
@@ -219,10 +220,7 @@ def build_network_package(
         generator=Operation("start-network", SLOW_LINKS, time=nanoseconds(LEAD_IN / 2))
         if timing.short_reigns and "delay" in capabilities
         else schedule_faults("network", possible or offered, replace(timing, targets=()), random),
-        final_generator=Operation("stop-network"),
-        marks=(
-            FaultChartStyle("network", frozenset({"start-network"}), frozenset({"stop-network"}), "#1b9e77"),
-        ),
+        colour="#1b9e77",
     )
 
 

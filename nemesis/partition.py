@@ -9,8 +9,9 @@ from typing import Any
 
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.systems import Options
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.nemesis import grudges, targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.grudges import Grudge
 from splitbrain.nemesis.schedule import (
     SEVERAL_DATACENTERS,
@@ -173,17 +174,12 @@ def build_partition_package(
         schedule = _add_partitions_of_next_leader(
             schedule_faults("partition", possible, timing, random, always, 2 * reign), reign
         )
-    return Package(
+    return build_package_of_kind(
         name="partition",
         capabilities=frozenset({"cut"}),
         nemesis=PartitionNemesis(),
         generator=schedule,
-        final_generator=Operation("stop-partition"),
-        marks=(
-            FaultChartStyle(
-                "partition", frozenset({"start-partition"}), frozenset({"stop-partition"}), "#d62728"
-            ),
-        ),
+        colour="#d62728",
     )
 
 

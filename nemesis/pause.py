@@ -12,8 +12,9 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.kill import list_targets_for_kill_or_pause
 from splitbrain.nemesis.messages import LinkMessageHolder
 from splitbrain.nemesis.schedule import LEADER, FaultTiming, schedule_faults
@@ -111,15 +112,14 @@ def build_pause_package(
         *(HELD_TARGETS if timing.targets else ()),
     ]
     is_holding = not set(timing.targets).isdisjoint(HELD_TARGETS)
-    return Package(
+    return build_package_of_kind(
         name="pause",
         capabilities=frozenset({"pause", "message order"} if is_holding else {"pause"}),
         nemesis=PauseNemesis(),
         generator=schedule_fault_sequence("pause", nodes, timing, random)
         if is_fault_sequence_selected(timing)
         else schedule_faults("pause", offered, timing, random),
-        final_generator=Operation("stop-pause"),
-        marks=(FaultChartStyle("pause", frozenset({"start-pause"}), frozenset({"stop-pause"}), "#e69f00"),),
+        colour="#e69f00",
     )
 
 

@@ -7,8 +7,9 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.kill import restart_nodes, schedule_kills
 from splitbrain.nemesis.schedule import FaultTiming
 
@@ -35,15 +36,13 @@ def build_power_package(
     nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule for power cuts."""
-    return Package(
+    return build_package_of_kind(
         name="power",
         capabilities=frozenset({"power"}),
         nemesis=PowerCutNemesis(),
         generator=schedule_kills("power", nodes, timing, random, capabilities),
-        final_generator=Operation("stop-power"),
-        marks=(
-            FaultChartStyle("power cut", frozenset({"start-power"}), frozenset({"stop-power"}), "#8c510a"),
-        ),
+        colour="#8c510a",
+        label="power cut",
     )
 
 

@@ -16,11 +16,11 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import NO_LIMITS, Cluster, ResourceLimits, SetupError, node_logs
 from splitbrain.harness.worlds.node import accept_probe
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.factory import Factory
+from splitbrain.nemesis.factory import Factory, build_package_of_kind
 from splitbrain.nemesis.kill import restart_nodes
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
@@ -106,7 +106,7 @@ def _make_package_factory(name: str) -> Factory:
     def build_package(
         nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
     ) -> Package:
-        return Package(
+        return build_package_of_kind(
             name=name,
             capabilities=limits.required_capabilities,
             nemesis=ResourceLimitNemesis(name, limits),
@@ -116,8 +116,7 @@ def _make_package_factory(name: str) -> Factory:
                 timing,
                 random,
             ),
-            final_generator=Operation(f"stop-{name}"),
-            marks=(FaultChartStyle(name, frozenset({f"start-{name}"}), frozenset({f"stop-{name}"}), colour),),
+            colour=colour,
         )
 
     return build_package

@@ -85,6 +85,10 @@ class FaultTiming:
     """(number, kinds): this kind has every `kinds`-th turn, beginning with turn `number`."""
     nodes: tuple[str, ...] = ()
     """The names of the cluster's nodes, which `targets` may have too."""
+    periods: tuple[tuple[float, float], ...] = ()
+    """The exact start and stop of each fault, in seconds. If empty, they are drawn."""
+    narrows: bool = False
+    """Whether a fault matches as many of `targets` as it can, and not just any."""
 
 
 class UnknownTarget(Exception):
@@ -201,6 +205,12 @@ def schedule_faults(
     if "one" in targets:  # a node's own name is a target too
         targets = [*targets, *(name for name in timing.targets if name in timing.nodes)]
     targets = select_targets(targets, timing.targets)
+    if timing.narrows:
+        matches = [len({*timing.targets}.intersection(_list_target_names(target))) for target in targets]
+        targets = [target for target, count in zip(targets, matches, strict=True) if count == max(matches)]
+    if timing.periods:
+        exact = zip(_draw_targets(targets, len(timing.periods), random, always), timing.periods, strict=True)
+        return [operation for target, period in exact for operation in _build_fault(name, target, *period)]
     lead_in = min(LEAD_IN, timing.time_limit / 10)
     least_seconds = max(timing.fault_seconds, timing.long_fault_seconds)
     least_period = compute_min_seconds_per_fault(least_seconds)
@@ -228,10 +238,15 @@ def schedule_faults(
             start = lead_in + (turn + random.uniform(0.0, _LATEST_START)) * period
             least = timing.fault_seconds if (len(turns) - own) % 2 else least_seconds
             length = max(random.uniform(0.4, 0.6) * brief, least, always_seconds if target == always else 0.0)
-        stop = min(start + length, latest_stop)
-        schedule.append(Operation(f"start-{name}", target, time=nanoseconds(start)))
-        schedule.append(Operation(f"stop-{name}", time=nanoseconds(stop)))
+        schedule += _build_fault(name, target, start, min(start + length, latest_stop))
     return schedule
+
+
+def _build_fault(name: str, target: Any, start: float, stop: float) -> list[Operation]:
+    return [
+        Operation(f"start-{name}", target, time=nanoseconds(start)),
+        Operation(f"stop-{name}", time=nanoseconds(stop)),
+    ]
 
 
 def _isolate_node_in_long_turn(drawn: list[Any], targets: Sequence[Any], always: Any) -> None:

@@ -1,12 +1,17 @@
-"""Builds the nemeses that a value of `--nemesis` names, and their schedule."""
+"""Builds the nemeses of a fault plan, and their schedule."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
+from itertools import starmap
 from random import Random
 
+from msgspec import structs
+
 from splitbrain.harness.faults.kinds import STALLED_DISK, get_fault_kind
+from splitbrain.harness.faults.plan import FaultPlan, InvalidFault, PlannedFault
+from splitbrain.harness.faults.plan_text import format_place, format_plan, parse_plan
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import shapes
 from splitbrain.nemesis import custom
@@ -20,6 +25,7 @@ from splitbrain.nemesis.composition import (
 )
 from splitbrain.nemesis.disk import STALLED
 from splitbrain.nemesis.factory import Factory, NemesisError
+from splitbrain.nemesis.planned import ScheduledFault, compose_tracks, compute_own_timing, fit_plan_to_run
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget
 from splitbrain.nemesis.swarm import build_swarm_package
 
@@ -29,9 +35,14 @@ _ENOUGH_NODES = 5
 _LINK_CAPABILITIES = shapes.SHAPE_CAPABILITIES | {"cut", "resets"}
 """The capabilities that act on links. A single node has no links."""
 
+_RIVALS = {
+    "broken-disk": ("disk", "are the same disks"),
+    "syscall-error": ("syscall", "wait for the same calls"),
+}
+
 
 def build_package(
-    names: str,
+    names: FaultPlan | str,
     *,
     capabilities: frozenset[str],
     nodes: int,
@@ -41,108 +52,112 @@ def build_package(
     moment: str = "",
     forbidden: Mapping[str, str] | None = None,
 ) -> Package:
-    """Build the nemeses and their schedule for a value of `--nemesis`.
+    """Build the nemeses and their schedule for a plan, or for the values of `--nemesis` and `--moment`.
 
-    `names` is `none`, `all`, `swarm`, or comma-separated names. A name may have a target (`kill:leader`), or
-    be a user's class (`module:Class`). Set `from_record` when checking a stored run: no user's class is
-    imported then. `forbidden` maps each disabled capability to advice on how to enable it.
+    Set `from_record` when checking a stored run: no user's class is imported then. `forbidden` maps each
+    disabled capability to advice on how to enable it.
 
     Raises NemesisError for an unknown name, or a fault that the world does not support.
     """
+    plan = parse_plan(names, moment, timing.interval, timing.duration) if isinstance(names, str) else names
+    timing = replace(timing, interval=plan.interval or 0.0, duration=plan.duration or 0.0)
+    name, forbidden, given = names if isinstance(names, str) else format_plan(plan), forbidden or {}, plan
     if nodes < 2:
         capabilities -= _LINK_CAPABILITIES
-    known = {**list_nemesis_factories(), **list_unsurvivable_fault_factories()}
-    wanted = [name.strip() for name in names.split(",") if name.strip()]
-    if wanted == ["none"]:
+    if plan.is_empty:
         return NONE
-    if wanted == ["swarm"]:
-        return build_swarm_package(capabilities, nodes, timing, seed, forbidden or {}, moment)
-    everything = wanted == ["all"]
-    if len(wanted) > 1 and (alone := {"none", "all", "swarm"}.intersection(wanted)):
-        raise NemesisError(f"{names}: {' and '.join(sorted(alone))} cannot be joined with others")
-    asked = [name for name in list_nemesis_factories() if name not in RUN_CAPABILITIES.keys() - capabilities]
-    targets = dict.fromkeys(asked, ()) if everything else _parse_targets(names, wanted, known)
-    if {"disk", "broken-disk"} <= set(targets):
-        raise NemesisError("disk and broken-disk are the same disks: name one of them")
-    if {"syscall", "syscall-error"} <= set(targets):
-        raise NemesisError("syscall and syscall-error wait for the same calls: name one of them")
-    chosen: list[Package] = []
-    skipped: dict[str, str] = {}
-    in_part: dict[str, str] = {}
-    together = nodes >= _ENOUGH_NODES or not timing.fault_seconds
-    factories = _list_factories_in_heal_order(targets, known, from_record)
-
-    def can_break_majority(name: str) -> bool:
-        kind = STALLED_DISK if STALLED in targets[name] else get_fault_kind(name)
-        return not (kind.spares_majority or kind.operator_action)
-
+    if plan.mixture == "swarm":
+        moment = format_place(plan.moment) if plan.moment else ""
+        return build_swarm_package(capabilities, nodes, timing, seed, forbidden, moment)
+    if plan.mixture == "all":
+        kinds = [
+            kind for kind in list_nemesis_factories() if kind not in RUN_CAPABILITIES.keys() - capabilities
+        ]
+        plan = structs.replace(plan, faults=tuple(PlannedFault(kind, is_pooled=True) for kind in kinds))
+    plan = fit_plan_to_run(plan, timing, capabilities)
+    faults = _list_faults_in_heal_order(plan, from_record)
     taking_turns = [
-        name
-        for name, factory in factories.items()
-        if not together
-        and can_break_majority(name)
+        position
+        for position, fault, factory in faults
+        if nodes < _ENOUGH_NODES
+        and timing.fault_seconds
+        and _should_take_turns(fault)
         and factory(nodes, timing, Random(0), capabilities).capabilities <= capabilities
     ]
-    for name, factory in factories.items():
+
+    def schedule(position: int, fault: PlannedFault, factory: Factory) -> ScheduledFault:
         own = replace(
             timing,
-            targets=targets[name],
-            alone=len(targets) == 1,
-            short_reigns=timing.short_reigns and not targets[name],
-            turn=(taking_turns.index(name), len(taking_turns)) if name in taking_turns else (0, 1),
+            targets=fault.variants,
+            alone=len(faults) == 1,
+            short_reigns=timing.short_reigns and plan.is_pooled and not fault.variants,
+            turn=(taking_turns.index(position), len(taking_turns)) if position in taking_turns else (0, 1),
         )
+        own = own if fault.is_pooled else compute_own_timing(plan, fault, own)
+
+        def draw(number: int) -> Package:
+            if plan.is_pooled:
+                return build_seeded_package(fault.kind, factory, nodes, own, seed, capabilities)
+            return factory(nodes, own, Random(f"{seed}/fault/{position}/{number}"), capabilities)
+
         try:
-            made = build_seeded_package(name, factory, nodes, own, seed, capabilities)
+            return ScheduledFault(position, fault, draw(0), draw)
         except UnknownTarget as error:
-            raise NemesisError(f"{name}: {error}") from error
-        lacking = made.capabilities - capabilities
+            is_victim = not fault.is_pooled and {*given.faults[position].victims} & {*fault.variants}
+            why = f"{fault.kind}: {error}" + (
+                f", and the nodes {', '.join(timing.nodes)}" if is_victim else ""
+            )
+            raise _blame(plan, position, "target" if is_victim else "variant", why) from error
+
+    chosen: list[ScheduledFault] = []
+    skipped: dict[str, str] = {}
+    in_part: dict[str, str] = {}
+    for one in starmap(schedule, faults):
+        kind, lacking = one.fault.kind, one.package.capabilities - capabilities
         if nodes < 2 and lacking & _LINK_CAPABILITIES:
-            skipped[name] = "links need at least 2 nodes (--nodes)"
+            skipped[kind] = "links need at least 2 nodes (--nodes)"
         elif lacking:
-            skipped[name] = describe_missing_capabilities(lacking, forbidden or {})
+            skipped[kind] = describe_missing_capabilities(lacking, forbidden)
         else:
-            chosen.append(made)
-            if others := made.wants & (forbidden or {}).keys():
-                in_part[f"a part of {name}"] = describe_missing_capabilities(others, forbidden or {})
-    if skipped and not everything:
-        raise NemesisError("; ".join(f"{name}: {why}" for name, why in skipped.items()))
-    name = names if not everything else "all"
-    return compose(chosen, name=name, skipped={**skipped, **in_part}, moment=moment)
+            chosen.append(one)
+            if others := one.package.wants & forbidden.keys():
+                in_part[f"a part of {kind}"] = describe_missing_capabilities(others, forbidden)
+        if skipped and not plan.is_pooled:
+            raise InvalidFault(one.position, "kind", f"{kind}: {skipped[kind]}; change the fault or the run")
+    if skipped and not plan.mixture:
+        raise NemesisError("; ".join(f"{kind}: {why}" for kind, why in skipped.items()))
+    if not plan.is_pooled:
+        return compose_tracks(plan, chosen, name=name, skipped=in_part)
+    return compose([one.package for one in chosen], name=name, skipped=skipped | in_part, moment=plan.moment)
 
 
-def _parse_targets(
-    names: str, items: Sequence[str], factories: Mapping[str, Factory]
-) -> Mapping[str, tuple[str, ...]]:
-    """Parse `items`, such as "kill:leader", into a mapping from each nemesis to its selected
-    targets.
+def _should_take_turns(fault: PlannedFault) -> bool:
+    """Return whether the fault can leave no majority together with another, and has no timing of its own."""
+    kind = STALLED_DISK if STALLED in fault.variants else get_fault_kind(fault.kind)
+    return not (kind.spares_majority or kind.operator_action or fault.every or fault.duration)
 
-    An empty tuple selects all targets. Raises NemesisError if an item is neither in `factories` nor a
-    "module:Class". `names` is the whole value of `--nemesis`, for that error message.
+
+def _blame(plan: FaultPlan, position: int, key: str, why: str) -> NemesisError:
+    return NemesisError(why) if plan.is_pooled else InvalidFault(position, key, why)
+
+
+def _list_faults_in_heal_order(plan: FaultPlan, from_record: bool) -> list[tuple[int, PlannedFault, Factory]]:
+    """Return each fault with its position and its factory. Users' own nemeses come first.
+
+    The pooled faults of a kind become one, whose variants are all their words.
     """
-    found: dict[str, tuple[str, ...]] = {}
-    unknown = []
-    for one in items:
-        name, colon, target = one.partition(":")
-        if name in factories:
-            found[name] = (*found.get(name, ()), *([target] if colon else []))
-        elif colon:
-            found[one] = ()
+    known = {**list_nemesis_factories(), **list_unsurvivable_fault_factories()}
+    found: dict[int | str, tuple[int, PlannedFault, Factory]] = {}
+    for position, fault in enumerate(plan.faults):
+        if fault.kind in _RIVALS and (rival := _RIVALS[fault.kind])[0] in plan.kinds:
+            raise _blame(plan, position, "kind", f"{rival[0]} and {fault.kind} {rival[1]}: name one of them")
+        try:
+            factory = known.get(fault.kind) or custom.load_user_nemesis_factory(fault.kind, from_record)
+        except NemesisError as error:
+            raise _blame(plan, position, "kind", str(error)) from error
+        if fault.is_pooled:
+            words = (*found[fault.kind][1].variants, *fault.words) if fault.kind in found else fault.words
+            found[fault.kind] = position, structs.replace(fault, victims=(), variants=words), factory
         else:
-            unknown.append(name)
-    if unknown or not found:
-        raise NemesisError(
-            f"no nemesis {', '.join(unknown) or names!r}; there are none, {', '.join(factories)}, "
-            "swarm and all, or your own as module:Class (several: joined by commas)"
-        )
-    return found
-
-
-def _list_factories_in_heal_order(
-    names: Iterable[str], factories: Mapping[str, Factory], from_record: bool
-) -> Mapping[str, Factory]:
-    """Return the factories of the named nemeses, in the order in which their faults are healed. Users' own
-    nemeses come first."""
-    others = {
-        name: custom.load_user_nemesis_factory(name, from_record) for name in names if name not in factories
-    }
-    return {**others, **{name: factories[name] for name in factories if name in names}}
+            found[position] = position, fault, factory
+    return sorted(found.values(), key=lambda one: -1 if one[1].is_custom else [*known].index(one[1].kind))

@@ -30,7 +30,7 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import SYSCALL, SYSCALL_ERROR, FaultKind
 from splitbrain.harness.faults.values import SyscallFaultValue
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import (
     Exit,
     InjectionError,
@@ -48,6 +48,7 @@ from splitbrain.harness.worlds.file_calls import (
 )
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.crash_point import BOOT_SECONDS
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.kill import restart_nodes
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
 
@@ -325,21 +326,17 @@ def _build_package(
     ]
     if not (timing.interval or timing.duration or CATCH_UP in timing.targets):
         schedule = _split_into_short_faults(kind, periods, specifications, random)
-    shortest_ns = min((stop_ns - start_ns for start_ns, stop_ns in periods), default=0)
-    return Package(
+    shortest_ns = (
+        nanoseconds(timing.duration)
+        if timing.periods
+        else min((stop_ns - start_ns for start_ns, stop_ns in periods), default=0)
+    )
+    return build_package_of_kind(
         name=kind.name,
         capabilities=frozenset({"kill", *(CAPABILITY_BY_CALL[call] for call in calls)}),
         nemesis=SyscallNemesis(kind, calls, catch_up_seconds=round(shortest_ns / 2e9, 3)),
         generator=schedule,
-        final_generator=Operation(kind.stop_operation_name),
-        marks=(
-            FaultChartStyle(
-                kind.name,
-                frozenset({kind.start_operation_name}),
-                frozenset({kind.stop_operation_name}),
-                "#8c510a",
-            ),
-        ),
+        colour="#8c510a",
     )
 
 

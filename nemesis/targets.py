@@ -31,10 +31,10 @@ DATACENTER = "datacenter"
 ALL_DOWN = "all_down"
 """The field that is true in the completion of a fault that found no running node."""
 
-_LEADER_TIMEOUT_SECONDS = 3.0
+LEADER_TIMEOUT_SECONDS = 3.0
 """The seconds to wait for a leader. An election that is under way is over by then."""
 
-_LEADER_POLL = 0.1
+LEADER_POLL_SECONDS = 0.1
 
 _REIGNS = (0.0, 0.1, 1.0)
 """The upper bounds, in seconds, of the time from a next leader's election to its fault. They are about the
@@ -122,7 +122,7 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
     # An adapter without `fetch_leader_node` never names one, so waiting would only shorten the fault.
     named = getattr(type(environment.system), "fetch_leader_node", None) is not System.fetch_leader_node
     try:
-        async with asyncio.timeout(_LEADER_TIMEOUT_SECONDS if named else 0):
+        async with asyncio.timeout(LEADER_TIMEOUT_SECONDS if named else 0):
             while True:
                 node = await fetch_current_leader(environment)
                 if node in cluster.nodes:
@@ -132,7 +132,7 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
                     raise InjectionError(
                         f"the system's `fetch_leader_node` returned {node!r}, not None or one of {nodes}"
                     )
-                await asyncio.sleep(_LEADER_POLL)
+                await asyncio.sleep(LEADER_POLL_SECONDS)
     except TimeoutError:
         pass
     possible = list_target_servers(environment)
@@ -145,9 +145,9 @@ async def _await_leader_loss(environment: Environment) -> None:
     """Wait briefly until the present leader, if there is one, has lost its leadership."""
     present = await fetch_current_leader(environment)
     try:
-        async with asyncio.timeout(_LEADER_TIMEOUT_SECONDS):
+        async with asyncio.timeout(LEADER_TIMEOUT_SECONDS):
             while present is not None:
-                await asyncio.sleep(_LEADER_POLL)
+                await asyncio.sleep(LEADER_POLL_SECONDS)
                 if await fetch_current_leader(environment) != present:
                     break
     except TimeoutError:
@@ -199,6 +199,8 @@ async def choose_nodes(
     cluster, random = environment.cluster, environment.random
     possible = list_target_servers(environment)
     note: dict[str, Any] = {}
+    if environment.victims is not None:
+        target = {"nodes": environment.victims}
     if isinstance(target, Mapping):
         chosen = target["nodes"]
     elif target in (LEADER, NEXT_LEADER):

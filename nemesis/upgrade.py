@@ -16,9 +16,10 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.store import redaction
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Environment, FaultChartStyle, Package
+from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 _READY_TIMEOUT_SECONDS = 5.0
@@ -89,15 +90,12 @@ def build_upgrade_package(
     """Return the nemesis and schedule for rolling upgrades. Some upgrades cover only part of the nodes, so
     that two versions run side by side."""
     possible = targets.filter_targets_by_cluster_size(nodes, "all", "minority", "one")
-    return Package(
+    return build_package_of_kind(
         name="upgrade",
         capabilities=frozenset({"upgrade"}),
         nemesis=UpgradeNemesis(),
         generator=schedule_faults("upgrade", possible, timing, random, always="all"),
-        final_generator=Operation("stop-upgrade"),
-        marks=(
-            FaultChartStyle("upgrade", frozenset({"start-upgrade"}), frozenset({"stop-upgrade"}), "#01665e"),
-        ),
+        colour="#01665e",
     )
 
 

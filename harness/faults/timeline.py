@@ -43,6 +43,9 @@ PLANNED = "planned"
 """The field that lists, as [seconds since its invocation, f, value], what an operation was doing when it
 failed, or when a violation ended the run."""
 
+PLANNED_FAULT = "planned fault"
+"""The field of a start that names its fault in the plan, such as "kill #2"."""
+
 LEADER_TARGETS = ("leader", "next-leader", "succession", "successor")
 """The targets of faults that are meant to cause a failover."""
 
@@ -224,6 +227,14 @@ def _iter_fault_operations_with_state(
                 None if current is None or completed is None else compute_next_fault_state(current, completed)
             )
             yield begun, completed, current
+
+
+def collect_fault_names(faults: Sequence[Fault]) -> set[str]:
+    """Return the names by which a run can ask for these faults: their kinds, and their labels in the plan."""
+    values = (fault.value for fault in faults if isinstance(fault.value, Mapping))
+    return {fault.kind for fault in faults} | {
+        str(one[PLANNED_FAULT]) for one in values if PLANNED_FAULT in one
+    }
 
 
 def describe_target(value: Any) -> str | None:

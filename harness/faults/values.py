@@ -15,6 +15,7 @@ import msgspec
 
 from splitbrain.harness.faults import kinds
 from splitbrain.harness.faults.timeline import FAULTS as FAULTS
+from splitbrain.harness.faults.timeline import PLANNED_FAULT, parse_links
 from splitbrain.harness.worlds import CrashStep, DiskCondition, Shape, Skew
 from splitbrain.harness.worlds.file_calls import ERROR_ACTIONS, Action, Call
 from splitbrain.harness.worlds.shapes import NEEDS
@@ -125,7 +126,7 @@ _EXAMPLE_TARGETS = {
     "clocks": '{"n1": {"offset": 60}}',
 }
 
-OBSERVED = frozenset({"restarted", "lookups", "unverified", "dropped", "spared services"})
+OBSERVED = frozenset({"restarted", "lookups", "unverified", "dropped", "spared services", PLANNED_FAULT})
 """Fields that the run adds to the value of any fault. They are no part of an order."""
 _OF_MOMENT = frozenset({"moment", "waited", "missed", "deposed"})
 
@@ -231,3 +232,28 @@ def _describe_unknown_node(named: Iterable[str], nodes: Collection[str]) -> str 
         if node not in nodes:
             return f"there is no node {node}"
     return None
+
+
+def list_victims(value: Any) -> list[str]:
+    """Return the nodes that a fault with this explicit value hits.
+
+    For a partition, they are the nodes of its smallest side. For a fault on links, they are the nodes
+    that all those links have in common.
+    """
+    if not isinstance(value, Mapping):
+        return []
+    if cut := parse_links(value, "cut"):
+        return min(list_partition_sides(cut), key=len, default=[])
+    if links := parse_links(value, "links"):
+        return sorted(set.intersection(*map(set, links)))
+    return list(value.get("nodes") or value.get("clocks") or ())
+
+
+def list_partition_sides(cut: Collection[tuple[str, str]]) -> list[list[str]]:
+    """Return the groups into which cutting the directed links `cut` splits the nodes.
+
+    Return [] if the links do not form a complete partition, for example if one is cut in one direction only.
+    """
+    nodes = sorted({node for link in cut for node in link})
+    sides = sorted({tuple(other for other in nodes if (node, other) not in cut) for node in nodes})
+    return [list(side) for side in sides] if sum(map(len, sides)) == len(nodes) else []

@@ -13,6 +13,7 @@ from splitbrain.harness.faults.timeline import (
     DROPPED,
     PLANNED,
     SPARED_SERVICES,
+    collect_fault_names,
     faults,
     find_last_heal_time_ns,
     is_fault_operation,
@@ -178,11 +179,11 @@ class FaultInjector:
         this method after all faults are healed, when their outcomes are known.
         """
         history = self.build_history()
-        effective = {fault.kind for fault in list_effective_faults(history)}
+        effective = collect_fault_names(list_effective_faults(history))
         # A disk that the system does not use stays unused.
-        futile = {
-            one.kind for one in faults(history) if isinstance(one.value, dict) and "unwritten" in one.value
-        }
+        futile = collect_fault_names(
+            [one for one in faults(history) if isinstance(one.value, dict) and "unwritten" in one.value]
+        )
         candidates = (
             kinds & self._package.spare.keys() - futile
             for kinds in self._package.asked

@@ -18,8 +18,9 @@ from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
-from splitbrain.harness.systems import Replicated, client_program
+from splitbrain.harness.systems import Replicated
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
+from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Test
 from splitbrain.harness.worlds import (
     Cluster,

@@ -14,8 +14,9 @@ from typing import Annotated, Any
 
 import msgspec
 
-from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name, parse_links
-from splitbrain.harness.faults.values import describe_explicit_value
+from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
+from splitbrain.harness.faults.values import describe_explicit_value, list_victims
+from splitbrain.harness.faults.values import list_partition_sides as list_partition_sides
 
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
 Count = Annotated[int, msgspec.Meta(ge=0)]
@@ -52,18 +53,7 @@ class ScriptStep(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def victims(self) -> list[str]:
-        """The names of the nodes that the step's fault hits.
-
-        For a partition, they are the nodes of its smallest side. For a fault on links, they are the nodes
-        that all those links have in common.
-        """
-        if not isinstance(self.value, Mapping):
-            return []
-        if cut := parse_links(self.value, "cut"):
-            return min(list_partition_sides(cut), key=len, default=[])
-        if links := parse_links(self.value, "links"):
-            return sorted(set.intersection(*map(set, links)))
-        return list(self.value.get("nodes") or self.value.get("clocks") or ())
+        return list_victims(self.value)
 
     def list_added_victims(self, already_hit: Collection[str]) -> list[str]:
         """Return the victims that the step adds to an active fault of its kind, or all if it adds none."""
@@ -113,16 +103,6 @@ class RecordedStep:
 def round_seconds(seconds: float) -> float:
     """Round a time to two significant digits, and to whole milliseconds."""
     return round(float(f"{max(seconds, 0.0):.2g}"), 3)
-
-
-def list_partition_sides(cut: Collection[tuple[str, str]]) -> list[list[str]]:
-    """Return the groups into which cutting the directed links `cut` splits the nodes.
-
-    Return [] if the links do not form a complete partition, for example if one is cut in one direction only.
-    """
-    nodes = sorted({node for link in cut for node in link})
-    sides = sorted({tuple(other for other in nodes if (node, other) not in cut) for node in nodes})
-    return [list(side) for side in sides] if sum(map(len, sides)) == len(nodes) else []
 
 
 def rename_nodes(value: Any, names: Mapping[str, str]) -> Any:

@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
     LEADER_TARGETS,
@@ -122,10 +123,10 @@ def split_off_constant_faults(
     """
     background: list[ScriptStep] = []
     others: list[RecordedStep] = []
-    skipped = 0.0
+    plan, skipped = parse_plan(nemesis), 0.0
     for one in recorded:
         step = one.step
-        if f"{parse_fault_name(step.f)}:{CONSTANT}" in map(str.strip, nemesis.split(",")):
+        if CONSTANT in plan.list_words(parse_fault_name(step.f)):
             background += [ScriptStep(0.0, step.f, step.value)] * is_fault_start(step.f)
             skipped += step.after
         else:

@@ -14,6 +14,8 @@ from typing import Annotated, Any
 
 import msgspec
 
+from splitbrain.harness.faults.plan import FaultPlan
+from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.systems import Options, Reads
 from splitbrain.harness.worlds.skew import SPEED_MAX
 
@@ -86,6 +88,7 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
     world: str
     workload: str
     nemesis: str
+    """The fault plan as one line (`harness.faults.plan_text`)."""
     nodes: list[str]
     """The nodes' names, one datacenter after the other."""
     rate: float
@@ -114,6 +117,13 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
     """The nodes of the ssh world."""
     clocks: str | None = None
     """The clocks that a clock fault changes in the ssh world."""
+    plan_file: str | None = None
+    """The file from which `nemesis` was read. It names the run, and the lines of mistakes."""
+
+    @property
+    def plan(self) -> FaultPlan:
+        """The run's faults. Raises NemesisError."""
+        return parse_plan(self.nemesis, self.moment, self.interval, self.fault_duration)
 
 
 IDLE = "splitbrain.workloads._idle:Idle"

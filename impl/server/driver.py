@@ -612,6 +612,7 @@ class Driver:
         # The core may hold a snapshot from the leader that the state machine has not restored yet.
         if index <= self.core.get_snapshot_index():
             return
+        log.info("taking a snapshot of %d new entries", index - self.core.get_snapshot_index())
         term = self.core.term_at(index)
         configuration = self.core.configuration_at(index)
         view = self.machine.capture_view()

@@ -284,7 +284,7 @@ def test_a_fault_hits_somebody_though_another_one_has_ended_whom_it_was_to_hit(t
 def test_without_a_leader_another_node_is_taken_and_the_history_says_so(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("splitbrain.nemesis.targets._LEADER_TIMEOUT_SECONDS", 0.05)
+    monkeypatch.setattr("splitbrain.nemesis.targets.LEADER_TIMEOUT_SECONDS", 0.05)
 
     async def work(cluster: Watched, environment: Environment) -> None:
         await cluster.cut((a, b) for a in NODES for b in NODES if a != b)
@@ -298,7 +298,7 @@ def test_without_a_leader_another_node_is_taken_and_the_history_says_so(
 def test_the_next_leader_is_the_one_after_the_present_one_however_long_nobody_leads(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("splitbrain.nemesis.targets._LEADER_POLL", 0.0)
+    monkeypatch.setattr("splitbrain.nemesis.targets.LEADER_POLL_SECONDS", 0.0)
     monkeypatch.setattr("splitbrain.nemesis.targets._REIGNS", (0.0,))
     answers = ["n4", "n4", None, None, "n2"]
 

@@ -50,7 +50,7 @@ def test_it_is_asked_when_the_fault_begins_and_again_until_it_is_over(
 
 def test_a_question_that_hangs_is_asked_again(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """As one does that went to a node which was paused then."""
-    monkeypatch.setattr("splitbrain.harness.systems.LEADER_SECONDS", 0.05)
+    monkeypatch.setattr("splitbrain.harness.systems.system.LEADER_SECONDS", 0.05)
     monkeypatch.setattr("splitbrain.harness.run.leaders.POLL", 0.05)
 
     class Hangs(Memory):
@@ -70,7 +70,7 @@ def test_a_question_that_hangs_is_asked_again(bench: Bench, monkeypatch: pytest.
 def test_where_a_system_refuses_to_say_who_leads_another_node_is_hit(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("splitbrain.nemesis.targets._LEADER_TIMEOUT_SECONDS", 0.1)
+    monkeypatch.setattr("splitbrain.nemesis.targets.LEADER_TIMEOUT_SECONDS", 0.1)
 
     class Electing(Memory):
         async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:

@@ -1,0 +1,164 @@
+"""A fault plan: the faults of a run, each with its victims, trigger, duration and repetition.
+
+Options and files parse into a plan, and a search draws plans. `plan_text` has the parser and the printer, and
+`nemesis.selection` builds a plan's schedule. All times are seconds.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Literal
+
+import msgspec
+
+ROLES = ("leader", "next-leader", "follower", "one", "minority", "majority", "all", "datacenter")
+SAME, SUCCESSOR = RELATIVE_ROLES = ("same", "successor")
+"""The victims of the fault that this one follows, and the next leader that is not among them."""
+
+
+class NemesisError(Exception):
+    """The error for a nemesis that is unknown, or that the world does not support. The message lists the
+    alternatives."""
+
+
+class InvalidFault(NemesisError):
+    """A mistake in the key `key` of a plan's fault, whose `position` counts from 0."""
+
+    def __init__(self, position: int, key: str, why: str) -> None:
+        super().__init__(position, key, why)
+        self.position, self.key, self.why = position, key, why
+
+    def __str__(self) -> str:
+        return f"fault {self.position + 1} of the plan: {self.why}"
+
+
+class Place(msgspec.Struct, frozen=True):
+    """An event in the system that can be recognised from outside, and reached again."""
+
+    event: Literal["election", "action", "log"]
+    text: str = ""
+    """What the line in the log contains."""
+    jitter: float = 0.0
+    """The longest random delay from the event to the fault."""
+
+    @property
+    def label(self) -> str:
+        """The name of the event in histories and reports."""
+        return f"{self.event}:{self.text}" if self.text else self.event
+
+
+class Trigger(msgspec.Struct, frozen=True, kw_only=True):
+    """The conditions for a fault's start. All of them must hold."""
+
+    during: str = ""
+    """The name of a fault that must be active."""
+    after: str = ""
+    """The name of a fault that must have ended."""
+    start: float | None = None
+    """The time since that fault's start or end, or else since the run's first operation."""
+    at: Place | None = None
+    seen_on: tuple[str, ...] = ()
+    """The nodes on which `at` counts. By default they are the possible victims."""
+    timeout: float | None = None
+    """How long to wait for `at`, before the fault starts without it. None waits until the time limit."""
+
+    @property
+    def anchor(self) -> str:
+        """The name of the fault that this one follows, or ""."""
+        return self.during or self.after
+
+
+class Links(msgspec.Struct, frozen=True):
+    """The links between two groups of victims."""
+
+    senders: tuple[str, ...]
+    receivers: tuple[str, ...]
+    is_one_way: bool = False
+
+
+class PlannedFault(msgspec.Struct, frozen=True):
+    """One fault of a plan."""
+
+    kind: str
+    """A key of `kinds.KINDS`, or a user's nemesis as "module:Class"."""
+    victims: tuple[str, ...] = ()
+    """Roles, nodes' names and positions, which are hit together. If empty, the nemesis draws them."""
+    variants: tuple[str, ...] = ()
+    """The forms of the kind to draw from, such as "bridge", "stalled", "rolling" or "compaction"."""
+    links: Links | None = None
+    name: str = ""
+    trigger: Trigger = Trigger()
+    duration: float | None = None
+    every: float | None = None
+    """The time from one start to the next."""
+    is_irregular: bool = False
+    """Whether `every` and `duration` are means, like `--interval` and `--fault-duration`."""
+    times: int | None = None
+    """How often the fault starts at most."""
+    is_pooled: bool = False
+    """Whether this is a plain item of `--nemesis`, which has only a kind and at most one of `words`. Such
+    items of one kind share a schedule, which draws from their words."""
+
+    @property
+    def words(self) -> tuple[str, ...]:
+        return (*self.victims, *self.variants)
+
+    @property
+    def all_victims(self) -> tuple[str, ...]:
+        return (*self.links.senders, *self.links.receivers) if self.links else self.victims
+
+    @property
+    def victim_key(self) -> str:
+        """The key that names the victims in a file."""
+        return "target" if self.links is None else "from" if self.links.is_one_way else "between"
+
+    @property
+    def awaited(self) -> str:
+        """The event for which the fault watches, or "". It causes an election itself."""
+        place = self.trigger.at
+        return (
+            place.label
+            if place and place.event != "election"
+            else SUCCESSOR * (SUCCESSOR in self.all_victims)
+        )
+
+    @property
+    def is_custom(self) -> bool:
+        return ":" in self.kind
+
+
+class FaultPlan(msgspec.Struct, frozen=True):
+    """The faults of a run. `moment`, `interval` and `duration` apply to those that do not have their own."""
+
+    faults: tuple[PlannedFault, ...] = ()
+    mixture: Literal["", "all", "swarm"] = ""
+    """In place of `faults`: every kind that the world supports, or a subset that the seed chooses."""
+    moment: Place | None = None
+    interval: float | None = None
+    duration: float | None = None
+
+    @property
+    def kinds(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(fault.kind for fault in self.faults))
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.faults or self.mixture)
+
+    @property
+    def is_pooled(self) -> bool:
+        """Whether no fault has a schedule of its own."""
+        return all(fault.is_pooled for fault in self.faults)
+
+    @property
+    def places(self) -> tuple[Place, ...]:
+        found = (self.moment, *(fault.trigger.at for fault in self.faults))
+        return tuple(dict.fromkeys(place for place in found if place is not None))
+
+    def list_words(self, kind: str) -> tuple[str, ...]:
+        """Return the victims and variants of all faults of one kind."""
+        return tuple(word for fault in self.faults if fault.kind == kind for word in fault.words)
+
+
+def is_role_or_position(word: str) -> bool:
+    return word in (*ROLES, *RELATIVE_ROLES) or re.fullmatch(r"node-#?\d{1,9}", word) is not None

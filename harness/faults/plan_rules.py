@@ -1,0 +1,59 @@
+"""The rules that a plan must follow in any cluster. `nemesis.planned` checks it against a particular run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.plan import RELATIVE_ROLES, InvalidFault, PlannedFault
+
+
+def check_faults(faults: Sequence[PlannedFault]) -> None:
+    """Raise InvalidFault for the first fault that breaks a rule."""
+    earlier: dict[str, PlannedFault] = {}
+    actions = sum(get_fault_kind(fault.kind).operator_action for fault in faults)
+    for position, fault in enumerate(faults):
+        for key, why in () if fault.is_pooled else _iter_mistakes(fault, earlier, actions):
+            raise InvalidFault(position, key, why)
+        if fault.name:
+            earlier[fault.name] = fault
+
+
+def _iter_mistakes(
+    fault: PlannedFault, earlier: dict[str, PlannedFault], actions: int
+) -> Iterator[tuple[str, str]]:
+    kind, trigger = get_fault_kind(fault.kind), fault.trigger
+    relation, anchor = "during" if trigger.during else "after", earlier.get(trigger.anchor)
+    if fault.name in earlier:
+        yield "name", f"two faults are called {fault.name}; rename one"
+    if trigger.during and trigger.after:
+        yield "after", "a fault follows one other fault; remove `during` or `after`"
+    if trigger.anchor and anchor is None:
+        yield relation, f'no earlier fault has name = "{trigger.anchor}"; the names are {[*earlier]}'
+    if anchor is None and (roles := sorted({*RELATIVE_ROLES} & {*fault.all_victims, *trigger.seen_on})):
+        yield fault.victim_key, f"{roles[0]} refers to another fault; name that one with `during` or `after`"
+    if fault.links and not kind.affects_only_links:
+        yield fault.victim_key, f"{fault.kind} hits nodes, not links; use `target`"
+    if fault.links and fault.victims:
+        yield "target", "a fault has either a target or links; remove one"
+    for key, value in (("timeout", trigger.timeout), ("seen_on", trigger.seen_on)):
+        if value and (trigger.at is None or trigger.at.event == "election"):
+            yield key, f"`{key}` applies to a line in a log or to an action; remove it, or set `at`"
+    if trigger.at and trigger.at.event == "action" and actions <= kind.operator_action:
+        yield "at", "the plan has no operator's action; add a fault of the kind maintenance or membership"
+    if fault.every and fault.duration and fault.duration >= fault.every:
+        yield "duration", "`every` is the time from one start to the next; make it longer than `duration`"
+    if fault.every and trigger.after:
+        yield "every", f"this fault follows each end of {trigger.after}; move `every` there"
+    if anchor is None or not trigger.during:
+        return
+    if anchor.duration and not anchor.is_irregular and (trigger.start or 0) >= anchor.duration:
+        yield "start", f"{anchor.name} has ended by then; lower `start`, or use `after`"
+    if anchor.kind == fault.kind:
+        if not kind.isolates_nodes:
+            yield "during", f"two {fault.kind} faults cannot overlap; use `after`"
+        elif fault.duration or fault.every:
+            key = "duration" if fault.duration else "every"
+            yield key, f"a {fault.kind} during another one ends with that one; remove `{key}`"
+        elif not fault.all_victims:
+            yield "during", f"a {fault.kind} during another one adds victims to it; give it a `target`"

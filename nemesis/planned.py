@@ -1,0 +1,241 @@
+"""Checks a plan's faults against a run, and gives each a schedule of its own (`nemesis.tracks`)."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from msgspec import structs
+
+from splitbrain.harness import generator as gen
+from splitbrain.harness import limits
+from splitbrain.harness.faults.kinds import CRASH_POINT, PARTITION, PAUSE, get_fault_kind
+from splitbrain.harness.faults.plan import (
+    RELATIVE_ROLES,
+    ROLES,
+    FaultPlan,
+    InvalidFault,
+    PlannedFault,
+    Trigger,
+    is_role_or_position,
+)
+from splitbrain.harness.generator import Generator, nanoseconds
+from splitbrain.harness.test import FallbackFaults, Package
+from splitbrain.nemesis.aiming import AimedFault, PlanNemesis
+from splitbrain.nemesis.composition import compose
+from splitbrain.nemesis.moments import ELECTION, MOMENT_TIMEOUT_SECONDS
+from splitbrain.nemesis.redraw import SPARE_TURN_SECONDS
+from splitbrain.nemesis.schedule import (
+    CONSTANT,
+    LEAD_IN,
+    SEVERAL_DATACENTERS,
+    DurationPreservingSchedule,
+    FaultTiming,
+)
+from splitbrain.nemesis.sequences import SEQUENCES, STRAGGLER
+from splitbrain.nemesis.tracks import Track, TriggeredSchedule
+
+USUAL_SECONDS = 5.0
+"""The default length of a planned fault and of the quiet after it, unless a failover takes longer."""
+
+
+@dataclass(frozen=True, slots=True)
+class ScheduledFault:
+    """A fault of a plan, with what its kind's factory has made of it."""
+
+    position: int
+    fault: PlannedFault
+    package: Package
+    redraw: Callable[[int], Package]
+    """Builds the package again, from the random stream with this number."""
+
+
+def compute_min_plan_seconds(plan: FaultPlan, fault_seconds: float = 0.0) -> float:
+    """Return the shortest main phase that has room for each fault of the plan, if none has to wait."""
+    return max(_iter_end_times(plan, fault_seconds), default=0.0)
+
+
+def fit_plan_to_run(plan: FaultPlan, timing: FaultTiming, capabilities: frozenset[str]) -> FaultPlan:
+    """Return the plan with the run's nodes among its victims. Raises InvalidFault if it does not fit."""
+    faults = [*plan.faults]
+    for position, end in enumerate(_iter_end_times(plan, timing.fault_seconds)):
+        if (fault := faults[position]).is_pooled:
+            continue
+        victims = tuple(word for word in fault.words if word in timing.nodes or is_role_or_position(word))
+        variants = tuple(word for word in fault.words if word not in victims)
+        faults[position] = fault = structs.replace(fault, victims=victims, variants=variants)
+        for key, why in _iter_mistakes(fault, end, timing, capabilities):
+            raise InvalidFault(position, key, why)
+    return structs.replace(plan, faults=tuple(faults))
+
+
+def compute_own_timing(plan: FaultPlan, fault: PlannedFault, timing: FaultTiming) -> FaultTiming:
+    """Return the timing for the factory of a fault that is not pooled. Its victims are chosen later."""
+    variants = tuple("held-one" if (fault.kind, v) == (PAUSE.name, "held") else v for v in fault.variants)
+    if fault.all_victims and fault.kind in (PARTITION.name, CRASH_POINT.name):
+        variants += ("one",)  # their other targets choose further nodes
+    timing = replace(timing, targets=variants, narrows=True)
+    if not _is_exact(fault):
+        duration = fault.duration or timing.duration
+        return replace(timing, interval=fault.every or timing.interval, duration=duration)
+    start, duration, every = _compute_exact_times(plan, fault, timing.fault_seconds)
+    is_single = not fault.every and (fault.trigger.anchor or (_has_start(fault) and not fault.times))
+    count = 1 if is_single else max(0, int((timing.time_limit - start - duration + 1e-9) / every)) + 1
+    length = timing.time_limit if _ends_with_anchor(fault) else duration
+    periods = tuple((turn * every, turn * every + length) for turn in range(count))
+    return replace(timing, interval=every, duration=duration, periods=periods)
+
+
+def compose_tracks(
+    plan: FaultPlan, scheduled: Sequence[ScheduledFault], *, name: str, skipped: Mapping[str, str]
+) -> Package:
+    """Combine the faults, which are in the order of their healing, into one package."""
+    whole = compose([*{one.package.kinds: one.package for one in scheduled}.values()], name=name, skipped={})
+    tracks, aimed, spare = [], {}, {}
+    for one in sorted(scheduled, key=lambda one: one.position):
+        fault = _inherit_moment(plan, one.fault)
+        label = f"{one.package.name} " + (f"'{fault.name}'" if fault.name else f"#{one.position + 1}")
+        aimed[label] = AimedFault(fault, one.package.nemesis)
+        tracks.append(_build_track(replace(one, fault=fault), label))
+        if fault.trigger == Trigger() and not fault.times:
+            spare[label] = _build_fallback(tracks[-1], fault)
+    return replace(
+        whole,
+        capabilities=whole.capabilities.union(*(one.package.capabilities for one in scheduled)),
+        nemesis=PlanNemesis(aimed),
+        generator=TriggeredSchedule(tuple(tracks)),
+        asked=tuple(frozenset({label}) for label in aimed),
+        spare=spare,
+        skipped={
+            **skipped,
+            **dict.fromkeys(_iter_unused_options(plan), "each fault of the plan has its own"),
+        },
+    )
+
+
+def _build_track(scheduled: ScheduledFault, label: str) -> Track:
+    def draw_round(number: int) -> Generator:
+        package = scheduled.redraw(number) if number else scheduled.package
+        return DurationPreservingSchedule(gen.to_generator(package.generator))
+
+    fault, trigger, [kind] = scheduled.fault, scheduled.fault.trigger, scheduled.package.kinds
+    return Track(
+        gen.EXHAUSTED if trigger.anchor else draw_round(0),
+        waits=bool(fault.awaited),
+        label=label,
+        name=fault.name,
+        kind=kind,
+        trigger=trigger,
+        draw_round=draw_round,
+        ends_with_anchor=_ends_with_anchor(fault),
+        starts_left=fault.times or math.inf,
+        late_ns=nanoseconds(_get_start_seconds(fault)),
+        may_start=not trigger.anchor,
+    )
+
+
+def _build_fallback(track: Track, fault: PlannedFault) -> FallbackFaults:
+    def draw(attempt: int, begin_ns: int) -> Generator:
+        assert track.draw_round is not None
+        again = structs.replace(track, source=track.draw_round(attempt + 1), late_ns=begin_ns)
+        return TriggeredSchedule((again,))
+
+    return FallbackFaults(draw, 2.25 * max(SPARE_TURN_SECONDS, fault.every or fault.duration or 0))
+
+
+def _inherit_moment(plan: FaultPlan, fault: PlannedFault) -> PlannedFault:
+    """Give `--moment` to a fault without a place, as `nemesis.moments` describes for pooled faults."""
+    is_action = [get_fault_kind(kind).operator_action for kind in plan.kinds]
+    if plan.moment is None or fault.trigger.at:
+        return fault
+    waits_for_actions = any(is_action) and not all(is_action) and plan.moment.event != ELECTION
+    if waits_for_actions and get_fault_kind(fault.kind).operator_action:
+        return fault
+    timeout = None if waits_for_actions else MOMENT_TIMEOUT_SECONDS
+    trigger = structs.replace(fault.trigger, at=plan.moment, timeout=timeout, seen_on=("all",))
+    return structs.replace(fault, trigger=trigger)
+
+
+def _iter_unused_options(plan: FaultPlan) -> Iterator[str]:
+    if plan.moment and all(_inherit_moment(plan, one) is one for one in plan.faults):
+        yield "--moment"
+    if plan.interval and all(one.every or one.trigger.anchor or _has_start(one) for one in plan.faults):
+        yield "--interval"
+    if plan.duration and all(one.duration or _ends_with_anchor(one) for one in plan.faults):
+        yield "--fault-duration"
+
+
+def _has_start(fault: PlannedFault) -> bool:
+    return fault.trigger.start is not None
+
+
+def _is_exact(fault: PlannedFault) -> bool:
+    is_timed = fault.every or fault.duration or fault.times or fault.trigger.anchor or _has_start(fault)
+    return bool(is_timed) and not fault.is_irregular
+
+
+def _ends_with_anchor(fault: PlannedFault) -> bool:
+    return bool(fault.trigger.during) and not (fault.duration or fault.every)
+
+
+def _get_start_seconds(fault: PlannedFault) -> float:
+    has_lead_in = _is_exact(fault) and not (fault.trigger.anchor or _has_start(fault))
+    return LEAD_IN if has_lead_in else fault.trigger.start or 0.0
+
+
+def _compute_exact_times(plan: FaultPlan, fault: PlannedFault, fault_seconds: float) -> tuple[float, ...]:
+    """Return the first start, the duration and the time between starts, with defaults filled in."""
+    usual, every = max(USUAL_SECONDS, fault_seconds), fault.every or plan.interval
+    duration = fault.duration or plan.duration or (every / 2 if every else usual)
+    return _get_start_seconds(fault), duration, max(duration, every or duration + max(duration, usual))
+
+
+def _iter_end_times(plan: FaultPlan, fault_seconds: float) -> Iterator[float]:
+    """Yield for each fault the earliest end of its first occurrence, or of all if it has `times`."""
+    starts, ends = {"": 0.0}, {"": 0.0}
+    for fault in plan.faults:
+        start, duration, every = _compute_exact_times(plan, fault, fault_seconds)
+        start += starts[fault.trigger.during] + ends[fault.trigger.after]
+        is_sized = _is_exact(fault) and not _ends_with_anchor(fault)
+        if fault.name:
+            starts[fault.name], ends[fault.name] = start, start + duration * is_sized
+        repeats = 0 if fault.trigger.anchor else (fault.times or 1) - 1
+        yield start + (duration + repeats * every) * is_sized
+
+
+def _iter_mistakes(
+    fault: PlannedFault, end: float, timing: FaultTiming, capabilities: frozenset[str]
+) -> Iterator[tuple[str, str]]:
+    count, key = len(timing.nodes), fault.victim_key
+    lacks = {
+        "follower": count < 2,
+        "minority": count < 3,
+        "datacenter": SEVERAL_DATACENTERS not in capabilities,
+    }
+    known = [*(role for role in (*ROLES, *RELATIVE_ROLES) if not lacks.get(role)), *timing.nodes]
+    positions = {f"node-{mark}{number + 1}" for mark in ("", "#") for number in range(count)}
+    for word in (*fault.all_victims, *fault.trigger.seen_on) if timing.nodes else ():
+        if word not in known and word not in positions:
+            where = key if word in fault.all_victims else "seen_on"
+            yield where, f"this cluster has no {word!r}; there are {', '.join(known)}"
+    for word in fault.variants if fault.all_victims else ():
+        if word in (*SEQUENCES, STRAGGLER, CONSTANT) or fault.kind == PARTITION.name:
+            yield key, f"{word!r} cannot be combined with victims; there are {', '.join(known)}"
+    if fault.kind == PARTITION.name and (
+        "all" in fault.victims or {*fault.victims} >= {*(timing.nodes or [""])}
+    ):
+        yield key, "a partition separates its target from the other nodes; leave some out"
+    if fault.links and (
+        both := {*fault.links.senders} & {*fault.links.receivers} & {*timing.nodes, "leader"}
+    ):
+        yield key, f"{min(both)} is at both ends of the link; remove it from one"
+    if CONSTANT in fault.variants and (fault.duration or fault.every or fault.times or fault.trigger.during):
+        yield "variant", f"{CONSTANT} lasts until the time limit; remove the fault's timing, or this variant"
+    if fault.trigger.after and {*SEQUENCES, STRAGGLER} & {*fault.variants}:
+        yield "after", "a sequence does not end by itself; use `during` or `start`"
+    if end > timing.time_limit + 1e-9:
+        why = f"this fault needs a run of {end:g} s, not {timing.time_limit:g} s; raise --time-limit"
+        yield "start" if fault.trigger.start else "duration", why
+    if fault.every and timing.time_limit / fault.every > limits.SCHEDULE.value:
+        yield "every", str(limits.LimitExceeded("every", limits.SCHEDULE))

@@ -1,0 +1,206 @@
+"""Runs fault plans, and reads what they did from the history."""
+
+import shutil
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness import assembly, cli
+from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.faults.timeline import PLANNED_FAULT, list_injected_faults
+from splitbrain.harness.faults.values import list_victims
+from splitbrain.harness.history import History
+from splitbrain.harness.scenarios.scenario import simulate, simulate_seed
+from splitbrain.harness.store.spec import Spec, generate_node_names
+
+EXAMPLE = str(Path(__file__).parents[2] / "docs/examples/plans/successor.toml")
+SNAPSHOTS = {"raft_snapshot_threshold": "4", "raft_snapshot_interval": "1s"}
+
+
+def record(nemesis, nodes=3, **fields):
+    usual = {"seed": 1, "world": "sim", "workload": "register", "rate": 8.0, "time_limit": 12.0}
+    return assembly.new_test_record(
+        Spec(nemesis=nemesis, nodes=generate_node_names(nodes), servers=nodes, **usual | fields)
+    )
+
+
+def play(nemesis, **fields):
+    """Return the faults of a run, which must pass and replay exactly."""
+    run = simulate_seed(record(nemesis, **fields))
+    assert run.results.outcome == "valid", run.results.summary
+    ours, again = (
+        [(op.time, op.type, op.f, op.value) for op in one.history.ops if op.process != "nemesis"]
+        for one in (run, simulate(run.scenario))
+    )
+    assert ours == again
+    return list_injected_faults(run.history)
+
+
+def spans(faults, kind):
+    return [(round(one.begin_ns / 1e9, 1), round(one.end_ns / 1e9, 1)) for one in faults if one.kind == kind]
+
+
+def check_example(faults):
+    cut, kill = faults[:2]
+    assert (cut.kind, cut.value["target"], kill.kind) == ("partition", "leader", "kill")
+    assert "note" not in cut.value | kill.value
+    assert cut.begin_ns < kill.begin_ns < cut.end_ns
+    assert kill.value["moment"] == "log:snapshot"
+    assert len(kill.nodes) == 1 and kill.nodes.isdisjoint(list_victims(cut.value))
+
+
+def test_the_example_kills_the_successor_during_the_cut():
+    assert len(Path(EXAMPLE).read_text().splitlines()) <= 12
+    check_example(play(EXAMPLE, extra=SNAPSHOTS, rate=20.0))
+
+
+@pytest.mark.skipif(not shutil.which("etcd"), reason="needs etcd")
+def test_the_example_runs_on_etcd(tmp_path):
+    options = "--system=etcd --workload=register --nodes=3 --setting=snapshot-count=10 --time-limit=13"
+    assert cli.main(["test", *options.split(), f"--nemesis={EXAMPLE}", f"--store={tmp_path}"]) == 0
+    path = next(tmp_path.rglob("history.jsonl"))
+    faults = list_injected_faults(History.read(path))
+    check_example(faults)
+    [killed] = faults[1].nodes
+    assert any(
+        "became leader" in log.read_text()
+        for log in path.parent.rglob("*.log")
+        if killed in str(log.relative_to(path.parent))
+    )
+
+
+def test_each_fault_has_its_own_times():
+    faults = play("pause:n1[start=1 every=3 duration=0.5 times=3],partition:n2[start=2 duration=6]")
+    assert spans(faults, "pause") == [(1, 1.5), (4, 4.5), (7, 7.5)]
+    assert spans(faults, "partition") == [(2, 8)]
+
+
+def test_a_fault_follows_each_end_of_another_and_hits_the_same_node():
+    faults = play("partition:one[name=a every=5 duration=1],pause:same[after=a start=0.5 duration=2]")
+    assert spans(faults, "pause") == [(3.5, 5.5), (8.5, 10.5)]
+    assert [list_victims(one.value) for one in faults[::2]] == [one.value["nodes"] for one in faults[1::2]]
+
+
+def test_a_fault_repeats_only_during_another():
+    faults = play("disk:all[name=a start=3 duration=2.5],pause:n1[during=a every=1 duration=0.2]")
+    assert spans(faults, "pause") == [(3, 3.2), (4, 4.2), (5, 5.2)]
+
+
+def test_faults_of_one_kind_take_turns_and_keep_their_lengths():
+    faults = play("pause:n1[start=1 duration=3],pause:n2[start=2 duration=3]")
+    assert spans(faults, "pause") == [(1, 4), (4, 7)]
+
+
+@pytest.mark.parametrize("kind", ["kill", "pause", "power"])
+def test_a_fault_during_one_of_its_kind_adds_victims(kind):
+    faults = play(f"{kind}:n1[name=a every=5 duration=3],{kind}:n2[during=a start=1]", nodes=5)
+    assert [one.value[PLANNED_FAULT] for one in faults] == [f"{kind} 'a'", f"{kind} #2"] * 2
+    assert "n2" in faults[1].nodes and faults[2].nodes == {"n1"}
+    assert spans(faults, kind)[1] == (3, 5)
+
+
+def test_a_cut_during_a_cut_keeps_the_first():
+    first, second = play("partition:leader[name=a duration=8],partition:successor[during=a]", nodes=5)
+    assert {*map(tuple, first.value["cut"])} < {*map(tuple, second.value["cut"])}
+
+
+@pytest.mark.parametrize(
+    ("fault", "field", "links"),
+    [
+        ("partition[between=n1/n2", "cut", "12 21"),
+        ("partition[from=n1 to=n2+node-3", "cut", "12 13"),
+        ("partition[from=all to=n2", "cut", "12 32"),
+        ("network:latency[between=n1+n2/n3", "links", "13 23 31 32"),
+        ("network:loss[target=n1", "links", "12 13 21 31"),
+    ],
+)
+def test_a_plan_names_links(fault, field, links):
+    [done] = play(f"{fault} start=1 duration=2]", time_limit=4.0)
+    assert " ".join(a[1] + b[1] for a, b in done.value[field]) == links
+
+
+@pytest.mark.parametrize(
+    "kind", ["clock", "disk", "membership:restart", "maintenance:snapshot", "crash-point:written:entries"]
+)
+def test_any_kind_takes_any_victim(kind):
+    [done] = play(f"{kind}[target=n2 start=1 duration=2]", time_limit=4.0)
+    assert list_victims(done.value) == ["n2"]
+
+
+def test_a_follower_is_not_the_leader():
+    disk, pause = play("disk:leader[start=1 duration=1],pause:follower[start=3 duration=1]", time_limit=5.0)
+    assert len(disk.nodes | pause.nodes) == 2
+
+
+def test_each_fault_has_its_own_place():
+    faults = play(
+        "maintenance:one:snapshot[start=3 duration=1],pause:one[at=action duration=0.2],"
+        "partition:leader[start=6 at=election duration=1]"
+    )
+    assert [one.value.get("moment") for one in faults] == [None, "action", "election"]
+    assert faults[0].nodes == faults[1].nodes
+
+
+@pytest.mark.parametrize(("timeout", "kills"), [("", []), ("timeout=1.5", [(2.5, 3.5)])])
+def test_a_place_that_never_comes_delays_no_other_fault_and_is_no_pass(timeout, kills):
+    plan = f"kill:n1[start=1 duration=1 at=log:rain {timeout}],pause:n2[start=4 duration=1]"
+    run = simulate_seed(record(plan, time_limit=6.0))
+    faults = list_injected_faults(run.history)
+    assert (spans(faults, "kill"), spans(faults, "pause")) == (kills, [(4, 5)])
+    assert run.results.outcome == "unknown" and "log:rain, for kill #1" in run.results.summary
+
+
+def test_a_fault_that_misses_is_reported_although_another_of_its_kind_hits():
+    plan = "kill:n1[start=1 duration=3],pause:n1[start=2 duration=1],pause:n2[start=5 duration=1]"
+    results = simulate_seed(record(plan, time_limit=7.0)).results
+    assert results.outcome == "unknown" and "No pause #2 took effect" in results.summary
+
+
+def test_the_options_apply_to_faults_without_their_own_timing():
+    faults = play("pause:one,disk:n1[start=1 duration=9]", interval=2.0, fault_duration=0.2)
+    pauses = spans(faults, "pause")
+    assert len(pauses) == 5 and all(end - start < 0.45 for start, end in pauses)
+    assert len({round(b[0] - a[0], 1) for a, b in pairwise(pauses)}) > 1
+    assert "--interval" in assembly.build_test(record("pause[every=3]", interval=2.0)).nemesis.skipped
+
+
+def test_the_default_time_limit_has_room_for_the_plan():
+    assert assembly.find_default_time_limit(record("kill[name=a start=60 duration=9],pause[after=a]")) > 74
+
+
+@pytest.mark.parametrize(
+    ("lines", "remedy"),
+    [
+        ('kind = "kil"', "did you mean kill?"),
+        ('kind = "syscall"', "the world cannot"),
+        ('kind = "no.module:Class"', "no.module"),
+        ('kind = "kill"\ndurration = 1', "did you mean duration?"),
+        ('kind = "kill"\ntarget = "n9"', "n1, n2, n3"),
+        ('kind = "kill"\ntarget = "node-4"', "n1, n2, n3"),
+        ('kind = "kill"\ntarget = "successor"', "`during` or `after`"),
+        ('kind = "kill"\nvariant = "gentle"', "there are"),
+        ('kind = "kill"\nduration = "soon"', '"10s"'),
+        ('kind = "kill"\nduration = true', '"10s"'),
+        ('kind = "kill"\nduration = "1h"', "--time-limit"),
+        ('kind = "kill"\nat = "5s"', "`start`"),
+        ('kind = "kill"\nat = "action"', "maintenance"),
+        ('kind = "kill"\nduring = "cat"', "'cut'"),
+        ('kind = "kill"\nname = "cut"', "rename"),
+        ('kind = "kill"\nevery = 1\n"duration" = 2', "longer"),
+        ('kind = "kill"\nevery = 1e-9', "limit"),
+        ('kind = "kill"\nbetween = ["n1", "n2"]', "use `target`"),
+        ('kind = "network"\nbetween = ["n1", "n9"]', "n1, n2, n3"),
+        ('kind = "network"\nfrom = "n1"', "both"),
+        ('kind = "partition"\ntarget = "all"', "leave some out"),
+        ('kind = "partition"\nduring = "cut"\nduration = 1', "remove `duration`"),
+    ],
+)
+def test_a_mistake_gets_its_line_and_the_remedy(tmp_path, lines, remedy):
+    text = '[[faults]] # target = 1\nname = "cut"\nkind = "partition"\nat.log = """\n[[faults]]"""'
+    text += f"\n[[faults]]\n{lines}"
+    (path := tmp_path / "plan.toml").write_text(text + "\n[[faults]]\nkind = 'pause'\nduration = 1\n")
+    with pytest.raises(NemesisError) as error:
+        assembly.build_test(record(str(path)))
+    assert str(error.value).startswith(f"{path}:{len(text.splitlines())}: ")
+    assert remedy in str(error.value)
