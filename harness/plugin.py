@@ -13,10 +13,10 @@ and command line (`pytest_configure_node`), and receives each outcome in the tes
 
 from __future__ import annotations
 
-import os
 import zlib
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -24,22 +24,28 @@ import pytest
 
 from splitbrain._compat.autoload import MARKER_HELP
 from splitbrain._compat.finder import forward_names
-from splitbrain.harness import assembly
+from splitbrain.harness import assembly, registry
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.limits import InvalidSetting
 from splitbrain.harness.options import NIGHTLY as NIGHTLY  # pytest's import hook bypasses `_compat.finder`
 from splitbrain.harness.options import (
     REAL_WORLD,
     TABLE,
+    RunOptions,
     WrongOption,
     add_options,
     apply_limit_option,
-    get_option_value,
     list_non_default_arguments,
+    read_options,
     rerun,
     resolve,
     validate,
 )
+from splitbrain.harness.options.fault_plans import format_plan_id
+from splitbrain.harness.options.parsing import write_options
 from splitbrain.harness.suite.run import OUTCOME, PromiseTestRun
+from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.worlds import SetupError
 
 if TYPE_CHECKING:
     from splitbrain.harness.scripted.cluster import ScriptedCluster
@@ -73,27 +79,40 @@ def pytest_configure(config: pytest.Config) -> None:
         setattr(config.option, option.destination, option.get_default("test"))
     if not hasattr(config.option, rerun.TYPED):
         arguments = list(map(str, config.invocation_params.args))
-        setattr(
-            config.option,
-            rerun.TYPED,
-            rerun.reconstruct_pytest_command(arguments, load_plugin=bool(unparsed)),
-        )
+        typed = rerun.reconstruct_pytest_command(arguments, load_plugin=bool(unparsed))
+        setattr(config.option, rerun.TYPED, typed)
     cleanup = ExitStack()
     config.add_cleanup(cleanup.close)
     try:
         cleanup.enter_context(apply_limit_option(config.option))
         validate.check_nightly_options(config.option)
+        options = _add_stored_options(read_options(config.option), cleanup)
     except (InvalidSetting, WrongOption) as error:
-        raise pytest.UsageError(str(error)) from error
-    if get_option_value(config.option, "seed") is None:
-        same = worker["testrunuid"].encode() if worker else os.urandom(4)
-        config.option.splitbrain_seed = zlib.crc32(same)
+        raise pytest.UsageError(make_printable(str(error))) from error
+    if worker and options.seed is None:
+        options = replace(options, seed=zlib.crc32(worker["testrunuid"].encode()))
+    write_options(replace(options, seed=resolve.choose_seed(options)), config.option)
     if not hasattr(config.option, rerun.GIVEN):
         setattr(config.option, rerun.GIVEN, list_non_default_arguments(config.option))
     if MARKER_HELP not in config.getini("markers"):
         config.addinivalue_line("markers", MARKER_HELP)
-    if get_option_value(config.option, "nightly"):
+    if options.nightly:
         config.stash[_NIGHT] = _plan_night(config)
+
+
+def _add_stored_options(options: RunOptions, cleanup: ExitStack) -> RunOptions:
+    """Apply `--again`. Until `cleanup`, modules near a trusted run can be imported. Raises WrongOption."""
+    if options.again is None:
+        if options.trust:
+            raise WrongOption("--trust: it has no effect without --again")
+        return options
+    from splitbrain.harness.options import stored
+    from splitbrain.harness.trust.search_path import allow_imports_near_file
+
+    directory = stored.find_run(options.again, options.store)
+    cleanup.enter_context(allow_imports_near_file(directory, is_trusted=options.trust))
+    # A worker of pytest-xdist reads the run too, and the link `latest` moves with the first new run.
+    return replace(stored.add_options_of_run(options, directory), again=str(directory))
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -124,12 +143,12 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
             manager.register(_ShortName(), _SHORT_NAME)
     if FIXTURE not in metafunc.fixturenames:
         return
-    if get_option_value(metafunc.config.option, "nightly"):
+    if _NIGHT in metafunc.config.stash:
         tests = list(metafunc.config.stash[_NIGHT].tests)
         metafunc.parametrize(FIXTURE, tests, ids=tests, indirect=True)
         return
     plans = _list_workload_nemesis_pairs(metafunc.config)
-    metafunc.parametrize(FIXTURE, plans, ids=["-".join(plan) for plan in plans], indirect=True)
+    metafunc.parametrize(FIXTURE, plans, ids=_format_test_id, indirect=True)
 
 
 def _plan_night(config: pytest.Config) -> PytestNightRunner:
@@ -156,7 +175,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
     pytest would show a UsageError from `pytest_generate_tests` as a collection error, so it is raised here.
     """
     if any(FIXTURE in getattr(item, "fixturenames", ()) for item in items):
-        if get_option_value(config.option, "nightly"):
+        if _NIGHT in config.stash:
             config.stash[_HEADER] = config.stash[_NIGHT].format_header_lines()
             return
         check_session_options(config)
@@ -167,18 +186,18 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
 def check_session_options(config: pytest.Config) -> None:
     """Choose the world, and raise UsageError if the runs cannot have these options. Only the first call
     does."""
-    if _NO_REAL_WORLD in config.stash or get_option_value(config.option, "nightly"):
+    if _NO_REAL_WORLD in config.stash or _NIGHT in config.stash:
         return
     config.stash[_NO_REAL_WORLD] = resolve.choose_world(config.option)
     if not hasattr(config, "workerinput"):
-        _check_options(config)
+        _check_options(read_options(config.option))
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_node_collection_finished(node: Any, ids: Sequence[str]) -> None:
     """Validate the options and print the header in the pytest-xdist controller, which collects no tests."""
     config: pytest.Config = node.config
-    plans = {"-".join(plan) for plan in _list_workload_nemesis_pairs(config)}
+    plans = {_format_test_id(plan) for plan in _list_workload_nemesis_pairs(config)}
     if _HEADER in config.stash or not any(plan in one.partition("[")[2] for one in ids for plan in plans):
         return
     check_session_options(config)
@@ -189,52 +208,54 @@ def pytest_xdist_node_collection_finished(node: Any, ids: Sequence[str]) -> None
 
 
 def _list_workload_nemesis_pairs(config: pytest.Config) -> list[tuple[str, str]]:
-    return [
-        (workload, get_option_value(config.option, "nemesis"))
-        for workload in _list_selected_workloads(config)
-    ]
+    options = read_options(config.option)
+    return [(workload, options.nemesis) for workload in _list_selected_workloads(options)]
 
 
-def _list_selected_workloads(config: pytest.Config) -> list[str]:
+def _format_test_id(pair: tuple[str, str]) -> str:
+    return f"{pair[0]}-{format_plan_id(pair[1])}"
+
+
+def _list_selected_workloads(options: RunOptions) -> list[str]:
     from splitbrain import workloads
-    from splitbrain.harness import registry
 
-    asked = get_option_value(config.option, "workload")
+    asked = options.workload
     if asked is not None:
         return workloads.named(asked)
-    description = resolve.read_system_file(config.option)
-    built_in = registry.DEFAULT_WORKLOADS.get(get_option_value(config.option, "system"), workloads.DEFAULT)
-    return list((description and description.promises) or built_in)
+    if (description := resolve.read_system_file(options)) is not None:
+        return list(description.promises or workloads.DEFAULT)
+    with suppress(registry.UnknownName):  # `_check_options` reports it
+        return list(registry.get_default_workloads(options.system) or workloads.DEFAULT)
+    return list(workloads.DEFAULT)
 
 
-def _check_options(config: pytest.Config) -> None:
+def _check_options(options: RunOptions) -> None:
     """Raise UsageError if the options are invalid, or if this machine cannot run them."""
-    from splitbrain.harness import execution, registry
-    from splitbrain.nemesis import NemesisError
+    from splitbrain.harness import execution
 
     try:
-        validate.validate_options(config.option)
-        for number, (workload, nemesis) in enumerate(_list_workload_nemesis_pairs(config)):
-            test = _build_test(config, workload, nemesis)
+        validate.validate_options(options)
+        for number, workload in enumerate(_list_selected_workloads(options)):
+            test = _build_test(options, workload, options.nemesis)
             if number == 0 and (
-                missing := execution.find_missing_run_dependency(test, resolve.build_world(config.option))
+                missing := execution.find_missing_run_dependency(test, resolve.build_world(options))
             ):
                 raise pytest.UsageError(missing)
             unpromised = assembly.explain_missing_promise(test)
-            if resolve.read_system_file(config.option) is not None and not test.system.promises(test.options):
-                file = get_option_value(config.option, "system")
+            if resolve.read_system_file(options) is not None and not test.system.promises(test.options):
+                file = options.system
                 raise pytest.UsageError(
                     f'{file}: it promises nothing; add a line like promises = ["register"]'
                 )
-            if unpromised and get_option_value(config.option, "workload") not in (None, "all"):
+            if unpromised and options.workload not in (None, "all"):
                 # The user named this workload, and could mistake a skip for a pass.
                 raise pytest.UsageError(f"--workload={workload}: {unpromised}")
     except (WrongOption, registry.UnknownName, NemesisError) as error:
         raise pytest.UsageError(str(error)) from error
 
 
-def _build_test(config: pytest.Config, workload: str, nemesis: str) -> Test:
-    return assembly.build_test(resolve.build_test_record(config.option, workload, nemesis))
+def _build_test(options: RunOptions, workload: str, nemesis: str) -> Test:
+    return assembly.build_test(resolve.build_test_record(options, workload, nemesis))
 
 
 # --- One run -------------------------------------------------------------------------------------------
@@ -251,7 +272,7 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
     named that workload, the session has already stopped with a usage error.
     """
     config: pytest.Config = request.config
-    if get_option_value(config.option, "nightly"):
+    if _NIGHT in config.stash:
         from splitbrain.harness.suite.night import PlannedRun
 
         return PlannedRun(config.stash[_NIGHT], request.param, request)
@@ -266,9 +287,8 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
     if request.node is request.session.items[0]:
         _start_background_run(config, request.session.items)
     background = config.stash.get(_BACKGROUND, None) if request.node is request.session.items[-1] else None
-    return PromiseTestRun(
-        config, record, test, request.node.user_properties, _list_selected_workloads(config), background
-    )
+    soon = _list_selected_workloads(read_options(config.option))
+    return PromiseTestRun(config, record, test, request.node.user_properties, soon, background)
 
 
 def _start_background_run(config: pytest.Config, items: Sequence[pytest.Item]) -> None:
@@ -281,9 +301,7 @@ def _start_background_run(config: pytest.Config, items: Sequence[pytest.Item]) -
     pair: Any = last.callspec.params[FIXTURE]
     record = resolve.build_test_record(config.option, *pair)
     with suppress(OSError):  # the run then has its turn like the others
-        run = config.stash[_BACKGROUND] = BackgroundRun(
-            record, Path(get_option_value(config.option, "store"))
-        )
+        run = config.stash[_BACKGROUND] = BackgroundRun(record, Path(read_options(config.option).store))
         config.add_cleanup(run.close)
 
 
@@ -337,56 +355,49 @@ def pytest_report_collectionfinish(config: pytest.Config) -> list[str]:
 
 def _format_header_lines(config: pytest.Config) -> list[str]:
     from splitbrain.harness.test import get_online_checkers
-    from splitbrain.harness.worlds import SetupError
 
-    system, world, seed, store_path = (
-        get_option_value(config.option, name) for name in ("system", "world", "seed", "store")
-    )
+    options = read_options(config.option)
+    system, world, seed, store_path = options.system, options.world, options.seed, options.store
     lines = [f"splitbrain: {system} in world {world}, seed {seed}, results in {Path(store_path).resolve()}"]
-    places = resolve.list_user_specified_hosts(config.option)
-    if (compose := get_option_value(config.option, "compose")) is not None:
+    selected = _list_selected_workloads(options)
+    first = _build_test(options, selected[0], options.nemesis)
+    without_faults = {name: _build_test(options, name, "none") for name in selected}
+    places = resolve.list_user_specified_hosts(options)
+    if (compose := options.compose) is not None:
         lines.append(f"splitbrain: each run starts {compose}; its nodes are {', '.join(places or ())}")
-        if get_option_value(config.option, "setting") and resolve.read_system_file(config.option) is None:
+        if options.setting and resolve.read_system_file(options) is None:
             lines.append(
                 "splitbrain: --setting affects only the clients, the promises and Compose's variables"
             )
     elif places is not None:
-        named = zip(resolve.list_node_names(config.option), places, strict=False)
+        named = zip(resolve.list_node_names(options), places, strict=False)
         lines.append(f"splitbrain: {', '.join(f'{node} is {place}' for node, place in named)}")
-    if compose is None and resolve.is_using_running_cluster(config.option):
-        setting = (
-            ", and --setting affects only its clients" if get_option_value(config.option, "setting") else ""
-        )
+    if compose is None and resolve.is_using_running_cluster(options):
+        setting = ", and --setting affects only its clients" if options.setting else ""
         lines.append(
             f"splitbrain: {system} runs there already: its adapter does not install, "
             f"start or initialize it{setting}"
         )
     with suppress(SetupError):  # the run reports it
-        shaped_by = _build_test(config, *_list_workload_nemesis_pairs(config)[0]).get_traffic_shaper_name(
-            resolve.build_world(config.option)
-        )
+        shaped_by = first.get_traffic_shaper_name(resolve.build_world(options))
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
-    if get_option_value(config.option, "nemesis") == "none":
+    if options.nemesis == "none":
         lines.append("splitbrain: no faults; add some with --nemesis=partition,kill,pause")
-    if (unused := validate.explain_ignored_timing_option(config.option)) is not None:
+    if (unused := validate.explain_ignored_timing_option(options)) is not None:
         lines.append(f"splitbrain: {unused}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
         lines.append(f"splitbrain: simulated, since this machine cannot do {REAL_WORLD}: {reason}")
-    if get_option_value(config.option, "stop_on_violation"):
+    if options.stop_on_violation:
         lines += [
             f"splitbrain: {name} cannot be checked during the run{stale}: it is checked at the end"
-            for name in _list_selected_workloads(config)
-            for test in [_build_test(config, name, "none")]
+            for name, test in without_faults.items()
             for stale in ["" if test.requires_fresh_reads else " where reads may be stale"]
             if not get_online_checkers(test)
         ]
-    unpromised = {
-        name: assembly.explain_missing_promise(_build_test(config, name, "none"))
-        for name in _list_selected_workloads(config)
-    }
+    unpromised = {name: assembly.explain_missing_promise(test) for name, test in without_faults.items()}
     skipped = {name: why for name, why in unpromised.items() if why is not None}
-    skipped.update(_build_test(config, *_list_workload_nemesis_pairs(config)[0]).nemesis.skipped)
+    skipped.update(first.nemesis.skipped)
     return lines + [f"splitbrain: skipping {name}: {why}" for name, why in skipped.items()]
 
 

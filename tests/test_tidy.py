@@ -55,7 +55,6 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/run/evidence.py": ("harness", "checkers.evidence"),
     "harness/test.py": ("harness", "checkers.evidence.requirement"),
     "harness/cli/check.py": OURS,
-    "harness/cli/__init__.py": OURS,
     "harness/plugin.py": OURS,
     "harness/night/plan.py": OURS,
     "harness/cli/doctor.py": ("harness", "nemesis"),

@@ -6,18 +6,21 @@ import argparse
 import os
 import sys
 import tempfile
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from contextlib import AbstractContextManager, nullcontext
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import limits
 from splitbrain.harness.cli import machine_output
-from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
+from splitbrain.harness.cli._output import (
+    BROKEN_INPUT,
+    CommandError,
+    print_error,
+    print_line,
+)
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.history import BrokenHistory, History, arguments, edn, files, formats
-from splitbrain.harness.terminal import make_printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.store import Outcome, Results
@@ -69,11 +72,7 @@ def add_check_command(commands: Any) -> None:
     )
     machine_output.add_json_option(check)
     arguments.add_arguments(check)
-    add_trust_option(
-        check,
-        partial(_run_with_limit_overrides, "check", _run_check),
-        "import any code that a run names, and follow its symbolic links",
-    )
+    add_trust_option(check, _run_check, "import any code that a run names, and follow its symbolic links")
 
 
 def add_export_command(commands: Any) -> None:
@@ -91,34 +90,7 @@ def add_export_command(commands: Any) -> None:
         help="the output file; its extension selects the format",
     )
     arguments.add_arguments(export)
-    add_trust_option(
-        export,
-        partial(_run_with_limit_overrides, "export", _run_export),
-        "follow symbolic links that leave a run",
-    )
-
-
-def _run_with_limit_overrides(
-    name: str, command: Callable[[argparse.Namespace], int], options: argparse.Namespace
-) -> int:
-    try:
-        with limits.override_limits(options.limit):
-            return command(options)
-    except limits.InvalidSetting as error:
-        return _report_usage_error(name, str(error))
-
-
-def _print_line(line: str) -> None:
-    sys.stdout.write(make_printable(line) + "\n")
-
-
-def _print_to_stderr(line: str) -> None:
-    sys.stderr.write(make_printable(line) + "\n")
-
-
-def _report_usage_error(command: str, message: str) -> int:
-    _print_to_stderr(f"splitbrain {command}: {message}")
-    return USAGE_ERROR
+    add_trust_option(export, _run_export, "follow symbolic links that leave a run")
 
 
 # --- splitbrain check ----------------------------------------------------------------------------------
@@ -139,19 +111,19 @@ def _run_check(options: argparse.Namespace) -> int:
         try:
             _build_checker(options)
         except UnknownModel as error:
-            return _report_usage_error("check", f"{error}; or {', '.join(catalogue.NAMES)}")
+            raise CommandError(f"{error}; or {', '.join(catalogue.NAMES)}") from error
         except ValueError as error:
             prefix = f"--model={options.model}: " if options.initial is None else ""
-            return _report_usage_error("check", f"{prefix}{error}")
+            raise CommandError(f"{prefix}{error}") from error
     outcomes: list[Outcome] = []
     broken = False
     for path in options.paths:
         if not path.exists():
-            return _report_usage_error("check", f"{path}: there is no such file or directory")
+            raise CommandError(f"{path}: there is no such file or directory")
         histories = _find_histories(path)
         if not histories:
             broken = True
-            _print_to_stderr(f"{path}: broken: no history.jsonl, history.edn or history.txt in it")
+            print_error(f"{path}: broken: no history.jsonl, history.edn or history.txt in it")
         for history in histories:
             try:
                 with (
@@ -161,20 +133,17 @@ def _run_check(options: argparse.Namespace) -> int:
                     results, advice = _run_checkers_on_path(history, options)
             except _list_input_errors() as error:
                 broken = True
-                _print_to_stderr(
-                    f"{history}: broken: {format_error_without_store_hint(error) or 'out of memory'}"
-                )
+                print_error(f"{history}: broken: {format_error_without_store_hint(error) or 'out of memory'}")
                 continue
             outcomes.append(results.outcome)
             if options.json:
                 machine_output.add_results(options.document, history, results)
             headline, *details = _format_summary_lines(results)
-            _print_line(f"{history}: {results.outcome}: {headline}")
+            print_line(f"{history}: {results.outcome}: {headline}")
             for line in (*details, *format_coverage_lines(results)):
-                _print_line(f"  {line}")
+                print_line(f"  {line}")
             if advice is not None:
-                sys.stdout.flush()
-                _print_to_stderr(f"{history}: {advice}")
+                print_error(f"{history}: {advice}")
     return BROKEN_INPUT if broken else EXIT_CODES[pick_most_severe_outcome(outcomes)]
 
 
@@ -347,7 +316,7 @@ def _check_run_or_history(
     reading = arguments.build_read_options(options, functions, is_model_built_in=is_built_in)
     history = formats.read_with_options(path, reading, keep=True)
     for warning in history.warnings:
-        _print_to_stderr(warning)
+        print_error(warning)
     if uses_model:
         default = _choose_default_model(history) if options.initial is None else _DEFAULT_MODEL
         results = check_history_and_decide_outcome(
@@ -380,7 +349,8 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
     from splitbrain.harness import index, store
     from splitbrain.harness.assembly import build_checkers
     from splitbrain.harness.execution.recheck import load_stored_test
-    from splitbrain.harness.run.checking import check_and_write_results, check_history_and_decide_outcome
+    from splitbrain.harness.results import check_and_write_results
+    from splitbrain.harness.run.checking import check_history_and_decide_outcome
     from splitbrain.harness.run.speed import list_speed_problems
 
     test = load_stored_test(path, untrusted=untrusted, own_code_only=own_code_only)
@@ -404,29 +374,25 @@ def _run_export(options: argparse.Namespace) -> int:
 
     write = formats.WRITERS.get(options.target.suffix)
     if write is None:
-        return _report_usage_error(
-            "export", f"{options.target}: the name must end in {' or '.join(formats.WRITERS)}"
-        )
+        raise CommandError(f"{options.target}: the name must end in {' or '.join(formats.WRITERS)}")
     try:
         _validate_stored_run(options.path)
         history = formats.read_with_options(options.path, arguments.build_read_options(options))
     except FileNotFoundError as error:
-        return _report_usage_error("export", f"{error.filename}: there is no such file or directory")
+        raise CommandError(f"{error.filename}: there is no such file or directory") from error
     except (BrokenHistory, limits.LimitExceeded, MemoryError, OSError, StoreError) as error:
-        _print_to_stderr(f"{options.path}: broken: {str(error) or 'out of memory'}")
+        print_error(f"{options.path}: broken: {str(error) or 'out of memory'}")
         return BROKEN_INPUT
     if options.target.exists() and options.target.samefile(history.source):
-        return _report_usage_error("export", f"{options.target}: this is the input; choose another name")
+        raise CommandError(f"{options.target}: this is the input; choose another name")
     try:
         write(history, options.target)
     except OSError as error:
-        return _report_usage_error("export", f"{options.target}: cannot be written: {error.strerror}")
+        raise CommandError(f"{options.target}: cannot be written: {error.strerror}") from error
     except TypeError as error:  # EDN's maps may have keys that JSON's cannot
         options.target.unlink()
-        return _report_usage_error(
-            "export", f"{options.target}: cannot be written as JSON, only as EDN: {error}"
-        )
+        raise CommandError(f"{options.target}: cannot be written as JSON, only as EDN: {error}") from error
     for warning in history.warnings:
-        _print_to_stderr(warning)
-    _print_line(f"{options.target}: {len(history)} events")
+        print_error(warning)
+    print_line(f"{options.target}: {len(history)} events")
     return 0

@@ -6,11 +6,17 @@ import argparse
 import shutil
 import sys
 from functools import partial
-from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR, print_error, print_line
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness import registry
+from splitbrain.harness.cli._output import (
+    BROKEN_INPUT,
+    CommandError,
+    print_line,
+)
+from splitbrain.harness.cli.index import add_store_argument, require_directory
+from splitbrain.harness.store import EXIT_CODES, LOCK, NewerFormat, file_locks, formats, list_runs
+from splitbrain.harness.worlds import CleanableWorld, ConfigurableWorld, SetupError
 
 
 def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
@@ -32,34 +38,22 @@ def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
     clean.add_argument(
         "--hosts", help="with --machines: clean only these ssh hosts (default: every host that had a run)"
     )
-    clean.add_argument(
-        "store",
-        nargs="?",
-        type=Path,
-        default=Path("store"),
-        metavar="STORE",
-        help="the directory of results (default: store)",
-    )
+    add_store_argument(clean, "store")
     clean.set_defaults(run=_run_clean)
 
 
 def _run_clean(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
-    from splitbrain.harness.store import LOCK, NewerFormat, file_locks, formats, list_runs
 
     if options.machines:
         return _remove_leftovers_from_machines(options.hosts)
     if options.hosts is not None:
-        print_error("splitbrain clean: --hosts is for --machines; nothing was deleted")
-        return USAGE_ERROR
-    if not options.store.is_dir():
-        print_error(f"splitbrain clean: {options.store}: there is no such directory")
-        return USAGE_ERROR
+        raise CommandError("--hosts is for --machines; nothing was deleted")
+    require_directory(options.store)
     try:
         formats.check_store_formats(options.store)
     except NewerFormat as error:
-        print_error(make_printable(f"splitbrain clean: {error}; nothing was deleted"))
-        return BROKEN_INPUT
+        raise CommandError(f"{error}; nothing was deleted", BROKEN_INPUT) from error
     seen: dict[str, int] = {}
     for directory in list_runs(options.store):  # newest first
         test = directory.parent.name
@@ -78,10 +72,6 @@ def _run_clean(options: argparse.Namespace) -> int:
 
 
 def _remove_leftovers_from_machines(hosts: str | None) -> int:
-    from splitbrain.harness import registry
-    from splitbrain.harness.store import EXIT_CODES
-    from splitbrain.harness.worlds import CleanableWorld, ConfigurableWorld, SetupError
-
     code = 0
     for name in registry.WORLDS:
         world = registry.create_world(name)
@@ -95,8 +85,7 @@ def _remove_leftovers_from_machines(hosts: str | None) -> int:
                     _print_with_world_prefix(name, f"removed {removed}")
             except SetupError as error:
                 code = EXIT_CODES["setup failed"]
-                print_error(f"splitbrain clean: {name}: {error}")
-    return code
+                raise CommandError(f"{name}: {error}", code) from error
 
 
 def _print_with_world_prefix(world: str, text: str) -> None:

@@ -6,14 +6,16 @@ from __future__ import annotations
 import argparse
 import importlib.util
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from splitbrain.harness import registry
+from splitbrain.harness.assembly import probe_world_capabilities
 from splitbrain.harness.cli._output import print_line
 from splitbrain.harness.cli.machine_output import add_json_option
-from splitbrain.harness.terminal import make_printable
-
-if TYPE_CHECKING:
-    from splitbrain.harness.worlds import World
+from splitbrain.harness.store.spec import generate_node_names
+from splitbrain.harness.systems import Options
+from splitbrain.harness.systems.declared import get_search_space
+from splitbrain.harness.worlds import ConfigurableWorld, SetupError, World
 
 _OF_ADAPTERS = ("membership", "maintenance", "upgrade")
 """The faults that depend on the system, and not on the machine."""
@@ -35,19 +37,16 @@ def _run_doctor_command(options: argparse.Namespace) -> int:
     worlds = options.document["worlds"] = {}
     for name, problem, faults in _examine_worlds():
         worlds[name] = {"problem": problem, "faults": faults}
-        _print(f"world {name}: " + ("works" if problem is None else f"missing: {problem}"))
+        print_line(f"world {name}: " + ("works" if problem is None else f"missing: {problem}"))
         _print_availability("faults", faults)
     systems = options.document["systems"] = _examine_systems()
-    _print("systems, for the netns world:")
+    print_line("systems, for the netns world:")
     _print_availability("installed", systems)
     return 0
 
 
 def _examine_worlds() -> Iterator[tuple[str, str | None, Mapping[str, str | None]]]:
     """Yield each world's name, why it does not work or None, and the same for each of its faults."""
-    from splitbrain.harness import registry
-    from splitbrain.harness.worlds import ConfigurableWorld, SetupError
-
     for name, chosen, options in (
         ("netns", "netns", {}),
         ("sim", "sim", {}),
@@ -57,7 +56,7 @@ def _examine_worlds() -> Iterator[tuple[str, str | None, Mapping[str, str | None
         world = registry.create_world(chosen)
         if isinstance(world, ConfigurableWorld):
             world.options.update(options)
-            world.tell = lambda line: _print(f"  ({line})")
+            world.tell = lambda line: print_line(f"  ({line})")
         try:
             problem = world.find_setup_problem()
             yield name, problem, _examine_faults(world) if problem is None else {}
@@ -66,13 +65,12 @@ def _examine_worlds() -> Iterator[tuple[str, str | None, Mapping[str, str | None
     has_library = importlib.util.find_spec("paramiko") is not None
     yield "ssh", None if has_library else "it needs the extra `ssh`: pip install paramiko pyyaml", {}
     if has_library:
-        _print("  its faults depend on the hosts: `splitbrain hosts HOSTS` lists them")
+        print_line("  its faults depend on the hosts: `splitbrain hosts HOSTS` lists them")
 
 
 def _examine_faults(world: World) -> dict[str, str | None]:
     """Return why each kind of fault is unavailable in the world, or None if it is available."""
     from splitbrain import nemesis
-    from splitbrain.harness.assembly import probe_world_capabilities
 
     probed = probe_world_capabilities(world, "all")
     capabilities = world.capabilities.union(probed.get("besides", ()))
@@ -100,15 +98,10 @@ def _examine_faults(world: World) -> dict[str, str | None]:
 
 
 def _examine_systems() -> dict[str, str | None]:
-    from splitbrain.harness import registry
-    from splitbrain.harness.store.spec import generate_node_names
-    from splitbrain.harness.systems import Options
-    from splitbrain.harness.systems.search import SearchSpace
-
     problems = {}
     for name in (one for one in registry.SYSTEMS if one not in _NOT_PROGRAMS):
         system = registry.create_system(name)
-        count = max(getattr(system, "search_space", SearchSpace()).nodes)
+        count = max(get_search_space(system).nodes)
         problems[name] = system.find_setup_problem(Options(tuple(generate_node_names(count)), servers=count))
     return problems
 
@@ -117,8 +110,4 @@ def _print_availability(heading: str, problems: Mapping[str, str | None]) -> Non
     """Print the names without a problem on one line, and the others grouped by their problem."""
     for problem in sorted(dict.fromkeys(problems.values()), key=bool):
         names = ", ".join(name for name, why in problems.items() if why == problem)
-        _print(f"  {heading}: {names}" if problem is None else f"  no {names}: {problem}")
-
-
-def _print(line: str) -> None:
-    print_line(make_printable(line))
+        print_line(f"  {heading}: {names}" if problem is None else f"  no {names}: {problem}")

@@ -3,33 +3,34 @@
 from __future__ import annotations
 
 import argparse
-import os
 import signal
-import sys
-import zlib
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli import machine_output, night
-from splitbrain.harness.cli._output import USAGE_ERROR
+from splitbrain.harness.cli._output import INTERRUPTED, CommandError, print_error, print_line
 from splitbrain.harness.cli._trust import add_trust_option
+from splitbrain.harness.night import plan
+from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
-    WrongOption,
+    RunOptions,
     add_option_groups,
-    get_option_value,
     list_non_default_arguments,
+    read_options,
+    resolve,
 )
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.store import EXIT_CODES, FAILED, StoreError
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import NightRecordWriter
+from splitbrain.harness.trust import TrustRequired
+from splitbrain.harness.worlds import SetupError
 
 if TYPE_CHECKING:
     from splitbrain.harness.hunt.space import TrialSpace
-    from splitbrain.harness.night.process import WorkerPool
-    from splitbrain.harness.store.night import NightRecordWriter
-
-_HUNT_OPTION_PREFIXES = ("--seed=", "--store=", "--budget=")
-"""The options that do not describe a trial."""
+    from splitbrain.harness.workers.pool import WorkerPool
 
 
 def add_hunt_command(commands: Any) -> None:
@@ -59,27 +60,13 @@ def add_hunt_command(commands: Any) -> None:
 
 
 def _run_hunt_command(options: argparse.Namespace) -> int:
-    from splitbrain.harness.night.plan import PlanError
-    from splitbrain.harness.registry import UnknownName
-    from splitbrain.harness.store import StoreError
-    from splitbrain.harness.trust import TrustRequired
-    from splitbrain.harness.workers.dask import DaskClusterUnavailable
-    from splitbrain.harness.worlds import SetupError
 
-    root = Path(get_option_value(options, "store"))
+    root = Path(read_options(options).store)
     try:
         machines = night.create_worker_pool(options)
         writer, space = _open_hunt_to_resume(root, options) if options.resume else _create_hunt(root, options)
-    except (
-        PlanError,
-        StoreError,
-        DaskClusterUnavailable,
-        WrongOption,
-        UnknownName,
-        TrustRequired,
-        SetupError,
-    ) as error:
-        return _print_error(str(error), USAGE_ERROR)
+    except (StoreError, TrustRequired, SetupError) as error:
+        raise CommandError(str(error)) from error
     signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
     with closing(writer):
         code = _run_hunt_and_print_summary(writer, space, root, machines)
@@ -88,51 +75,34 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
     return code
 
 
-def _list_common_trial_arguments(options: argparse.Namespace) -> list[str]:
-    return [
-        word
-        for word in list_non_default_arguments(options, "hunt")
-        if not word.startswith(_HUNT_OPTION_PREFIXES)
-    ]
-
-
 def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[NightRecordWriter, TrialSpace]:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.space import build_trial_space
-    from splitbrain.harness.night import plan
-    from splitbrain.harness.options import resolve
-    from splitbrain.harness.store import night as record
 
-    budget = plan.parse_duration(get_option_value(options, "budget") or plan.HUNT_BUDGET)
-    if (missing := resolve.choose_world(options)) is not None:
-        _print_line(f"The hunt uses the simulator: {missing}")
-    space = build_trial_space(_list_common_trial_arguments(options), is_local=options.on is None)
-    seed = get_option_value(options, "seed")
-    seed = zlib.crc32(os.urandom(4)) if seed is None else seed
-    planned = session.create_hunt_record(space, budget, seed, options.trials)
+    run, missing = resolve.fill_in_world(read_options(options))
+    budget = plan.parse_duration(run.budget or plan.HUNT_BUDGET)
+    if missing is not None:
+        print_line(f"The hunt uses the simulator: {missing}")
+    space = build_trial_space(plan.list_trial_arguments(run), is_local=options.on is None)
+    planned = session.create_hunt_record(space, budget, resolve.choose_seed(run), options.trials)
     return record.create_night(root, planned), space
 
 
 def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[NightRecordWriter, TrialSpace]:
     from splitbrain.harness.hunt.space import build_trial_space
-    from splitbrain.harness.night import plan
-    from splitbrain.harness.store import night as record
 
-    if given := [
-        word
-        for word in list_non_default_arguments(options, "hunt")
-        if not word.startswith(("--store=", "--budget="))
-    ]:
-        raise plan.PlanError(f"--resume: the hunt has its options already, so leave out {given[0]}")
+    run = read_options(options)
+    if given := list_non_default_arguments(replace(run, store=RunOptions.store, budget=None), "hunt"):
+        raise PlanError(f"--resume: the hunt has its options already, so leave out {given[0]}")
     directory = next(filter(record.is_hunt, record.list_nights(root)), None)
     if directory is None:
-        raise plan.PlanError(f"--resume: there is no hunt in {root}")
+        raise PlanError(f"--resume: there is no hunt in {root}")
     writer = record.NightRecordWriter(directory)
     try:
-        stored, hunt, budget = writer.record, writer.record.hunt, get_option_value(options, "budget")
+        stored, hunt, budget = writer.record, writer.record.hunt, run.budget
         assert hunt is not None
         if stored.finished is not None and budget is None:
-            raise plan.PlanError(
+            raise PlanError(
                 f"--resume: the last hunt in {root} was finished at {stored.finished}; add --budget=TIME "
                 "to extend it"
             )
@@ -174,14 +144,12 @@ def _run_hunt_and_print_summary(
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.obstacles import HuntAborted
     from splitbrain.harness.index.hunt import summarize
-    from splitbrain.harness.night.plan import PlanError
-    from splitbrain.harness.store import EXIT_CODES, FAILED, StoreError
 
     stopped: tuple[str, int] | None = None
     try:
-        session.run_hunt(writer, space, root, machines, _print_line)
+        session.run_hunt(writer, space, root, machines, print_line)
     except KeyboardInterrupt:
-        stopped = f"stopped by Ctrl-C: {_format_resume_hint(writer, root)}", night.INTERRUPTED
+        stopped = f"stopped by Ctrl-C: {_format_resume_hint(writer, root)}", INTERRUPTED
     except StoreError as error:
         stopped = f"{error}; {_format_resume_hint(writer, root)}", EXIT_CODES["setup failed"]
     except (HuntAborted, PlanError) as error:
@@ -189,22 +157,14 @@ def _run_hunt_and_print_summary(
     summary = summarize(writer.record)
     if stopped is None or summary.conclusive_trial_count:
         for line in [*session.format_hunt_summary(writer.record, root), f"Index: {root / 'index.html'}"]:
-            _print_line(line)
+            print_line(line)
     if stopped is None and not writer.record.entries:
-        _print_line("The budget is too short for one trial: raise --budget.")
+        print_line("The budget is too short for one trial: raise --budget.")
     if stopped is None:
         return EXIT_CODES[summary.outcome]
     message, code = stopped
-    if code != night.INTERRUPTED and summary.outcome in FAILED:
+    if code != INTERRUPTED and summary.outcome in FAILED:
         code = EXIT_CODES[summary.outcome]  # a failure that was found matters more than the early end
-    return _print_error(message, code)
-
-
-def _print_line(text: str) -> None:
-    sys.stdout.write(make_printable(text) + "\n")
-    sys.stdout.flush()
-
-
-def _print_error(text: str, code: int) -> int:
-    sys.stderr.writelines(make_printable(line) + "\n" for line in f"splitbrain hunt: {text}".splitlines())
+    for line in f"splitbrain hunt: {message}".splitlines():
+        print_error(line)
     return code

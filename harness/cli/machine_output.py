@@ -72,6 +72,7 @@ def add_stored_run(document: Document, directory: Path) -> None:
 
     try:
         add_results(document, directory, store.read_results(directory))
+        document["runs"][-1]["command"] = store.read_test_record(directory).command
     except (store.StoreError, FileNotFoundError):
         return
 

@@ -7,32 +7,33 @@ docs/how-to/nightly.md lists the codes.
 from __future__ import annotations
 
 import argparse
-import os
 import shlex
 import signal
-import sys
-import zlib
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
+from splitbrain.harness import store, trust
 from splitbrain.harness.cli import machine_output
-from splitbrain.harness.cli._output import USAGE_ERROR
+from splitbrain.harness.cli._output import INTERRUPTED, CommandError, print_error, print_line
+from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
-from splitbrain.harness.options import Options, WrongOption, add_option_groups, get_option_value
+from splitbrain.harness.night import order, plan
+from splitbrain.harness.night.plan import PlanError
+from splitbrain.harness.options import Options, RunOptions, add_option_groups, read_options, resolve, stored
+from splitbrain.harness.options.fault_plans import describe_with_plan_line
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.store import EXIT_CODES, KEPT, Outcome, StoreError
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
+from splitbrain.harness.trust import TrustRequired
 
 if TYPE_CHECKING:
-    from splitbrain.harness.night.process import WorkerPool
     from splitbrain.harness.night.scheduler import Scheduler
-    from splitbrain.harness.store import Outcome
-    from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
-
-INTERRUPTED = 130
-"""The exit code after Ctrl-C. Shells use the same code for a process that SIGINT has killed."""
+    from splitbrain.harness.workers.pool import WorkerPool
 
 
 def add_night_command(commands: Any) -> None:
@@ -81,33 +82,27 @@ def create_worker_pool(options: argparse.Namespace) -> WorkerPool:
 
     Raises PlanError or DaskClusterUnavailable.
     """
-    from splitbrain.harness.night.dask import DaskWorkerPool
-    from splitbrain.harness.night.plan import PlanError
-    from splitbrain.harness.night.process import FixedLocalPool
+    from splitbrain.harness.workers.dask import DaskWorkerPool
+    from splitbrain.harness.workers.local import LocalPool
 
     if options.on is not None and options.jobs is not None:
         raise PlanError("--jobs: with --on, the number of runs at a time is that of the worker threads")
-    return FixedLocalPool(options.jobs) if options.on is None else DaskWorkerPool(options.on)
+    return LocalPool(options.jobs) if options.on is None else DaskWorkerPool(options.on)
 
 
 def _run_night_command(options: argparse.Namespace) -> int:
     from splitbrain.harness.hunt import nightly
-    from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.night.scheduler import Scheduler
-    from splitbrain.harness.registry import UnknownName
-    from splitbrain.harness.store import StoreError
-    from splitbrain.harness.store import night as record
-    from splitbrain.harness.trust import TrustRequired
-    from splitbrain.harness.workers.dask import DaskClusterUnavailable
 
-    root = Path(get_option_value(options, "store"))
+    run = read_options(options)
+    root = Path(run.store)
     try:
         if options.list:
-            night, hunts = _plan_night_and_hunts(options, options.plan)
+            night, hunts = _plan_night_and_hunts(run, options.plan)
             for hunt in hunts:
-                _print_line(f"hunt {nightly.format_hunt_options(hunt)} --budget={hunt.budget_seconds:g}s")
+                print_line(f"hunt {nightly.format_hunt_options(hunt)} --budget={hunt.budget_seconds:g}s")
             for entry in night.entries:
-                _print_line(
+                print_line(
                     " ".join(filter(None, [_format_entry_name(entry), _format_scheduling_reason(entry)]))
                 )
             return 0
@@ -115,7 +110,7 @@ def _run_night_command(options: argparse.Namespace) -> int:
         if options.resume:
             writer = _open_night_to_resume(root, options)
         else:
-            writer = record.create_night(root, *_plan_night_and_hunts(options, options.plan))
+            writer = record.create_night(root, *_plan_night_and_hunts(run, options.plan))
         try:
             if options.resume and not options.trust:
                 _check_night_is_trusted(writer)
@@ -123,12 +118,12 @@ def _run_night_command(options: argparse.Namespace) -> int:
         except BaseException:
             writer.close()
             raise
-    except (PlanError, StoreError, DaskClusterUnavailable, WrongOption, UnknownName, TrustRequired) as error:
-        return _print_error(f"splitbrain night: {error}", USAGE_ERROR)
+    except (StoreError, TrustRequired) as error:
+        raise CommandError(str(error)) from error
     signal.signal(signal.SIGTERM, interrupt_on_sigterm)
     try:
         run_hunts = partial(
-            nightly.run_unfinished_hunts, writer, root, machines, _print_line, is_local=options.on is None
+            nightly.run_unfinished_hunts, writer, root, machines, print_line, is_local=options.on is None
         )
         return _run_night_and_print_outcomes(scheduler, writer, root, run_hunts)
     finally:
@@ -149,33 +144,26 @@ def interrupt_on_sigterm(signal_number: int, frame: FrameType | None) -> None:
     raise KeyboardInterrupt
 
 
-def plan_night(options: Options, path: Path | None) -> NightRecord:
+def plan_night(options: RunOptions | Options, path: Path | None) -> NightRecord:
     """Read the plan file, and return a new `NightRecord` with the planned runs.
 
     Raises PlanError if the plan is invalid, or if it has hunts, which pytest cannot run.
     """
-    from splitbrain.harness.night.plan import PlanError
-
-    night, hunts = _plan_night_and_hunts(options, path)
+    night, hunts = _plan_night_and_hunts(read_options(options), path)
     if hunts:
         raise PlanError(f"{path}: pytest does not run [[hunts]]; use `splitbrain night {path}`")
     return night
 
 
-def _plan_night_and_hunts(options: Options, path: Path | None) -> tuple[NightRecord, list[NightRecord]]:
+def _plan_night_and_hunts(options: RunOptions, path: Path | None) -> tuple[NightRecord, list[NightRecord]]:
     """Read the plan file, and return a new record for the night and one for each of its hunts. Raises
     PlanError."""
-    from splitbrain.harness import store
     from splitbrain.harness.hunt import nightly
-    from splitbrain.harness.night import order, plan
-    from splitbrain.harness.store import night as record
 
-    seed = get_option_value(options, "seed")
-    if seed is None:
-        seed = zlib.crc32(os.urandom(4))
+    seed = resolve.choose_seed(options)
     made = plan.read(path, plan.list_plan_override_arguments(options), seed)
-    budget = get_option_value(options, "budget")
-    earlier = record.read_recent_nights(Path(get_option_value(options, "store")))
+    budget = options.budget
+    earlier = record.read_recent_nights(Path(options.store))
     night = record.NightRecord(
         started=store.format_current_time(),
         plan=made.record,
@@ -183,29 +171,29 @@ def _plan_night_and_hunts(options: Options, path: Path | None) -> tuple[NightRec
         versions=store.collect_versions(),
         entries=order.order_entries(made.entries, earlier),
     )
-    return night, nightly.create_hunt_records(made, seed)
+    hunts = []
+    for hunt in made.hunts:
+        try:
+            hunts += nightly.create_hunt_records(replace(made, hunts=[hunt]), seed)
+        except PlanError as error:
+            raise PlanError(describe_with_plan_line(error, hunt.nemesis)) from error
+    return night, hunts
 
 
 def _open_night_to_resume(root: Path, options: argparse.Namespace) -> NightRecordWriter:
     """Open the store's last night to resume it. Raises PlanError, StoreError."""
-    from splitbrain.harness.night import plan
-    from splitbrain.harness.store import night as record
-
     given = plan.list_plan_override_arguments(options)
     if options.plan is not None or given:
-        raise plan.PlanError(
-            f"--resume: the night has a plan already, so leave out {options.plan or given[0]}"
-        )
+        raise PlanError(f"--resume: the night has a plan already, so leave out {options.plan or given[0]}")
     folder = next((one for one in record.list_nights(root) if not record.is_hunt(one)), None)
     if folder is None:
-        raise plan.PlanError(f"--resume: there is no night in {root}")
+        raise PlanError(f"--resume: there is no night in {root}")
     writer = record.NightRecordWriter(folder)
     night = writer.record
     if night.finished is not None:
         writer.close()
-        raise plan.PlanError(f"--resume: the last night in {root} was finished at {night.finished}")
-    budget = get_option_value(options, "budget")
-    if budget is not None:
+        raise PlanError(f"--resume: the last night in {root} was finished at {night.finished}")
+    if (budget := read_options(options).budget) is not None:
         night.budget_seconds = night.spent_seconds + plan.parse_duration(budget)
     return writer
 
@@ -216,32 +204,12 @@ def check_entries_are_trusted(writer: NightRecordWriter, entries: Iterable[Entry
     For example, the flag is required if an entry has an option such as `--hosts`, or names untrusted code.
     Raises WrongOption or UnknownName if an entry is invalid.
     """
-    import msgspec
-
-    from splitbrain.harness import trust
-    from splitbrain.harness.night import plan
-    from splitbrain.harness.options import TABLE
-    from splitbrain.harness.store.spec import BaseSpec
-
     file = writer.folder / "night.json"
     for entry in entries:
         options = plan.parse_entry_options(entry, writer.folder)
-        for setting in get_option_value(options, "setting"):
-            if "=" not in setting:
-                raise WrongOption(f"{file}: --setting={setting}: must be NAME=VALUE")
-        given = [
-            (row, parsed) for row in TABLE if (parsed := get_option_value(options, row.name)) is not None
-        ]
-        for row, parsed in given:
-            if row.world is not None:
-                raise trust.TrustRequired(
-                    file, f"--{row.name}", str(parsed), "chooses machines or their software"
-                )
-        fields = {row.field: row.to_field(parsed) for row, parsed in given if row.field is not None}
         # The entry's options can repeat, and so override, its other fields.
-        for workload in {entry.workload, fields["workload"]}:
-            trust.check_run_is_allowed(file, msgspec.convert(fields, BaseSpec), workload, fields["world"])
-        trust.check_nemeses_are_allowed(file, f"{entry.nemesis},{fields['nemesis']}")
+        for one in (options, replace(options, workload=entry.workload, nemesis=entry.nemesis)):
+            stored.check_options_are_allowed(file, one)
 
 
 def format_resume_hint(command: str, root: Path, run_trust_checks: Callable[[], None]) -> str:
@@ -249,11 +217,9 @@ def format_resume_hint(command: str, root: Path, run_trust_checks: Callable[[], 
 
     The hint includes `--trust` if calling `run_trust_checks` raises TrustRequired.
     """
-    from splitbrain.harness import trust
-
-    store = [] if root == Path("store") else [f"--store={root}"]
+    place = [] if root == Path("store") else [f"--store={root}"]
     flag = trust.list_trust_flag_if_required(run_trust_checks)
-    return f"continue it with {shlex.join(['splitbrain', command, '--resume', *store, *flag])}"
+    return f"continue it with {shlex.join(['splitbrain', command, '--resume', *place, *flag])}"
 
 
 def _check_night_is_trusted(writer: NightRecordWriter) -> None:
@@ -270,25 +236,24 @@ def _run_night_and_print_outcomes(
     scheduler: Scheduler, writer: NightRecordWriter, root: Path, run_hunts: Callable[[], list[Outcome]]
 ) -> int:
     from splitbrain.harness.run.checking import pick_most_severe_outcome
-    from splitbrain.harness.store import EXIT_CODES, StoreError
 
     entries = scheduler.record.entries
-    _print_line(
+    print_line(
         f"{len(entries)} runs planned, {scheduler.compute_remaining_seconds() / 60:.0f} min: {writer.folder}"
     )
     try:
         of_hunts = run_hunts()
         for entry in scheduler.run_entries():
-            _print_line(format_entry_outcome(entry))
+            print_line(format_entry_outcome(entry))
     except KeyboardInterrupt:
-        return _print_error(f"stopped by Ctrl-C: {_format_night_resume_hint(writer, root)}", INTERRUPTED)
+        print_error(f"stopped by Ctrl-C: {_format_night_resume_hint(writer, root)}")
+        return INTERRUPTED
     except StoreError as error:
-        return _print_error(
-            f"splitbrain night: {error}; {_format_night_resume_hint(writer, root)}",
-            EXIT_CODES["setup failed"],
-        )
+        raise CommandError(
+            f"{error}; {_format_night_resume_hint(writer, root)}", EXIT_CODES["setup failed"]
+        ) from error
     if not of_hunts and all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
-        _print_line("Nothing was tested: every run was skipped, interrupted or could not be set up.")
+        print_line("Nothing was tested: every run was skipped, interrupted or could not be set up.")
     outcomes = [*of_hunts, *(outcome for entry in entries for outcome in entry.failures)]
     has_verdict = of_hunts or any(entry.outcomes for entry in entries)
     if not has_verdict or any(entry.state == "interrupted" for entry in entries):
@@ -298,8 +263,6 @@ def _run_night_and_print_outcomes(
 
 def format_entry_outcome(entry: EntryRecord) -> str:
     """Format a plan entry's outcome as one line. If the entry has no outcome, give the reason instead."""
-    from splitbrain.harness.store import KEPT
-
     if entry.state != "done" or entry.outcome is None:
         return f"{entry.state}: {_format_entry_name(entry)}: {entry.reason}"
     if entry.outcome in KEPT:
@@ -327,13 +290,3 @@ def _format_scheduling_reason(entry: EntryRecord) -> str:
     if entry.state == "skipped":
         return f"(skipped: {entry.reason})"
     return f"({entry.because})" if entry.because else ""
-
-
-def _print_line(text: str) -> None:
-    sys.stdout.write(make_printable(text) + "\n")
-    sys.stdout.flush()
-
-
-def _print_error(text: str, code: int) -> int:
-    sys.stderr.write(make_printable(text) + "\n")
-    return code

@@ -11,9 +11,10 @@ import pytest
 
 from splitbrain.harness import options
 from splitbrain.harness.cli import machine_output
-from splitbrain.harness.cli._output import print_error
+from splitbrain.harness.cli._output import (
+    print_error,
+)
 from splitbrain.harness.options import rerun
-from splitbrain.harness.terminal import make_printable
 
 DIRECTORY = "splitbrain run"
 """The user property of a pytest report that holds the directory of its run."""
@@ -35,7 +36,7 @@ def run_test_command(arguments: Sequence[str]) -> int:
         except _WrongUsage as error:
             document["error"] = str(error)
             for line in f"splitbrain test: {error}".splitlines():
-                print_error(make_printable(line))
+                print_error(line)
             code = int(pytest.ExitCode.USAGE_ERROR)
         document["exit_code"] = code
     return code

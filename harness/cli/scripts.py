@@ -1,6 +1,6 @@
 """What `splitbrain shrink` and `splitbrain replay` do on real processes: find a fault script, and repeat it.
 
-The functions raise the errors that `harness.cli.simulation` reports.
+The functions raise the errors that `harness.cli.dispatch` reports.
 """
 
 from __future__ import annotations
@@ -20,7 +20,11 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import index, store
-from splitbrain.harness.cli._output import print_error, print_line
+from splitbrain.harness.cli._output import (
+    INTERRUPTED,
+    print_error,
+    print_lines,
+)
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
 from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import History
@@ -28,7 +32,8 @@ from splitbrain.harness.index.hunt import format_duration
 from splitbrain.harness.night.plan import PlanError, parse_duration
 from splitbrain.harness.night.trial import delete_node_data
 from splitbrain.harness.options import SIMULATED_WORLD, WrongOption
-from splitbrain.harness.run.checking import pick_most_severe_outcome, write_results_and_report
+from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import FaultScript
 from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
@@ -51,14 +56,12 @@ from splitbrain.harness.shrinking.search import (
 )
 from splitbrain.harness.store import night, paths
 from splitbrain.harness.store.spec import PLACEMENT_FIELDS
-from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.trust import search_path
 
 BUDGET_SECONDS = 600.0
 NOT_REPRODUCED = store.EXIT_CODES["unknown"]
 """The exit code of a search in which no trial had the symptom."""
 
-_INTERRUPTED = 130
 _SILENCE_SECONDS_MAX = 15.0
 
 
@@ -89,12 +92,6 @@ def _require_dependencies(script: Scenario) -> None:
     world = script.create_world(script.world)
     if (missing := find_missing_run_dependency(build_script_test(script), world)) is not None:
         raise WrongOption(missing)
-
-
-def _print_lines(text: str) -> None:
-    for line in text.split("\n"):
-        print_line(make_printable(line))
-    sys.stdout.flush()
 
 
 def _build_follow_up_command(name: str, options: argparse.Namespace, file: Path) -> list[str]:
@@ -130,29 +127,29 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
     try:
         with closing(ParallelTrialRunner(jobs, out.parent, follows_load=not options.jobs)) as runner:
             most = jobs if options.jobs else f"at most {jobs}"
-            _print_progress(f"Shrinking for up to {format_duration(budget)}, {most} at a time: {symptom}")
-            _print_progress(f"The best script so far is kept in {out}. Ctrl-C stops the search.")
+            print_error(f"Shrinking for up to {format_duration(budget)}, {most} at a time: {symptom}")
+            print_error(f"The best script so far is kept in {out}. Ctrl-C stops the search.")
             run_search(search, runner, budget, progress.on_trials_finished, options.runs)
     except TrialsCannotRun as error:
-        print_error(make_printable(f"splitbrain shrink: {error}"))
+        print_error(f"splitbrain shrink: {error}")
         if jobs > 1:
             print_error("If the machine is too busy for several clusters, try --jobs=1.")
         return store.EXIT_CODES["setup failed"]
     except KeyboardInterrupt:
-        code = _INTERRUPTED
+        code = INTERRUPTED
     for other, count in Counter(trial.other for trial in search.trials if trial.other).most_common(3):
-        _print_lines(f"note: {count} of {len(search.trials)} trials showed instead: {other}")
+        print_lines(f"note: {count} of {len(search.trials)} trials showed instead: {other}")
     if search.best is None:
         what, advice, status = _explain_fruitless_search(search.trials, jobs)
         print_error(f"splitbrain shrink: {what}; {'stopped by Ctrl-C' if code else advice}")
         return code or status
-    _print_lines(format_script(search.best.scenario_with_trial_counts))
+    print_lines(format_script(search.best.scenario_with_trial_counts))
     _save_script(search.best.scenario_with_trial_counts, out)
-    _print_lines(f"script: {out}\ntest: {_get_generated_test_path(out)}")
-    _print_lines(f"for its report: {shlex.join(_build_follow_up_command('replay', options, out))}")
+    print_lines(f"script: {out}\ntest: {_get_generated_test_path(out)}")
+    print_lines(f"for its report: {shlex.join(_build_follow_up_command('replay', options, out))}")
     if code or not search.is_best_script_reliable():
         why = "stopped by Ctrl-C" if code else "a replay may miss the failure"
-        _print_lines(f"{why}; to go on: {shlex.join(_build_follow_up_command('shrink', options, out))}")
+        print_lines(f"{why}; to go on: {shlex.join(_build_follow_up_command('shrink', options, out))}")
     return code
 
 
@@ -249,10 +246,6 @@ def _save_script(script: Scenario, out: Path) -> None:
     paths.write_atomically(_get_generated_test_path(out), format_script_as_pytest_test(script).encode())
 
 
-def _print_progress(line: str) -> None:
-    print_error(make_printable(line))
-
-
 class _SearchProgressReporter:
     """A progress reporter for the search for a fault script.
 
@@ -278,7 +271,7 @@ class _SearchProgressReporter:
             size = f"{best.describe_size()}, {best.time_limit:g} s at {best.rate:g} Hz"
             state = f"best: {size}; failed in {script.failures} of {script.runs} runs"
         self._saved, self._printed = best, time.monotonic()
-        _print_progress(
+        print_error(
             f"{format_duration(self._printed - self._began):>6} {len(self._search.trials):4} trials  {state}"
         )
 
@@ -295,7 +288,7 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
     script, budget = msgspec.structs.replace(script, world=world), _parse_budget(options, REPLAY_SECONDS)
     _require_dependencies(script)
     command = partial(_build_follow_up_command, "replay", options)
-    _print_lines(format_script(script))
+    print_lines(format_script(script))
     runs: list[ScriptRun] = []
     began = time.monotonic()
     try:
@@ -303,12 +296,12 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
             runs.append(run)
             if not run.has_symptom:
                 delete_node_data(run.directory)
-            _print_lines(f"run {len(runs)}: {run.results.outcome}" + f": {run.failure}" * bool(run.failure))
+            print_lines(f"run {len(runs)}: {run.results.outcome}" + f": {run.failure}" * bool(run.failure))
     except MissingDependency as error:
         raise WrongOption(str(error)) from error
     except KeyboardInterrupt:
         print_error("splitbrain replay: stopped by Ctrl-C")
-        return _INTERRUPTED
+        return INTERRUPTED
     worst = pick_most_severe_outcome(run.results.outcome for run in runs)
     shown = runs[-1] if runs[-1].has_symptom else next(run for run in runs if run.results.outcome == worst)
     if shown.results.outcome in store.KEPT:  # a trial that passes has no report yet
@@ -316,10 +309,10 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
     index.update_or_print_error(options.store, sys.stderr)
     symptom, seconds = candidates.get_script(script).symptom, time.monotonic() - began
     if shown.has_symptom:
-        _print_lines(f"the failure returned after {seconds:.0f} s: {symptom}")
+        print_lines(f"the failure returned after {seconds:.0f} s: {symptom}")
     elif all(run.results.outcome not in store.KEPT | store.FAILED for run in runs):
-        _print_lines(f"no run came to a verdict, so it is unknown whether the failure returns: {symptom}")
+        print_lines(f"no run came to a verdict, so it is unknown whether the failure returns: {symptom}")
     else:
-        _print_lines(f"the failure did not return in {seconds:.0f} s: {symptom}")
-    _print_lines(f"report: {shown.directory / 'report.html'}")
+        print_lines(f"the failure did not return in {seconds:.0f} s: {symptom}")
+    print_lines(f"report: {shown.directory / 'report.html'}")
     return store.EXIT_CODES[shown.results.outcome]

@@ -16,8 +16,23 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR, print_error
+from msgspec.structs import replace
+
+from splitbrain.harness.assembly import build_test, explain_missing_promise
+from splitbrain.harness.cli._output import BROKEN_INPUT as BROKEN_INPUT
+from splitbrain.harness.cli._output import (
+    INTERRUPTED,
+    CommandError,
+    describe_error,
+    print_error,
+    print_line,
+    print_lines,
+)
+from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._trust import Command, add_trust_option
+from splitbrain.harness.cli.index import add_store_argument
+from splitbrain.harness.cli.night import add_worker_pool_options
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.options import (
     SIMULATED_WORLD,
     TABLE,
@@ -28,15 +43,16 @@ from splitbrain.harness.options import (
     read_options,
     validate,
 )
+from splitbrain.harness.options.fault_plans import read_plan_text
 from splitbrain.harness.options.numbers import parse_count, parse_seconds
+from splitbrain.harness.store import EXIT_CODES, StoreError
 from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.trust import search_path
 
 if TYPE_CHECKING:
     from splitbrain.harness.scenarios.scenario import Scenario
     from splitbrain.harness.simulation.sweep import SeedResult, SweepPlan, SweepTotals
 
-INTERRUPTED = 130
-"""The exit code after Ctrl-C. Shells use the same code for a process that SIGINT ended."""
 
 _TRUST = "run any code and commands that the scenario names"
 
@@ -49,6 +65,7 @@ def add_simulation_commands(commands: Any) -> None:
         help="run many seeds in the simulator, and save every failure",
         description="Simulate each seed with each workload, and save every failure as a scenario that "
         "`splitbrain replay` and `splitbrain shrink` accept.",
+        epilog="Without --nemesis, each seed draws swarm or a named plan.",
     )
     sweep.add_argument(
         "--seeds",
@@ -70,12 +87,7 @@ def add_simulation_commands(commands: Any) -> None:
         metavar="DIR",
         help="report which statements of the simulated program ran, with details in DIR (default: coverage)",
     )
-    sweep.add_argument(
-        "--jobs", type=parse_count, help="the number of worker processes (default: one per core)"
-    )
-    sweep.add_argument(
-        "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
-    )
+    add_worker_pool_options(sweep)
     sweep.add_argument(
         "--failures",
         type=Path,
@@ -97,13 +109,7 @@ def add_simulation_commands(commands: Any) -> None:
     replay.add_argument(
         "--world", help="where to run it: sim, or a real world such as netns (default: where it was recorded)"
     )
-    replay.add_argument(
-        "--store",
-        type=Path,
-        default=Path("store"),
-        metavar="DIR",
-        help="the directory of results (default: store)",
-    )
+    add_store_argument(replay, "--store")
     replay.add_argument("--budget", metavar="TIME", help="how long to repeat a fault script (default: 1min)")
     add_limit_option(replay.add_argument)
     add_trust_option(replay, partial(_run_with_scenario_import_path, _run_replay), _TRUST)
@@ -155,10 +161,11 @@ def add_simulation_commands(commands: Any) -> None:
 
 
 def _run_with_scenario_import_path(command: Command, options: argparse.Namespace) -> int:
-    from splitbrain.harness.trust import search_path
-
     with search_path.allow_imports_near_file(Path(options.scenario), is_trusted=options.trust):
-        return command(options)
+        try:
+            return command(options)
+        except OSError as error:
+            raise CommandError(describe_error(error)) from error
 
 
 def _build_sweep_plan(options: RunOptions) -> SweepPlan:
@@ -167,17 +174,14 @@ def _build_sweep_plan(options: RunOptions) -> SweepPlan:
 
     Raises WrongOption, UnknownName or NemesisError.
     """
-    import msgspec
-
     from splitbrain import workloads
-    from splitbrain.harness.assembly import build_test, explain_missing_promise
     from splitbrain.harness.simulation.sweep import SweepPlan
 
     validate.validate_options(options)
     if (unused := validate.explain_ignored_timing_option(options)) is not None:
         raise WrongOption(unused)
     plan = SweepPlan.from_options(options, workloads.named(options.workload or ""))
-    plan = _add_topologies(plan, options)
+    plan = _add_topologies(replace(plan, nemesis=read_plan_text(plan.nemesis)), options)
     refusals = {
         name: why
         for name in plan.workloads
@@ -188,17 +192,13 @@ def _build_sweep_plan(options: RunOptions) -> SweepPlan:
         if options.workload != "all" or not promised:
             raise WrongOption(f"--workload={name}: {why}")
     if refusals:
-        _print_line(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
-    return msgspec.structs.replace(plan, workloads=promised)
+        print_line(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
+    return replace(plan, workloads=promised, draws_plans="nemesis" not in options.given)
 
 
 def _add_topologies(plan: SweepPlan, options: RunOptions) -> SweepPlan:
     """Give the plan the system's topologies that suit the nemesis, unless the options fix the size."""
-    from msgspec.structs import replace
-
-    from splitbrain.harness.assembly import build_test
     from splitbrain.harness.simulation.topologies import list_topologies
-    from splitbrain.nemesis import NemesisError
 
     if options.given & {"nodes", "servers"}:
         return plan
@@ -211,57 +211,30 @@ def _add_topologies(plan: SweepPlan, options: RunOptions) -> SweepPlan:
     return replace(plan, topologies=tuple(suitable), drawn_fields=drawn)
 
 
-def _print_line(line: str) -> None:
-    sys.stdout.write(make_printable(line) + "\n")
-
-
-def _print_lines(text: str) -> None:
-    for line in text.split("\n"):
-        _print_line(line)
-
-
-def _report_error(line: str, code: int) -> int:
-    sys.stderr.write(make_printable(line) + "\n")
-    return code
-
-
-def _describe_error(error: Exception) -> str:
-    """Format an error for the user. A file error gives the path and the reason, without the errno."""
-    if isinstance(error, OSError) and error.filename is not None:
-        return f"{error.filename}: {error.strerror}"
-    return str(error)
-
-
 # --- splitbrain sweep ---------------------------------------------------------------------------------------
 
 
 def _run_sweep(options: argparse.Namespace) -> int:
-    import msgspec
     from rich.console import Console
     from rich.live import Live
 
-    from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.run.checking import pick_most_severe_outcome
     from splitbrain.harness.scenarios.scenario import suggest_trust_flag
     from splitbrain.harness.simulation.sweep import (
         SweepTotals,
+        format_failure,
         get_sweep_weights,
         parse_seeds,
         sweep,
     )
-    from splitbrain.harness.store import EXIT_CODES
-    from splitbrain.harness.workers.dask import DaskClusterUnavailable
-    from splitbrain.nemesis import NemesisError
 
     try:
         seeds = None if options.seeds is None else parse_seeds(options.seeds)
-        plan = msgspec.structs.replace(
-            _build_sweep_plan(read_options(options)), coverage=options.coverage is not None
-        )
+        plan = replace(_build_sweep_plan(read_options(options)), coverage=options.coverage is not None)
         get_sweep_weights(plan)
         _check_sweep_options(options)
-    except (ValueError, WrongOption, UnknownName, NemesisError) as error:
-        return _report_error(f"splitbrain sweep: {error}", USAGE_ERROR)
+    except ValueError as error:
+        raise CommandError(str(error)) from error
     console = Console(highlight=False, markup=False, emoji=False)
     last_printed = 0.0
     tally, interrupted = SweepTotals(), False
@@ -275,7 +248,7 @@ def _run_sweep(options: argparse.Namespace) -> int:
             if not tally.has_started_run:
                 return  # if no run ever starts, one error replaces these failures
             while unprinted:
-                console.print(make_printable(_format_failure(unprinted.pop(0))), soft_wrap=True)
+                console.print(make_printable(format_failure(unprinted.pop(0))), soft_wrap=True)
             progress = tally.format_progress_line()
             if options.budget is not None:
                 progress += f", {max(0, options.budget - tally.elapsed_seconds):.0f} s left"
@@ -296,35 +269,27 @@ def _run_sweep(options: argparse.Namespace) -> int:
                 budget=options.budget,
                 fail_fast=options.fail_fast,
             )
-        except DaskClusterUnavailable as error:
-            return _report_error(f"splitbrain sweep: {error}", USAGE_ERROR)
         except KeyboardInterrupt:
             interrupted = True
     if tally.gave_up:
-        reason = f"stopped, because none of {tally.seeds} runs started; {_format_failure(unprinted[0])}"
-        return _report_error(f"splitbrain sweep: {reason}", EXIT_CODES["setup failed"])
-    for line in (*map(_format_failure, unprinted), *tally.format_summary_lines()):
-        _print_line(line)
+        reason = f"stopped, because none of {tally.seeds} runs started; {format_failure(unprinted[0])}"
+        raise CommandError(reason, EXIT_CODES["setup failed"])
+    for line in (*map(format_failure, unprinted), *tally.format_summary_lines()):
+        print_line(line)
     if tally.last_kept is not None:
         command = shlex.join(["splitbrain", "shrink", *suggest_trust_flag(tally.last_kept)])
         advice = f": minimize them with {command}" if tally.has_started_run else ""
-        _print_line(f"their scenarios are in {options.failures}{advice}")
+        print_line(f"their scenarios are in {options.failures}{advice}")
     if options.budget is not None:
-        _print_line("runs: " + ", ".join(f"{name} {tally.runs[name]}" for name in plan.workloads))
+        print_line("runs: " + ", ".join(f"{name} {tally.runs[name]}" for name in plan.workloads))
     is_reported = options.coverage is None or _report_coverage(tally, options.coverage)
     if interrupted:
-        _print_line("stopped by Ctrl-C before all seeds were run")
+        print_line("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:
             return INTERRUPTED
     if options.budget is not None and not tally.seeds:
-        return _report_error("splitbrain sweep: --budget: it ended before the first run", USAGE_ERROR)
+        raise CommandError("--budget: it ended before the first run")
     return EXIT_CODES[pick_most_severe_outcome(tally.outcomes)] or (0 if is_reported else USAGE_ERROR)
-
-
-def _format_failure(seed: SeedResult) -> str:
-    # The signature ends with the name of the checker or invariant, and the summary may begin with it.
-    name = (seed.failure or "").rpartition(": ")[2]
-    return f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary.removeprefix(f'{name}: ')}"
 
 
 def _check_sweep_options(options: argparse.Namespace) -> None:
@@ -349,16 +314,16 @@ def _report_coverage(tally: SweepTotals, directory: Path) -> bool:
     from splitbrain.harness.simulation.coverage import LCOV_FILE, MISSED_FILE
 
     if not tally.coverage.runs:
-        _print_line(f"coverage: no function of the program was loaded, so {directory} is unchanged")
+        print_line(f"coverage: no function of the program was loaded, so {directory} is unchanged")
         return True
     for line in tally.coverage.format_table():
-        _print_line(line)
+        print_line(line)
     try:
         tally.coverage.write_reports(directory)
     except OSError as error:
-        _report_error(f"splitbrain sweep: --coverage: {_describe_error(error)}", USAGE_ERROR)
+        print_error(f"splitbrain sweep: --coverage: {describe_error(error)}")
         return False
-    _print_line(f"missed lines: {directory / MISSED_FILE}; for other tools: {directory / LCOV_FILE}")
+    print_line(f"missed lines: {directory / MISSED_FILE}; for other tools: {directory / LCOV_FILE}")
     return True
 
 
@@ -366,15 +331,11 @@ def _report_coverage(tally: SweepTotals, directory: Path) -> bool:
 
 
 def _run_replay(options: argparse.Namespace) -> int:
-    from splitbrain.harness import registry
     from splitbrain.harness.cli import scripts
     from splitbrain.harness.run.recorder import UnwritableHistory
     from splitbrain.harness.scenarios import formatting
     from splitbrain.harness.scenarios.replay import replay
-    from splitbrain.harness.scenarios.scenario import BrokenScenario, check_trust, read
-    from splitbrain.harness.store import EXIT_CODES, StoreError
-    from splitbrain.harness.trust import TrustRequired
-    from splitbrain.nemesis import NemesisError
+    from splitbrain.harness.scenarios.scenario import check_trust, read
 
     try:
         scenario = read(options.scenario)
@@ -386,18 +347,16 @@ def _run_replay(options: argparse.Namespace) -> int:
         if options.budget is not None:
             raise WrongOption("--budget: it applies only to a fault script; this scenario is run once")
         scenario.build_test(world)  # report an invalid scenario before printing anything
-        _print_lines(formatting.format_timeline(scenario, brief=True))
+        print_lines(formatting.format_timeline(scenario, brief=True))
         directory, results, notes = replay(scenario, world, options.store, trusted=options.trust)
-    except (BrokenScenario, TrustRequired) as error:
-        return _report_error(f"splitbrain replay: {error}", BROKEN_INPUT)
-    except (WrongOption, registry.UnknownName, NemesisError, StoreError, UnwritableHistory, OSError) as error:
-        return _report_error(f"splitbrain replay: {_describe_error(error)}", USAGE_ERROR)
+    except (StoreError, UnwritableHistory) as error:
+        raise CommandError(str(error)) from error
     except asyncio.CancelledError:  # before the first operation, or by a second Ctrl-C
-        return _report_error("splitbrain replay: stopped by Ctrl-C", INTERRUPTED)
+        raise CommandError("stopped by Ctrl-C", INTERRUPTED) from None
     for note in notes:
-        _print_line(f"note: {note}")
-    _print_line(f"{results.outcome}: {results.summary}")
-    _print_line(f"report: {directory / 'report.html'}")
+        print_line(f"note: {note}")
+    print_line(f"{results.outcome}: {results.summary}")
+    print_line(f"report: {directory / 'report.html'}")
     return EXIT_CODES[results.outcome]
 
 
@@ -411,53 +370,29 @@ def _run_shrink(options: argparse.Namespace) -> int:
     any other scenario is shrunk by removing operations and faults, and so is any input with `--operations`.
     """
     from splitbrain.harness.cli import scripts
-    from splitbrain.harness.registry import UnknownName
-    from splitbrain.harness.scenarios.scenario import BrokenScenario
-    from splitbrain.harness.store import StoreError
-    from splitbrain.harness.trust import TrustRequired
-    from splitbrain.nemesis import NemesisError
 
     path = Path(options.scenario)
-    try:
-        is_seed = options.scenario.isdecimal()
-        run = read_options(options)
-        for option in (option for option in TABLE if option.attribute in run.given and not is_seed):
-            for word in option.format_arguments(getattr(run, option.attribute)):
-                print_error(
-                    f"warning: ignoring {word}: it applies only to a seed; to change a scenario, edit {path}"
-                )
-        source = None if is_seed or options.operations else scripts.find_script_search_input(path)
-        if source is None:
-            for name in ("budget", "jobs", "symptom"):
-                if getattr(options, name) is not None:
-                    raise WrongOption(
-                        f"--{name}: it applies only to a real run or a fault script; use --runs"
-                    )
-        else:
-            return scripts.shrink_to_script(options, source)
-    except (BrokenScenario, StoreError, TrustRequired) as error:
-        return _report_error(f"splitbrain shrink: {error}", BROKEN_INPUT)
-    except (WrongOption, UnknownName, NemesisError, OSError) as error:
-        return _report_error(f"splitbrain shrink: {_describe_error(error)}", USAGE_ERROR)
+    is_seed = options.scenario.isdecimal()
+    run = read_options(options)
+    for option in (option for option in TABLE if option.attribute in run.given and not is_seed):
+        for word in option.format_arguments(getattr(run, option.attribute)):
+            print_error(
+                f"warning: ignoring {word}: it applies only to a seed; to change a scenario, edit {path}"
+            )
+    source = None if is_seed or options.operations else scripts.find_script_search_input(path)
+    if source is not None:
+        return scripts.shrink_to_script(options, source)
+    for name in ("budget", "jobs", "symptom"):
+        if getattr(options, name) is not None:
+            raise WrongOption(f"--{name}: it applies only to a real run or a fault script; use --runs")
     return _shrink_operations(options, path / "scenario.json" if path.is_dir() and not is_seed else path)
 
 
 def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
-    from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.scenarios import formatting
     from splitbrain.harness.scenarios.names import make_file_stem
-    from splitbrain.harness.scenarios.scenario import (
-        BrokenScenario,
-        check_trust,
-        read,
-        simulate,
-        simulate_seed,
-        suggest_trust_flag,
-        write,
-    )
+    from splitbrain.harness.scenarios.scenario import check_trust, read, simulate, suggest_trust_flag, write
     from splitbrain.harness.shrinking.shrink import ScenarioDoesNotFail, shrink
-    from splitbrain.harness.trust import TrustRequired, search_path
-    from splitbrain.nemesis import NemesisError
 
     small: Scenario | None = None
 
@@ -479,13 +414,12 @@ def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
         command = make_printable(format_follow_up_command("shrink"))
         sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: {command}")
 
-    record, interrupted = None, False
+    plan, interrupted = None, False
     try:
         if options.scenario.isdecimal():
             plan = _build_sweep_plan(read_options(options))
             if len(plan.workloads) != 1:
-                return _report_error("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
-            record = plan.build_test_record(plan.workloads[0], int(options.scenario))
+                raise CommandError("a seed needs one --workload")
             path = Path(f"{make_file_stem(plan.workloads[0])}-{options.scenario}.json")
         else:
             scenario = read(path)
@@ -493,16 +427,14 @@ def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
                 raise WrongOption(f"--operations: {path} is a fault script, which has none")
             if not options.trust:
                 check_trust(scenario, path)
-    except (BrokenScenario, TrustRequired) as error:
-        return _report_error(f"splitbrain shrink: {error}", BROKEN_INPUT)
-    except (WrongOption, UnknownName, NemesisError, ValueError, OSError) as error:
-        return _report_error(f"splitbrain shrink: {_describe_error(error)}", USAGE_ERROR)
+    except ValueError as error:
+        raise CommandError(str(error)) from error
     out = options.out or path.with_suffix(".small.json")
     if not out.parent.is_dir():  # fail before the slow search
-        return _report_error(f"splitbrain shrink: {out}: there is no directory {out.parent}", USAGE_ERROR)
+        raise CommandError(f"{out}: there is no directory {out.parent}")
     try:
-        if record is not None:
-            scenario = simulate_seed(record).scenario
+        if plan is not None:
+            scenario = plan.simulate(plan.workloads[0], int(options.scenario)).scenario
         if scenario.world != "sim":
             sys.stderr.write(
                 f"shrinking {scenario.describe_size()} on real processes; Ctrl-C keeps the best so far\n"
@@ -510,17 +442,15 @@ def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
         small = shrink(
             scenario, runs_max=options.runs, on_progress=save_smaller_scenario, on_exhausted=report_run_limit
         )
-    except (ScenarioDoesNotFail, UnknownName, NemesisError) as error:
-        return _report_error(f"splitbrain shrink: {error}", USAGE_ERROR)
+    except ScenarioDoesNotFail as error:
+        raise CommandError(str(error)) from error
     except KeyboardInterrupt:
         if small is None:
-            return _report_error(
-                "splitbrain shrink: stopped by Ctrl-C before anything was found", INTERRUPTED
-            )
+            raise CommandError("stopped by Ctrl-C before anything was found", INTERRUPTED) from None
         interrupted = True
     sys.stderr.write("\n")
     if scenario.failure not in (None, small.failure):
-        _print_line(
+        print_line(
             f"note: the recorded failure did not return ({scenario.failure}); shrunk instead: {small.failure}"
         )
     try:
@@ -530,12 +460,12 @@ def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
         kept = f"the scenario could not be written: {error}"
     if small.world == "sim":
         timeline = formatting.format_timeline(small, None if interrupted else simulate(small))
-        _print_lines(f"{timeline}\n\n{formatting.format_as_pytest_test(small)}")
+        print_lines(f"{timeline}\n\n{formatting.format_as_pytest_test(small)}")
     else:
-        _print_lines(formatting.format_timeline(small))
-    _print_line(kept)
-    _print_line(f"for its report: {format_follow_up_command('replay')}")
+        print_lines(formatting.format_timeline(small))
+    print_line(kept)
+    print_line(f"for its report: {format_follow_up_command('replay')}")
     if interrupted:
-        _print_line("stopped by Ctrl-C: the scenario may shrink further")
+        print_line("stopped by Ctrl-C: the scenario may shrink further")
         return INTERRUPTED
     return 0

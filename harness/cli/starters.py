@@ -5,13 +5,20 @@ from __future__ import annotations
 import argparse
 import os
 import shlex
+import sys
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from splitbrain.harness.cli._output import USAGE_ERROR, print_error, print_line
-from splitbrain.harness.terminal import make_printable
+from splitbrain.harness import registry
+from splitbrain.harness.assembly import list_workload_names
+from splitbrain.harness.cli._output import (
+    CommandError,
+    print_line,
+    print_lines,
+)
+from splitbrain.harness.faults.kinds import KINDS
 
 _EXAMPLES = Path(__file__).with_name("examples")
 _TEST = "splitbrain test --system=store.toml --nemesis=partition"
@@ -77,7 +84,7 @@ def add_init_command(commands: Any) -> None:
 def _run_init_command(options: argparse.Namespace) -> int:
     route, directory = ROUTES[options.route], options.directory
     if taken := [name for name in route.files if os.path.lexists(directory / name)]:
-        return _report_error(
+        raise CommandError(
             f"{directory / taken[0]} exists; name a new directory: splitbrain init {options.route} example"
         )
     try:
@@ -85,16 +92,11 @@ def _run_init_command(options: argparse.Namespace) -> int:
         for name, example in route.files.items():
             (directory / name).write_bytes((_EXAMPLES / example).read_bytes())
     except OSError as error:
-        return _report_error(f"{error.filename or directory}: {error.strerror}")
+        raise CommandError(f"{error.filename or directory}: {error.strerror}") from error
     enter = "" if directory == Path() else f"cd {shlex.quote(str(directory))} && "
-    print_line(f"Wrote {', '.join(route.files)}. With {route.needs}, run:\n")
-    print_line(make_printable(f"    {enter}{route.command}"))
+    print_lines(f"Wrote {', '.join(route.files)}. With {route.needs}, run:\n")
+    print_line(f"    {enter}{route.command}")
     return 0
-
-
-def _report_error(message: str) -> int:
-    print_error(make_printable(f"splitbrain init: {message}"))
-    return USAGE_ERROR
 
 
 def add_completion_command(commands: Any, parser: argparse.ArgumentParser) -> None:
@@ -113,10 +115,6 @@ def _run_completion_command(
 ) -> int:
     import shtab
 
-    from splitbrain.harness import registry
-    from splitbrain.harness.assembly import list_workload_names
-    from splitbrain.harness.faults.kinds import KINDS
-
     names = {
         "--world": list(registry.WORLDS),
         "--system": list(registry.SYSTEMS),
@@ -130,5 +128,5 @@ def _run_completion_command(
                 action.choices = names[flag]
             elif action.type is Path or action.metavar in ("FILE", "STORE", "IMAGE"):
                 action.complete = shtab.FILE
-    print_line(shtab.complete(parser, options.shell) + _BASH_WRAPPER * (options.shell == "bash"))
+    sys.stdout.write(shtab.complete(parser, options.shell) + _BASH_WRAPPER * (options.shell == "bash") + "\n")
     return 0

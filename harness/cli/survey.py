@@ -18,25 +18,27 @@ from collections.abc import Iterator, Sequence
 from itertools import dropwhile
 from os.path import relpath
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
+from splitbrain.harness import assembly, registry
 from splitbrain.harness import options as run_options
-from splitbrain.harness import registry
+from splitbrain.harness.cli._output import (
+    CommandError,
+)
+from splitbrain.harness.cli.index import add_store_argument
 from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.options.numbers import parse_count
+from splitbrain.harness.store import Results, read_test_record
 from splitbrain.harness.systems.known import KnownResult
-
-if TYPE_CHECKING:
-    from splitbrain.harness.store import Results
 
 RUNS = 3
 FILE, TABLE = "survey.json", "survey.md"
 """The names of the survey's results and table in the store."""
 _TABLE_HEADER = "| system | known result |"
 """The start of the table's header. It tells the table from others on the same page."""
-_DIFFERS, _UNTRIED, _USAGE_ERROR, _INTERRUPTED = 1, 2, 64, 130
+_DIFFERS, _UNTRIED = 1, 2
 
 
 class SurveyRun(msgspec.Struct, kw_only=True):
@@ -102,9 +104,7 @@ def add_survey_command(commands: Any) -> None:
         default=RUNS,
         help=f"the maximum number of runs for each row (default: {RUNS})",
     )
-    survey.add_argument(
-        "--store", type=Path, default=Path("store"), help="the directory of results (default: store)"
-    )
+    add_store_argument(survey, "--store")
     survey.add_argument(
         "--table",
         type=Path,
@@ -122,31 +122,23 @@ def _run_survey(options: argparse.Namespace) -> int:
             if (known.short or not options.short) and options.k in f"{known.sentence} {known.run}"
         ]
         _read_rows(options.store)
-    except registry.UnknownName as error:
-        return _report_usage_error(str(error))
     except msgspec.DecodeError as error:
-        return _report_usage_error(f"{options.store / FILE}: {error}; delete it, or choose another --store")
+        raise CommandError(
+            f"{options.store / FILE}: {error}; delete it, or choose another --store"
+        ) from error
     if not rows:
-        return _report_usage_error("no row is selected; `splitbrain survey --list` prints all rows")
+        raise CommandError("no row is selected; `splitbrain survey --list` prints all rows")
     if options.list:
         for row in rows:
             sys.stdout.write(f"{row.system}: {row.known.sentence}\n    {row.command}: {row.known.expected}\n")
         return 0
-    try:
-        for row in rows:
-            _run_survey_row(row, options.runs, options.store)
-            save_row(row, options.store, options.table or options.store / TABLE)
-            sys.stdout.write(f"{row.system}: {row.known.sentence}: {_format_outcomes(row)}\n")
-    except KeyboardInterrupt:
-        return _INTERRUPTED
+    for row in rows:
+        _run_survey_row(row, options.runs, options.store)
+        save_row(row, options.store, options.table or options.store / TABLE)
+        sys.stdout.write(f"{row.system}: {row.known.sentence}: {_format_outcomes(row)}\n")
     if any(row.runs and not row.is_expected_result_confirmed for row in rows):
         return _DIFFERS
     return 0 if all(row.runs for row in rows) else _UNTRIED
-
-
-def _report_usage_error(reason: str) -> int:
-    sys.stderr.write(f"splitbrain survey: {reason}\n")
-    return _USAGE_ERROR
 
 
 def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
@@ -154,19 +146,14 @@ def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
 
     If the row expects an anomaly, stop as soon as a run shows it. Raises KeyboardInterrupt.
     """
-    from splitbrain.harness import assembly
     from splitbrain.harness.execution import MissingDependency, execute_run
 
     for seed in range(1, runs + 1):
         words = [f"--system={row.system}", *shlex.split(row.known.run), f"--seed={seed}", f"--store={root}"]
-        options = run_options.parse_options([*words, f"--world={run_options.REAL_WORLD}"])
-        workload, nemesis = (
-            run_options.get_option_value(options, "workload"),
-            run_options.get_option_value(options, "nemesis"),
-        )
+        options = run_options.parse_run_options([*words, f"--world={run_options.REAL_WORLD}"])
         try:
             validate.validate_options(options)
-            record = resolve.build_test_record(options, workload, nemesis)
+            record = resolve.build_test_record(options, options.workload or "", options.nemesis)
             directory, results = execute_run(
                 record, assembly.build_test(record), resolve.build_world(options), root, sys.stdout
             )
@@ -181,8 +168,6 @@ def _run_survey_row(row: SurveyRow, runs: int, root: Path) -> None:
 
 
 def _summarize_run(row: SurveyRow, directory: Path, results: Results) -> SurveyRun:
-    from splitbrain.harness.store import read_test_record
-
     return SurveyRun(
         folder="/".join(directory.parts[-2:]),
         version=read_test_record(directory).versions.get(row.system, "").partition(" ")[0],

@@ -26,25 +26,30 @@ Rules
    apply to the same run.
 2. A mistake is reported before anything runs, in one sentence that names the file, the table and the key.
 3. A run that is impossible here stays in the plan, and is reported as skipped with the reason.
+4. A fault plan's file is relative to this file. Entries store its text, so resuming needs neither file.
 """
 
 from __future__ import annotations
 
 import itertools
 import math
+import os
 import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness import limits, registry
+from splitbrain.harness import assembly, limits, registry
 from splitbrain.harness.durations import convert_to_seconds
+from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.faults.plan_files import is_plan_file, load_plan
 from splitbrain.harness.options import (
     NIGHTLY,
     REAL_WORLD,
     SIMULATED_WORLD,
     TABLE,
+    Command,
     Options,
     RunOptions,
     WrongOption,
@@ -55,8 +60,10 @@ from splitbrain.harness.options import (
     resolve,
     validate,
 )
+from splitbrain.harness.options.fault_plans import describe_with_plan_line, read_plan_text
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.store.night import EntryRecord, PlanRecord
+from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
@@ -106,6 +113,8 @@ class PlannedHunt:
     options: list[str]
     budget_seconds: float
     trials_max: int | None
+    nemesis: str = ""
+    """As the user gave it. If it is a file, `options` has its text."""
 
 
 @dataclass(frozen=True)
@@ -126,6 +135,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     every run. Raises PlanError.
     """
     name = "the built-in plan" if path is None else str(path)
+    directory = Path() if path is None else path.parent
     try:
         text = BUILT_IN if path is None else read_text(path, limits.PLAN_SIZE)
         content = parse_toml(text, name, f"plans are TOML: {_TOML_EXAMPLE}")
@@ -143,7 +153,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
             raise PlanError(
                 f"no key {next(iter(content))!r}; there are budget, survey, [[runs]] and [[hunts]]"
             )
-        hunts = _list_hunts(hunt_tables, given)
+        hunts = _list_hunts(hunt_tables, given, directory)
         if (
             not isinstance(runs, list)
             or not (runs or survey or hunts)
@@ -154,7 +164,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
         entries: dict[tuple[str, ...], EntryRecord] = {}
         for number, table in enumerate(runs, 1):
             try:
-                for entry in _build_entries_from_table(table, given, seed):
+                for entry in _build_entries_from_table(table, given, directory, seed):
                     entries.setdefault(entry.key, entry)
             except (PlanError, WrongOption, UnknownName) as error:
                 raise PlanError(f"[[runs]] number {number}: {error}") from error
@@ -199,7 +209,7 @@ def parse_entry_options(entry: EntryRecord, store: Path) -> RunOptions:
 
 
 def _build_entries_from_table(
-    table: dict[str, Any], override_arguments: Sequence[str], seed: int
+    table: dict[str, Any], override_arguments: Sequence[str], directory: Path, seed: int
 ) -> Iterator[EntryRecord]:
     """Yield a plan entry for each combination of the values in one [[runs]] table of the plan file.
 
@@ -208,15 +218,8 @@ def _build_entries_from_table(
     """
     from splitbrain import workloads
 
-    known = list_option_names("plan")
-    seeds = table.pop("seeds", 1)
-    if type(seeds) is not int or seeds < 1:
-        raise PlanError(f"seeds: must be a whole number of at least 1, not {seeds!r}")
-    for key in table:
-        if key not in known:
-            raise PlanError(f"no key {key!r}; there are seeds, {', '.join(known)}")
-    for words in itertools.product(*(_expand_plan_option(key, item) for key, item in table.items())):
-        options, _ = resolve.fill_in_world(parse_run_options([*itertools.chain(*words), *override_arguments]))
+    seeds = _get_count(table, "seeds") or 1
+    for options in _expand_table(table, ["seeds"], override_arguments, directory, "test"):
         validate.validate_options(options)
         simulated = options.world == SIMULATED_WORLD
         if seeds > 1 and not simulated and not _includes_simulated_world(table):
@@ -225,7 +228,7 @@ def _build_entries_from_table(
             yield build_entry(options, workload, seed, seeds if simulated else 1)
 
 
-def _list_hunts(tables: Any, override_arguments: Sequence[str]) -> list[PlannedHunt]:
+def _list_hunts(tables: Any, override_arguments: Sequence[str], directory: Path) -> list[PlannedHunt]:
     """Return the hunts that the [[hunts]] tables describe. Raises PlanError, LimitExceeded."""
     if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
         raise PlanError("hunts: must be [[hunts]] tables")
@@ -233,21 +236,47 @@ def _list_hunts(tables: Any, override_arguments: Sequence[str]) -> list[PlannedH
     hunts = []
     for number, table in enumerate(tables, 1):
         try:
-            budget, trials = parse_duration(table.pop("budget", HUNT_BUDGET)), table.pop("trials", None)
-            if trials is not None and (type(trials) is not int or trials < 1):
-                raise PlanError(f"trials: must be a whole number of at least 1, not {trials!r}")
-            for key in table.keys() - list_option_names("plan"):
-                raise PlanError(
-                    f"no key {key!r}; there are budget, trials, {', '.join(list_option_names('plan'))}"
+            budget, trials = parse_duration(table.get("budget", HUNT_BUDGET)), _get_count(table, "trials")
+            hunts += [
+                PlannedHunt(number, list_trial_arguments(options), budget, trials, options.nemesis)
+                for options in _expand_table(
+                    table, ["budget", "trials"], override_arguments, directory, "hunt"
                 )
-            for words in itertools.product(*(_expand_plan_option(key, item) for key, item in table.items())):
-                options, _ = resolve.fill_in_world(
-                    parse_run_options([*itertools.chain(*words), *override_arguments], "hunt")
-                )
-                hunts.append(PlannedHunt(number, list_non_default_arguments(options, "hunt"), budget, trials))
+            ]
         except (PlanError, WrongOption, UnknownName) as error:
             raise PlanError(f"[[hunts]] number {number}: {error}") from error
     return hunts
+
+
+def list_trial_arguments(options: RunOptions) -> list[str]:
+    """Return the options of a hunt that apply to each of its trials. Raises NemesisError."""
+    words = list_non_default_arguments(replace(options, nemesis=read_plan_text(options.nemesis)), "hunt")
+    return [word for word in words if not word.startswith(("--seed=", "--store=", "--budget="))]
+
+
+def _get_count(table: dict[str, Any], key: str) -> int | None:
+    count = table.get(key)
+    if count is None or (type(count) is int and count >= 1):
+        return count
+    raise PlanError(f"{key}: must be a whole number of at least 1, not {count!r}")
+
+
+def _expand_table(
+    table: dict[str, Any], own_keys: list[str], overrides: Sequence[str], directory: Path, command: Command
+) -> Iterator[RunOptions]:
+    """Yield the options for each combination of a table's values. Its `own_keys` are not options."""
+    known = [*own_keys, *list_option_names("plan")]
+    for key in table:
+        if key not in known:
+            raise PlanError(f"no key {key!r}; there are {', '.join(known)}")
+    choices = (_expand_plan_option(key, table[key], directory) for key in table if key not in own_keys)
+    for words in itertools.product(*choices):
+        options, _ = resolve.fill_in_world(parse_run_options([*itertools.chain(*words), *overrides], command))
+        try:
+            load_plan(options.nemesis)
+        except NemesisError as error:
+            raise PlanError(f"nemesis: {error}") from error
+        yield options
 
 
 def _includes_simulated_world(table: dict[str, Any]) -> bool:
@@ -271,7 +300,7 @@ def _list_survey_entries(override_arguments: Sequence[str], seed: int) -> Iterat
             yield entry
 
 
-def _expand_plan_option(key: str, item: Any) -> list[list[str]]:
+def _expand_plan_option(key: str, item: Any, directory: Path = Path()) -> list[list[str]]:
     """Convert one `key = item` line of a plan file to command-line arguments, with one list per alternative.
 
     For example, `nodes = [3, 5]` gives `[["--nodes=3"], ["--nodes=5"]]`. The key "setting" is an exception:
@@ -284,6 +313,8 @@ def _expand_plan_option(key: str, item: Any) -> list[list[str]]:
         if not all(isinstance(one, bool) for one in items):
             raise PlanError(f"{key}: must be true or false, not {item!r}")
         return [[f"--{key}"] * one for one in items]
+    if key == "nemesis":
+        items = [directory / os.path.expanduser(one) if is_plan_file(str(one)) else one for one in items]
     words = [f"--{key}={one}" for one in items]
     return [words] if key == "setting" else [[word] for word in words]
 
@@ -294,16 +325,13 @@ def build_entry(options: RunOptions | Options, workload: str, seed: int, seeds: 
     The entry is marked as skipped if the system promises nothing for the workload, or the world cannot run
     the nemesis.
     """
-    from splitbrain.harness import assembly
-    from splitbrain.nemesis import NemesisError
-
     options = replace(read_options(options), seed=seed)
     nemesis = options.nemesis
     entry = EntryRecord(
         system=options.system,
         world=options.world,
         workload=workload,
-        nemesis=nemesis,
+        nemesis=read_plan_text(nemesis),
         options=[
             word
             for word in list_non_default_arguments(options, "plan")
@@ -312,12 +340,11 @@ def build_entry(options: RunOptions | Options, workload: str, seed: int, seeds: 
         seed=seed,
         seeds=seeds,
     )
+    record = resolve.build_test_record(options, workload, nemesis)
     try:
-        why_not = assembly.explain_missing_promise(
-            assembly.build_test(resolve.build_test_record(options, workload, nemesis))
-        )
+        why_not = assembly.explain_missing_promise(assembly.build_test(record))
     except NemesisError as error:
-        _check_nemesis(options)
+        _check_nemesis(record)
         why_not = str(error)
     if why_not is not None:
         entry.state, entry.reason = "skipped", why_not
@@ -328,35 +355,23 @@ _FIELD_PREFIXES = tuple(f"--{name}=" for name in _KEYS)
 """The prefixes of the options that an entry stores as fields."""
 
 
-def _check_nemesis(options: RunOptions) -> None:
+def _check_nemesis(spec: Spec) -> None:
     """Raise PlanError if `--nemesis` would be invalid even in a world that supports every fault."""
     from splitbrain import nemesis
     from splitbrain.harness.systems import ABILITIES, Operated
     from splitbrain.harness.worlds import CAPABILITIES
     from splitbrain.nemesis.maintenance import OPERATION
 
-    system = registry.create_system(options.system)
+    system = registry.create_system(spec.system)
     operations = [OPERATION + name for name in system.operations] if isinstance(system, Operated) else []
-    everything = frozenset(
-        [
-            *CAPABILITIES,
-            *ABILITIES,
-            *operations,
-            *(["upgrade"] if options.upgrade_to else []),
-        ]
-    )
-    timing = nemesis.FaultTiming(10.0, 1.0, 1.0)
+    everything = frozenset([*CAPABILITIES, *ABILITIES, *operations, *["upgrade"] * bool(spec.upgrade_to)])
+    timing = nemesis.FaultTiming(spec.time_limit, 1.0, 1.0, nodes=tuple(spec.nodes))
     try:
         nemesis.build_package(
-            options.nemesis,
-            capabilities=everything,
-            nodes=5,
-            timing=timing,
-            seed=0,
-            moment=options.moment,
+            spec.plan, capabilities=everything, nodes=max(5, len(spec.nodes)), timing=timing, seed=0
         )
-    except nemesis.NemesisError as error:
-        raise PlanError(f"nemesis: {error}") from error
+    except NemesisError as error:
+        raise PlanError(f"nemesis: {describe_with_plan_line(error, spec.plan_file or '')}") from error
 
 
 def list_plan_override_arguments(options: RunOptions | Options) -> list[str]:

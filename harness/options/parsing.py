@@ -55,17 +55,11 @@ def add_options(
     add_limit_option(add)
 
 
-def add_option_groups(
-    parser: argparse.ArgumentParser,
-    command: Command,
-    *,
-    store: type[argparse.Action] | None = None,
-    title_suffix: str = "",
-) -> None:
+def add_option_groups(parser: argparse.ArgumentParser, command: Command, *, title_suffix: str = "") -> None:
     """Declare the options of `command` as `add_options` does, in one section of `--help` for each subject."""
     groups = {name: parser.add_argument_group(title + title_suffix) for name, title in _GROUP_TITLES.items()}
     for option in list_command_options(command):
-        _add_option(groups[option.group].add_argument, option, command, store)
+        _add_option(groups[option.group].add_argument, option, command, None)
     add_limit_option(parser.add_argument)
 
 
@@ -151,7 +145,10 @@ def write_options(options: RunOptions, parsed: Options) -> None:
 def get_option_value(options: RunOptions | Options, name: str) -> Any:
     """Return the value of the option `name`, such as "time-limit". It is None if a namespace lacks it."""
     option = _BY_ATTRIBUTE[name.replace("-", "_")]
-    return getattr(options, option.attribute if isinstance(options, RunOptions) else option.destination, None)
+    value = getattr(
+        options, option.attribute if isinstance(options, RunOptions) else option.destination, None
+    )
+    return list(value) if isinstance(value, tuple) else value
 
 
 def list_non_default_arguments(options: RunOptions | Options, command: Command = "test") -> list[str]:

@@ -8,14 +8,14 @@ import sys
 import sysconfig
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from splitbrain.harness import limits
+from splitbrain.harness.assembly import find_default_time_limit, find_workload
 from splitbrain.harness.options import TABLE, build_parser, get_default_node_count, get_default_server_count
 from splitbrain.harness.options.parsing import TYPED as TYPED
-
-if TYPE_CHECKING:
-    from splitbrain.harness.store.spec import Spec
+from splitbrain.harness.registry import get_default_nodes
+from splitbrain.harness.store.spec import Spec
+from splitbrain.harness.systems.described import is_system_file
 
 GIVEN = "splitbrain_given"
 """The attribute that holds the run options as words, before a world or a system file's options were added."""
@@ -34,14 +34,10 @@ def build_rerun_command(spec: Spec, prefix: Sequence[str] | None = None) -> list
 def spec_to_arguments(spec: Spec) -> list[str]:
     """Return the command-line options that reproduce the run: `--workload`, `--nemesis`, and all non-default
     values."""
-    from splitbrain.harness.assembly import find_default_time_limit, find_workload
-    from splitbrain.harness.registry import DEFAULT_NODES
-    from splitbrain.harness.systems.described import is_system_file
-
     nodes, defaults = len(spec.nodes) // spec.datacenters, find_workload(spec.workload)
     # With --hosts or --containers, the default is one node for each of them.
     placed = any(getattr(spec, option.field) for option in TABLE if option.world and option.field)
-    placed |= is_system_file(spec.system) or spec.system in DEFAULT_NODES
+    placed |= is_system_file(spec.system) or get_default_nodes(spec.system) is not None
     implied = {
         "nodes": nodes if spec.compose else None if placed else get_default_node_count(spec.datacenters),
         "servers": get_default_server_count(nodes),

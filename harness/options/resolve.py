@@ -1,10 +1,9 @@
-"""Turns parsed options into a `Spec`: chooses the world, names the nodes and fills in the defaults.
-
-pytest loads this module before it parses its command line, so heavy modules are imported on first use.
-"""
+"""Turns parsed options into a `Spec`: chooses the world, names the nodes and fills in the defaults."""
 
 from __future__ import annotations
 
+import os
+import zlib
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -13,6 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from splitbrain.harness import assembly, registry
+from splitbrain.harness.faults.plan_files import is_plan_file
 from splitbrain.harness.options import (
     IN_MEMORY,
     REAL_WORLD,
@@ -27,13 +28,15 @@ from splitbrain.harness.options import (
     read_options,
     rerun,
 )
+from splitbrain.harness.options.fault_plans import read_plan_text
 from splitbrain.harness.options.parsing import write_options
+from splitbrain.harness.store import TestRecord, format_current_time
+from splitbrain.harness.store.spec import Spec, generate_node_names
+from splitbrain.harness.systems.described import is_system_file
+from splitbrain.harness.worlds import ConfigurableWorld, SetupError, World, WorldWithExistingNodes
 
 if TYPE_CHECKING:
-    from splitbrain.harness.store import TestRecord
-    from splitbrain.harness.store.spec import Spec
     from splitbrain.harness.systems.described.file import Description
-    from splitbrain.harness.worlds import World
 
 
 def fill_in_world(options: RunOptions) -> tuple[RunOptions, str | None]:
@@ -80,8 +83,6 @@ def read_system_file(options: RunOptions | Options) -> Description | None:
 
     An invalid file gives None too. `validate.validate_options` reports it.
     """
-    from splitbrain.harness.systems.described import is_system_file
-
     if not is_system_file(name := read_options(options).system):
         return None
     from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
@@ -94,16 +95,11 @@ def read_system_file(options: RunOptions | Options) -> Description | None:
 @cache
 def _find_missing_netns_dependency() -> str | None:
     """Return what this machine lacks to run nodes as real processes, or None if it lacks nothing."""
-    from splitbrain.harness import registry
-
     return registry.create_world(REAL_WORLD).find_setup_problem()
 
 
 def build_world(options: RunOptions | Options) -> World:
     """Return the world, configured with its options. Raises `registry.UnknownName`."""
-    from splitbrain.harness import registry
-    from splitbrain.harness.worlds import ConfigurableWorld
-
     made = registry.create_world(read_options(options).world)
     if isinstance(made, ConfigurableWorld):
         made.options.update({name: get_option_value(options, name) for name in made.options})
@@ -115,16 +111,12 @@ def list_user_specified_hosts(options: RunOptions | Options) -> Sequence[str] | 
 
     Return None if the user listed none.
     """
-    from splitbrain.harness.worlds import ConfigurableWorld
-
     chosen = build_world(options)
     return chosen.list_configured_hosts() if isinstance(chosen, ConfigurableWorld) else None
 
 
 def is_using_running_cluster(options: RunOptions | Options) -> bool:
     """Return whether the options select an existing cluster, which another tool has started."""
-    from splitbrain.harness.worlds import WorldWithExistingNodes
-
     chosen = build_world(options)
     return isinstance(chosen, WorldWithExistingNodes) and chosen.adopts
 
@@ -135,9 +127,6 @@ def list_node_names(options: RunOptions | Options) -> list[str]:
     Without `--nodes`, there is one node for each host or container that the options list. Raises SetupError
     if those cannot be divided evenly among the datacenters. Compose's services keep their names.
     """
-    from splitbrain.harness.store.spec import generate_node_names
-    from splitbrain.harness.worlds import SetupError
-
     options = read_options(options)
     there, datacenters = list_user_specified_hosts(options), options.datacenters
     number = options.nodes
@@ -161,14 +150,24 @@ def list_node_names(options: RunOptions | Options) -> list[str]:
     return generate_node_names(len(there), datacenters)
 
 
+def choose_seed(options: RunOptions) -> int:
+    """Return `--seed`, or else a random seed."""
+    return zlib.crc32(os.urandom(4)) if options.seed is None else options.seed
+
+
+def convert_to_fields(options: RunOptions) -> dict[str, Any]:
+    """Return the options that have a value, as fields of `Spec`. `nodes` is still a number."""
+    return {
+        option.field: option.to_field(parsed)
+        for option in TABLE
+        if option.field is not None and (parsed := getattr(options, option.attribute)) is not None
+    }
+
+
 def build_spec_fields(options: RunOptions | Options) -> dict[str, Any]:
     """Convert the parsed options to keyword arguments for `Spec`. Defaults that depend on the workload are
     left out."""
-    given = {
-        option.field: option.to_field(parsed)
-        for option in TABLE
-        if option.field is not None and (parsed := get_option_value(options, option.name)) is not None
-    }
+    given = convert_to_fields(read_options(options))
     names = list_node_names(options)
     return {"servers": get_default_server_count(len(names) // given["datacenters"]), **given, "nodes": names}
 
@@ -176,9 +175,6 @@ def build_spec_fields(options: RunOptions | Options) -> dict[str, Any]:
 def build_spec(options: RunOptions | Options, workload: str, nemesis: str) -> Spec:
     """Build the `Spec` of one run from the options, a workload and a nemesis. Raises
     `registry.UnknownName`."""
-    from splitbrain.harness import assembly
-    from splitbrain.harness.store.spec import Spec
-
     options = read_options(options)
     defaults = assembly.find_workload(workload)
     complete: dict[str, Any] = {
@@ -187,7 +183,8 @@ def build_spec(options: RunOptions | Options, workload: str, nemesis: str) -> Sp
         "time_limit": defaults.time_limit,
         **build_spec_fields(options),
         "workload": workload,
-        "nemesis": nemesis,
+        "nemesis": read_plan_text(nemesis),
+        "plan_file": nemesis if is_plan_file(nemesis) else None,
     }
     spec = Spec(**complete)
     if options.time_limit is None:
@@ -201,14 +198,10 @@ def build_test_record(options: RunOptions | Options, workload: str, nemesis: str
     The record has the run's `Spec`, its start time, and the faults that its hosts support. Finding those
     faults may require contacting the hosts. Raises WrongOption if that fails.
     """
-    from splitbrain.harness import assembly
-    from splitbrain.harness.store import format_current_time
-    from splitbrain.harness.worlds import SetupError
-
     options = read_options(options)
     described = build_spec(options, workload, nemesis)
     try:
-        capabilities = assembly.probe_world_capabilities(build_world(options), nemesis)
+        capabilities = assembly.probe_world_capabilities(build_world(options), described.nemesis)
     except SetupError as error:
         raise WrongOption(str(error)) from error
     return msgspec.structs.replace(

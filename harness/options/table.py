@@ -48,12 +48,9 @@ class WrongOption(Exception):
 
 def get_default_node_count(datacenters: int, system: str | None = None) -> int:
     """Return the default number of nodes in each datacenter."""
-    if system is not None:
-        from splitbrain.harness.registry import DEFAULT_NODES
+    from splitbrain.harness.registry import get_default_nodes
 
-        if system in DEFAULT_NODES:
-            return DEFAULT_NODES[system]
-    return 5 if datacenters == 1 else 3
+    return (get_default_nodes(system) if system else None) or (5 if datacenters == 1 else 3)
 
 
 def get_default_server_count(nodes: int) -> int:
@@ -214,7 +211,8 @@ class RunOptions:
     )
     nemesis: str = _declare(
         f"none, all, swarm (another mixture for each seed), or comma-separated: {', '.join(KINDS)}, or "
-        "module:Class; with a target: kill:leader (default: {default})",
+        "module:Class; with a target: kill:leader; or FILE.toml, a plan in which each fault has its own "
+        "victims and timing (default: {default})",
         default="none",
         default_text="drawn",
         defaults={"sweep": "swarm", "shrink": "swarm", "hunt": None},
@@ -235,8 +233,7 @@ class RunOptions:
         group="faults",
     )
     nodes: int | None = _declare(
-        f"how many nodes in each datacenter (default: {get_default_node_count(1)}; with several datacenters: "
-        f"{get_default_node_count(2)}; redis-cluster: 6)",
+        "how many nodes in each datacenter (default: 5; with several datacenters: 3; redis-cluster: 6)",
         parse=parse_count,
         group="system",
     )
@@ -288,6 +285,18 @@ class RunOptions:
         "the seed for all random choices (default: a new one for each run)",
         commands=("test", "night", "hunt"),
         parse=int,
+    )
+    again: str | None = _declare(
+        "repeat a stored run: take its options, except for those that you give",
+        field=None,
+        commands=("test",),
+        metavar="RUN",
+    )
+    trust: bool = _declare(
+        "with --again: use any code, commands and hosts that the run names; only for runs that you trust",
+        field=None,
+        commands=("test",),
+        default=False,
     )
     store: str = _declare(
         "directory of the results (default: {default})",

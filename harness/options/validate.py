@@ -6,6 +6,9 @@ import shlex
 import shutil
 
 from splitbrain.harness import limits, registry
+from splitbrain.harness.assembly import list_workload_names
+from splitbrain.harness.faults.plan import FaultPlan, NemesisError
+from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.options import (
     IN_MEMORY,
     SIMULATED_WORLD,
@@ -18,6 +21,11 @@ from splitbrain.harness.options import (
     resolve,
 )
 from splitbrain.harness.options import limits as run_limits
+from splitbrain.harness.store.spec import BaseSpec
+from splitbrain.harness.systems import get_unknown_bug_error, get_unknown_setting_error, is_setting
+from splitbrain.harness.systems.declared import get_ports
+from splitbrain.harness.worlds import ConfigurableWorld, SetupError
+from splitbrain.harness.worlds.endpoints import parse_endpoints
 
 _USUAL_TIME_LIMIT_SECONDS = 60.0
 """Stands for the workload's own time limit, because these checks do not know the workload."""
@@ -26,12 +34,11 @@ _USUAL_TIME_LIMIT_SECONDS = 60.0
 def validate_options(options: RunOptions | Options) -> None:
     """Raise WrongOption if the options are invalid, whichever workload is run. Call `resolve.fill_in_world`
     first."""
-    from splitbrain.harness.worlds import SetupError
-
     options = read_options(options)
-    _check_limits(options)
-    _check_fault_options(options)
     try:
+        plan = load_plan(options.nemesis)
+        _check_limits(options, plan)
+        _check_fault_options(options, plan)
         _check_world_options(options)
         _check_ports(options)
         _check_client(options)
@@ -41,7 +48,13 @@ def validate_options(options: RunOptions | Options) -> None:
         _check_speed(options)
         _check_settings(options)
         _check_bug_option(options)
-    except (registry.UnknownName, SetupError) as error:
+    except (
+        registry.UnknownName,
+        SetupError,
+        NemesisError,
+        limits.LimitExceeded,
+        limits.InvalidSetting,
+    ) as error:
         raise WrongOption(str(error)) from error
     if (servers := options.servers) is not None and servers > nodes:
         where = " in each datacenter" if options.datacenters > 1 else ""
@@ -55,6 +68,8 @@ def check_nightly_options(options: RunOptions | Options) -> None:
     """
     options = read_options(options)
     if options.nightly:
+        if options.again is not None:
+            raise WrongOption("--again: it repeats one run; leave it out, or --nightly")
         if options.stop_on_violation:
             raise WrongOption("--stop-on-violation: a night runs unattended; leave it out, or --nightly")
         return
@@ -71,45 +86,37 @@ def explain_ignored_timing_option(options: RunOptions | Options) -> str | None:
     """
     options = read_options(options)
     for name, value in (("interval", options.interval), ("fault-duration", options.fault_duration)):
-        if value is not None and _list_nemeses(options) == {"none"}:
+        if value is not None and load_plan(options.nemesis).is_empty:
             return f"--{name}: it has no effect without a --nemesis"
     return None
 
 
-def _check_limits(options: RunOptions) -> None:
-    """Raise WrongOption if the options ask for too many nodes, clients or faults.
+def _check_limits(options: RunOptions, plan: FaultPlan) -> None:
+    """Raise LimitExceeded if the options ask for too many nodes, clients or faults.
 
     This must be checked before anything is allocated for each of them.
     """
     nodes, datacenters, clients = options.nodes, options.datacenters, options.concurrency
     given = [f"--nodes={nodes}"] * (nodes is not None) + [f"--datacenters={datacenters}"] * (datacenters > 1)
-    try:
-        total = (nodes or get_default_node_count(datacenters, options.system)) * datacenters
-        run_limits.check_node_count(total, options.world, " ".join(given) or "--nodes")
-        limits.CLIENTS.check(clients, f"--concurrency={clients}")
-        if _list_nemeses(options) != {"none"}:
-            times = {"time-limit": options.time_limit, "interval": options.interval}
-            place = " ".join(f"--{name}={seconds:g}" for name, seconds in times.items() if seconds)
-            seconds = options.time_limit or _USUAL_TIME_LIMIT_SECONDS
-            run_limits.check_fault_count(seconds, options.interval, place or "--time-limit")
-    except (limits.LimitExceeded, limits.InvalidSetting) as error:
-        raise WrongOption(str(error)) from error
+    total = (nodes or get_default_node_count(datacenters, options.system)) * datacenters
+    run_limits.check_node_count(total, options.world, " ".join(given) or "--nodes")
+    limits.CLIENTS.check(clients, f"--concurrency={clients}")
+    if not plan.is_empty:
+        times = {"time-limit": options.time_limit, "interval": options.interval}
+        place = " ".join(f"--{name}={seconds:g}" for name, seconds in times.items() if seconds)
+        seconds = options.time_limit or _USUAL_TIME_LIMIT_SECONDS
+        run_limits.check_fault_count(seconds, options.interval, place or "--time-limit")
 
 
-def _list_nemeses(options: RunOptions) -> set[str]:
-    return {name.strip().partition(":")[0] for name in options.nemesis.split(",")}
-
-
-def _check_fault_options(options: RunOptions) -> None:
+def _check_fault_options(options: RunOptions, plan: FaultPlan) -> None:
     """Raise WrongOption if an option about faults, such as `--moment`, conflicts with `--nemesis` or
     `--interval`."""
-    nemeses = _list_nemeses(options)
-    if options.moment and nemeses == {"none"}:
+    if options.moment and plan.is_empty:
         raise WrongOption("--moment: it sets the timing of faults, so it needs a --nemesis")
     interval, duration = options.interval, options.fault_duration
     if interval is not None and duration is not None and duration >= interval:
         raise WrongOption(f"--fault-duration={duration:g}: it must be shorter than --interval={interval:g}")
-    if options.upgrade_to and not nemeses & {"upgrade", "all"}:
+    if options.upgrade_to and "upgrade" not in plan.kinds and plan.mixture != "all":
         raise WrongOption("--upgrade-to: it has no effect without --nemesis=upgrade")
 
 
@@ -127,8 +134,6 @@ def _check_speed(options: RunOptions) -> None:
 
 def _check_settings(options: RunOptions) -> None:
     """Raise WrongOption if `--setting` or `--upgrade-to` names a setting or program that does not exist."""
-    from splitbrain.harness.systems import get_unknown_setting_error, is_setting
-
     system = registry.create_system(options.system)
     for setting in options.setting:
         if why := get_unknown_setting_error(system, setting) if is_setting(setting) else "must be NAME=VALUE":
@@ -144,9 +149,6 @@ def _check_settings(options: RunOptions) -> None:
 
 def _check_ports(options: RunOptions) -> None:
     """Raise WrongOption if the adapter would ignore `--ports` or `--tls`."""
-    from splitbrain.harness.systems.declared import get_ports
-    from splitbrain.harness.worlds.endpoints import parse_endpoints
-
     name, ports = options.system, options.ports
     if name not in registry.SYSTEMS or not (ports or options.tls):
         return
@@ -177,8 +179,6 @@ def _check_client(options: RunOptions) -> None:
 
 def _check_system_file(options: RunOptions) -> None:
     """Raise WrongOption if a system file does not fit the workloads, the world or its Compose file."""
-    from splitbrain.harness.assembly import list_workload_names
-    from splitbrain.harness.store.spec import BaseSpec
     from splitbrain.harness.systems.described.system import DescribedSystem
 
     if (description := resolve.read_system_file(options)) is None:
@@ -214,8 +214,6 @@ def _check_system_file(options: RunOptions) -> None:
 
 def _check_bug_option(options: RunOptions) -> None:
     """Raise WrongOption if `--bug` names a bug that cannot be injected into the selected system."""
-    from splitbrain.harness.systems import get_unknown_bug_error
-
     if bug := options.bug:
         if options.agent is not None:
             raise WrongOption("--bug: known bugs are in the system's own agent, which --agent replaces")
@@ -253,8 +251,6 @@ def _check_world_options(options: RunOptions) -> None:
     They do not suit it if an option belongs to another world, if `--nodes` exceeds the listed hosts or
     containers, or if the system cannot run in the world.
     """
-    from splitbrain.harness.worlds import ConfigurableWorld
-
     registry.create_system(options.system)
     chosen = resolve.build_world(options)
     taken = chosen.options if isinstance(chosen, ConfigurableWorld) else {}

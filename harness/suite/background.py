@@ -26,9 +26,9 @@ import msgspec
 import pytest
 
 from splitbrain.harness import options, store
-from splitbrain.harness.night.import_path import build_worker_environment, restore_user_pythonpath
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.workers import capacity
+from splitbrain.harness.workers.import_path import build_worker_environment, restore_user_pythonpath
 
 _LIGHT_OPTIONS = ("--seed", "--store", "--time-limit", f"--world={options.REAL_WORLD}")
 """The options that do not make a run need more of the machine."""
@@ -46,7 +46,7 @@ def can_overlap_runs(config: pytest.Config, items: Sequence[pytest.Item]) -> boo
         and all(item.path.resolve() == suite for item in items)
         and not hasattr(config, "workerinput")
         and not config.option.setuponly
-        and options.get_option_value(config.option, "world") == options.REAL_WORLD
+        and options.read_options(config.option).world == options.REAL_WORLD
         and all(word.startswith(_LIGHT_OPTIONS) or word in _LIGHT_FAULTS for word in given)
         and capacity.count_usable_cores() > 1
     )

@@ -10,13 +10,14 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.cli.night import plan_night
-from splitbrain.harness.night.process import FixedLocalPool
 from splitbrain.harness.night.scheduler import Scheduler
-from splitbrain.harness.options import get_option_value
+from splitbrain.harness.options import read_options
+from splitbrain.harness.options.fault_plans import format_plan_id
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.suite.run import explain_failure, record_outcome
+from splitbrain.harness.workers.local import LocalPool
 
 
 class PytestNightRunner:
@@ -27,9 +28,9 @@ class PytestNightRunner:
 
     def __init__(self, config: pytest.Config) -> None:
         """Plan the night from pytest's options. Raises PlanError."""
-        path = get_option_value(config.option, "plan")
-        self.root = Path(get_option_value(config.option, "store"))
-        self._record = plan_night(config.option, None if path is None else Path(path))
+        options = read_options(config.option)
+        self.root = Path(options.store)
+        self._record = plan_night(options, None if options.plan is None else Path(options.plan))
         self.tests = {_format_test_id(entry): entry for entry in self._record.entries}
         """The entries by test ID, in the order of the plan."""
         self._record_writer: record.NightRecordWriter | None = None
@@ -54,7 +55,7 @@ class PytestNightRunner:
             ids = {one for spec in selected if spec is not None for one in spec.params.values()}
             self._record.entries = [one for name, one in self.tests.items() if name in ids]
             self._record_writer = record.create_night(self.root, self._record)
-            self._finished = Scheduler(self._record_writer, self.root, FixedLocalPool()).run_entries()
+            self._finished = Scheduler(self._record_writer, self.root, LocalPool()).run_entries()
         assert self._finished is not None
         while entry.key not in self._done:
             done = next(self._finished)
@@ -123,4 +124,4 @@ class PlannedRun:
 def _format_test_id(entry: EntryRecord) -> str:
     others = (word.removeprefix("--") for word in entry.redacted_options)
     system = [entry.system] if entry.known else []
-    return "-".join([*system, entry.workload, entry.nemesis, entry.world, *others])
+    return "-".join([*system, entry.workload, format_plan_id(entry.nemesis), entry.world, *others])

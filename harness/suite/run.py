@@ -11,11 +11,15 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from splitbrain.harness import store
 from splitbrain.harness.cli.pytest_session import DIRECTORY
-from splitbrain.harness.options import get_option_value, resolve
+from splitbrain.harness.options import read_options, resolve
+from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store.commands import format_short_command
+from splitbrain.harness.store.coverage import format_coverage_lines
+from splitbrain.harness.worlds import node_logs
 
 if TYPE_CHECKING:
-    from splitbrain.harness.store import Results, TestRecord
     from splitbrain.harness.suite.background import BackgroundRun
     from splitbrain.harness.test import Test
 
@@ -54,7 +58,7 @@ class PromiseTestRun:
 
         An anomaly that the promise allows, such as a stale read, is reported as an expected failure (xfail).
         """
-        from splitbrain.harness import execution, store
+        from splitbrain.harness import execution
         from splitbrain.harness.run.recorder import UnwritableHistory
 
         try:
@@ -79,7 +83,7 @@ class PromiseTestRun:
         """Execute the run with pytest's capture disabled, so that its progress is visible."""
         from splitbrain.harness.execution import execute_run
 
-        options = self._config.option
+        options = read_options(self._config.option)
         capture: Any = self._config.pluginmanager.getplugin("capturemanager")
         with capture.global_and_fixture_disabled():
             # Release stdin too: a cluster that is kept for inspection waits for Enter.
@@ -93,7 +97,7 @@ class PromiseTestRun:
                 self._record,
                 self._test,
                 resolve.build_world(options),
-                Path(get_option_value(options, "store")),
+                Path(options.store),
                 sys.stdout,
                 soon=self._later_workloads,
                 stop_on_violation=self._record.stop_on_violation,
@@ -108,33 +112,22 @@ def record_outcome(
     notes: Sequence[str] = (),
 ) -> None:
     """Add a run's outcome to the test's user properties, from which the terminal summary is printed."""
-    from splitbrain.harness.store.coverage import format_coverage_lines
-    from splitbrain.harness.worlds import node_logs
-
     totals = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_find_report_path(directory)}"
     cuts = node_logs.describe_shortened_logs(directory)
     allowed = [results.summary] if results.outcome == "allowed" else []
-    properties.append((DIRECTORY, str(directory)))
-    properties.append(
-        (
-            OUTCOME,
-            [
-                name,
-                results.outcome,
-                [
-                    totals,
-                    *notes,
-                    *_format_speed_factor_lines(directory),
-                    *allowed,
-                    *format_coverage_lines(results, follows_summary=bool(allowed)),
-                    *_format_warnings(results),
-                    *_format_fault_lines(results),
-                    *_format_disk_usage_warning(directory),
-                    *cuts,
-                ],
-            ],
-        )
-    )
+    speed = record.speed if (record := _read_record(directory)) else 1
+    lines = [
+        totals,
+        *notes,
+        *([f"at {speed} times normal speed; all times are the cluster's"] if speed != 1 else []),
+        *allowed,
+        *format_coverage_lines(results, follows_summary=bool(allowed)),
+        *_format_warnings(results),
+        *_format_fault_lines(results),
+        *_format_disk_usage_warning(directory),
+        *cuts,
+    ]
+    properties += [(DIRECTORY, str(directory)), (OUTCOME, [name, results.outcome, lines])]
 
 
 def _find_report_path(directory: Path) -> Path:
@@ -146,26 +139,24 @@ def _find_report_path(directory: Path) -> Path:
 def explain_failure(record: TestRecord, directory: Path, results: Results) -> str:
     """Return the failure message for a run that has just ended: what went wrong, and how to investigate
     it."""
-    from splitbrain.harness import store
     from splitbrain.harness.execution import copy_record_at_normal_speed
+    from splitbrain.harness.options import stored as stored_options
     from splitbrain.harness.report.formatting import remove_quoted_evidence
     from splitbrain.harness.scenarios.scenario import suggest_trust_flag
 
-    if record.speed != 1:  # the failure may be that of its repetition at normal speed
-        with suppress(store.StoreError, FileNotFoundError):
-            record = (
-                record
-                if store.read_test_record(directory).speed != 1
-                else copy_record_at_normal_speed(record)
-            )
+    stored = _read_record(directory)
+    if stored is not None and stored.speed != record.speed:  # it was repeated at normal speed
+        record = copy_record_at_normal_speed(record)
+    flags = stored_options.suggest_trust_flag(directory, record.command)
+    command = format_short_command(record.command, directory, flags)
     lines = [f"{record.name}: {results.outcome}: {remove_quoted_evidence(results.summary, results.verdicts)}"]
-    again = ["", f"report: {_find_report_path(directory)}", f"again:  {shlex.join(record.command)}"]
+    again = ["", f"report: {_find_report_path(directory)}", f"again:  {command}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
         return "\n".join(lines + again)
     if explanation := _read_explanation(directory):
         lines += ["", *explanation]
-    if (promise := _read_promise_text(directory)) is not None:
-        lines += ["", f"promise: {promise}"]
+    if stored is not None:
+        lines += ["", f"promise: {stored.promise}"]
     for verdict in results.verdicts:
         if verdict.valid != "valid":
             lines += [
@@ -194,23 +185,10 @@ def _read_explanation(directory: Path) -> list[str]:
     return []
 
 
-def _read_promise_text(directory: Path) -> str | None:
-    """Return the text of the system's promise from the run's test.json, or None if that cannot be read."""
-    from splitbrain.harness import store
-
+def _read_record(directory: Path) -> TestRecord | None:
     with suppress(store.StoreError, FileNotFoundError):
-        return store.read_test_record(directory).promise
+        return store.read_test_record(directory)
     return None
-
-
-def _format_speed_factor_lines(directory: Path) -> list[str]:
-    """Return a list with one line that states the run's `--speed`, or [] if it ran at normal speed."""
-    from splitbrain.harness import store
-
-    with suppress(store.StoreError, FileNotFoundError):
-        if (speed := store.read_test_record(directory).speed) != 1:
-            return [f"at {speed} times normal speed; all times are the cluster's"]
-    return []
 
 
 def _format_warnings(results: Results) -> list[str]:

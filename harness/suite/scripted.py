@@ -17,10 +17,10 @@ from splitbrain.harness.options import (
     IN_MEMORY,
     SIMULATED_WORLD,
     TABLE,
-    Options,
+    RunOptions,
     WrongOption,
-    get_option_value,
-    parse_options,
+    parse_run_options,
+    read_options,
     rerun,
     resolve,
     validate,
@@ -44,7 +44,7 @@ _OF_GENERATED_RUNS = (
     "stop-on-violation",
 )
 """The options that a scripted test has no use for. Other tests of the session may."""
-_OF_SESSIONS = ("nightly", "plan", "budget")
+_OF_SESSIONS = ("nightly", "plan", "budget", "again", "trust")
 _IGNORED = tuple(f"--{name}" for name in ("workload", "time-limit", *_OF_GENERATED_RUNS, *_OF_SESSIONS))
 """The command line's options that are only for the session's other tests."""
 _FAILURE_MAX = 2000
@@ -115,29 +115,28 @@ def _describe_outcome(error: BaseException | None, file: Path) -> dict[str, Any]
 
 def _prepare_session(item: pytest.Item) -> Session:
     """Raises WrongOption or UnknownName."""
-    options = _merge_options(item)
-    why_simulated = resolve.choose_world(options)
-    if (world_name := get_option_value(options, "world")) in (SIMULATED_WORLD, IN_MEMORY):
+    options, why_simulated = resolve.fill_in_world(_merge_options(item))
+    if (world_name := options.world) in (SIMULATED_WORLD, IN_MEMORY):
         raise WrongOption(
             f"a scripted test needs real processes: {why_simulated or f'leave out --world={world_name}'}"
         )
     validate.validate_options(options)
-    workload = get_option_value(options, "workload") or IDLE
+    workload = options.workload or IDLE
     record = resolve.build_test_record(options, workload, "none")
     if (why := assembly.explain_missing_promise(assembly.build_test(record))) is not None:
         raise WrongOption(f"workload={workload}: {why}")
-    given = [word for word in getattr(item.config.option, rerun.GIVEN) if not word.startswith("--store=")]
+    given = [word for word in _list_applicable_arguments(item) if not word.startswith("--store=")]
     name = f"{os.path.relpath(item.path)}::{item.nodeid.partition('::')[2]}"
     record = msgspec.structs.replace(
         record,
         name=re.sub(r"[^\w.-]+", "-", item.name).strip("-")[:100],
-        time_limit=get_option_value(options, "time-limit") or TIME_LIMIT_SECONDS,
+        time_limit=options.time_limit or TIME_LIMIT_SECONDS,
         command=[*rerun.reconstruct_pytest_command([name], load_plugin=False), *given],
     )
-    return Session(record, resolve.build_world(options), Path(get_option_value(options, "store")), sys.stdout)
+    return Session(record, resolve.build_world(options), Path(options.store), sys.stdout)
 
 
-def _merge_options(item: pytest.Item) -> Options:
+def _merge_options(item: pytest.Item) -> RunOptions:
     """Return the options of the test's markers, overridden by those of the command line."""
     marked: dict[str, Any] = {}
     for marker in reversed(list(item.iter_markers(MARKER))):
@@ -147,10 +146,13 @@ def _merge_options(item: pytest.Item) -> Options:
     words = [
         word for name, value in marked.items() for word in _format_keyword(name, value, item.path.parent)
     ]
-    if "compose" in marked or get_option_value(item.config.option, "compose"):
+    if "compose" in marked or read_options(item.config.option).compose:
         words.insert(0, f"--system={_WITHOUT_ADAPTER}")
-    given = getattr(item.config.option, rerun.GIVEN)
-    return parse_options([*words, *(word for word in given if not word.startswith(_IGNORED))])
+    return parse_run_options([*words, *_list_applicable_arguments(item)])
+
+
+def _list_applicable_arguments(item: pytest.Item) -> list[str]:
+    return [word for word in getattr(item.config.option, rerun.GIVEN) if not word.startswith(_IGNORED)]
 
 
 def _format_keyword(name: str, value: Any, directory: Path) -> list[str]:

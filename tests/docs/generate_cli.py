@@ -51,7 +51,7 @@ def describe_parser(parser):
 
 
 def describe_splitbrain():
-    parser = cli._build_parser()
+    parser = cli.dispatch._build_parser()
     (commands,) = (one for one in parser._actions if isinstance(one, argparse._SubParsersAction))
     run_options = describe_parser(commands.choices["test"])
     yield "## Options of a run"

@@ -95,7 +95,8 @@ def test_a_broken_promise_fails_in_plain_words(tmp_path: Path) -> None:
     assert "set-none: invalid: " in done.stdout
     assert "Traceback" not in done.stdout and "def test_promise" not in done.stdout
     assert f"report: {directory / 'report.html'}" in done.stdout
-    assert re.search(r"^again:  .*pytest .* --setting=fault=lose-writes$", done.stdout, re.M)
+    assert re.search(rf"^again:  .*pytest .* --again=results/set-none/{directory.name}$", done.stdout, re.M)
+    assert store.read_test_record(directory).command[-1] == "--setting=fault=lose-writes"
     evidence = store.read_results(directory).verdicts[0].evidence
     assert evidence and evidence[0].summary in done.stdout
     assert cli.main(["check", str(directory)]) == 1
@@ -109,7 +110,7 @@ def test_a_run_stops_at_its_first_violation_if_it_is_told_to(tmp_path: Path) -> 
     assert re.search(r"^Stopped at the first violation, event \d+: .* on key r\d", done.stdout, re.M)
     assert f"  n3  10.0.0.3  running  {directory / 'nodes' / 'n3'}" in done.stdout
     assert "cannot be entered" in done.stdout
-    assert "--stop-on-violation" in done.stdout.split("again:  ")[1]
+    assert "--stop-on-violation" in store.read_test_record(directory).command
     judged = store.read_results(directory)
     assert (judged.outcome, [problem.kind for problem in judged.problems]) == ("invalid", ["violation"])
     assert {verdict.checker: verdict.valid for verdict in judged.verdicts}["linearizable"] == "invalid"

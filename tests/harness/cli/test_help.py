@@ -17,7 +17,7 @@ def read_help(capsys, *command):
 @pytest.mark.parametrize("columns", [10, 80, 200])
 def test_every_command_is_in_one_group(columns, capsys, monkeypatch):
     monkeypatch.setenv("COLUMNS", str(columns))
-    actions = cli._build_parser()._actions
+    actions = cli.dispatch._build_parser()._actions
     (commands,) = (action for action in actions if isinstance(action, argparse._SubParsersAction))
     listed = re.findall(r"^    (\w+)  ", read_help(capsys), re.M)
     assert sorted(listed) == sorted(commands.choices)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import io
 import os
+import pickle
 import shutil
 import tarfile
 import threading
@@ -22,12 +23,12 @@ from splitbrain.harness import cli
 from splitbrain.harness.cli import night as command_line
 from splitbrain.harness.index import nights as index_nights
 from splitbrain.harness.night import order
-from splitbrain.harness.night.dask import DaskJobResult, RemoteWorker
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.work import EntryJob
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
+from splitbrain.harness.workers.dask import RemoteWorker
 
 
 def entry(workload: str = "set", **what: Any) -> EntryRecord:
@@ -91,7 +92,7 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
 
 
 def test_who_goes_on_with_a_night_has_what_was_written_last(tmp_path: Path) -> None:
-    options = cli._build_parser().parse_args(["night", "--resume", f"--store={tmp_path}"])
+    options = cli.dispatch._build_parser().parse_args(["night", "--resume", f"--store={tmp_path}"])
     keeper = record.create_night(tmp_path, planned(entry(state="running"), entry("wr")))
     taken: list[record.NightRecordWriter] = []
     thread = threading.Thread(
@@ -139,9 +140,7 @@ def remote(root: Path, *folders: str) -> RemoteWorker:
             archive.addfile(tarfile.TarInfo(f"{folder}/test.json"), io.BytesIO())
     runs = [RunRecord(folder=folder, outcome="valid") for folder in folders]
     future: Future[bytes] = Future()
-    future.set_result(
-        msgspec.msgpack.encode(DaskJobResult(entry(state="done", runs=runs), packed.getvalue()))
-    )
+    future.set_result(pickle.dumps(((entry(state="done", runs=runs), packed.getvalue()), None)))
     client: Any = SimpleNamespace(submit=lambda *_, **__: future)
     return RemoteWorker(client, EntryJob(entry=entry(), store=str(root), seconds=1))
 

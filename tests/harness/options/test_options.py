@@ -79,7 +79,8 @@ def exit_code(arguments):
 
 
 def test_each_field_of_a_spec_has_one_option() -> None:
-    assert sorted(option.field for option in TABLE if option.field) == sorted(Spec.__struct_fields__)
+    fields = ["plan_file", *(option.field for option in TABLE if option.field)]  # --nemesis sets two
+    assert sorted(fields) == sorted(Spec.__struct_fields__)
 
 
 def test_each_option_of_a_simulated_night_has_a_sample_and_is_an_option_of_sweep_and_shrink() -> None:
@@ -210,3 +211,14 @@ def test_the_record_keeps_the_options_of_the_world(tmp_path) -> None:
     parsed = options.parse_options(["--world=docker", "--image=debian", "--seed=1"])
     store.write_test_record(tmp_path, resolve.build_test_record(parsed, "set", "none"))
     assert store.read_test_record(tmp_path).image == "debian"
+
+
+def test_typed_options_know_which_defaults_were_given() -> None:
+    typed = options.parse_run_options(["--nemesis=none", "--time-limit=1min", "--setting=a=1"], "hunt")
+    assert (typed.time_limit, typed.setting, typed.concurrency) == (60, ("a=1",), 10)
+    assert typed.given == {"nemesis", "time_limit", "setting"}
+    assert options.list_non_default_arguments(typed, "hunt") == [
+        "--nemesis=none",
+        "--time-limit=60",
+        "--setting=a=1",
+    ]

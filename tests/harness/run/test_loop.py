@@ -578,14 +578,14 @@ def test_a_run_that_a_second_ctrl_c_ended_says_how_to_judge_it(
     def cancelled(*_: Any, **__: Any) -> None:
         raise asyncio.CancelledError
 
-    monkeypatch.setattr(execution, "run_synchronously", cancelled)
+    monkeypatch.setattr(execution.run, "run_synchronously", cancelled)
     told = io.StringIO()
     record = resolve.build_test_record(
         parse_options(["--system=memory", "--world=memory"]), "register", "none"
     )
     (bench.directory / "history.jsonl").write_text("{}\n")
     with pytest.raises(KeyboardInterrupt):
-        execution._run_with_progress(record, bench.test, bench.world, bench.directory, told, False)
+        execution.run._run_with_progress(record, bench.test, bench.world, bench.directory, told, False)
     assert f"so far, run: splitbrain check {bench.directory}\n" in told.getvalue()
 
 

@@ -1,0 +1,173 @@
+"""Parses the command line, runs its subcommand, and turns errors into exit codes."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import traceback
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from typing import NoReturn
+
+from splitbrain import __version__
+from splitbrain.harness.cli import machine_output
+from splitbrain.harness.cli._help import FIRST_STEPS, GroupedCommandsFormatter
+from splitbrain.harness.cli._output import (
+    BROKEN_INPUT,
+    INTERNAL_ERROR,
+    INTERRUPTED,
+    USAGE_ERROR,
+    CommandError,
+    print_error,
+    print_line,
+    print_lines,
+)
+from splitbrain.harness.kernels.startup import tune_process_for_checking
+from splitbrain.harness.limits import InvalidSetting, override_limits
+from splitbrain.harness.terminal import make_printable
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run the command line, and return the exit code."""
+    words = list(sys.argv[1:] if arguments is None else arguments)
+    if words[:1] == ["test"] and not {"-h", "--help"} & set(words):
+        from splitbrain.harness.cli.pytest_session import run_test_command
+
+        return run_test_command(words[1:])
+    if arguments is None and words[:1] == ["check"]:
+        tune_process_for_checking()
+    options = _build_parser(is_check=words[:1] == ["check"]).parse_args(words)
+    with machine_output.collect_document(getattr(options, "json", False)) as options.document:
+        options.document["exit_code"] = code = _run_command(words[0], options)
+    return code
+
+
+def _apply_limits(options: argparse.Namespace) -> AbstractContextManager[None]:
+    if "limit" in options:  # a command that reads histories; the options of runs are slow to import
+        return override_limits(options.limit)
+    from splitbrain.harness.options import apply_limit_option
+
+    return apply_limit_option(options)
+
+
+def _run_command(name: str, options: argparse.Namespace) -> int:
+    try:
+        with _apply_limits(options):
+            return int(options.run(options))
+    except KeyboardInterrupt:
+        return INTERRUPTED
+    except Exception as error:
+        return _report_error(name, error, options)
+
+
+def _report_error(name: str, error: Exception, options: argparse.Namespace) -> int:
+    """Print the error that ended a command, and return the exit code. Only now are its types imported."""
+    from splitbrain.harness.faults.plan import NemesisError
+    from splitbrain.harness.night.plan import PlanError
+    from splitbrain.harness.options import WrongOption, fault_plans, read_options
+    from splitbrain.harness.registry import UnknownName
+    from splitbrain.harness.scenarios.model import BrokenScenario
+    from splitbrain.harness.store import StoreError
+    from splitbrain.harness.trust import TrustRequired
+    from splitbrain.harness.workers.dask import DaskClusterUnavailable
+    from splitbrain.harness.worlds import SetupError
+
+    of_usage = (WrongOption, InvalidSetting, UnknownName, NemesisError, PlanError, DaskClusterUnavailable)
+    if isinstance(error, CommandError):
+        code = error.code
+    elif isinstance(error, BrokenScenario | StoreError | TrustRequired):
+        code = BROKEN_INPUT
+    elif isinstance(error, of_usage):
+        code = USAGE_ERROR
+    else:
+        traceback.print_exception(error)
+        return INTERNAL_ERROR
+    text = f"splitbrain {name}: {fault_plans.describe_with_plan_line(error, read_options(options).nemesis)}"
+    # A world's error may quote a program's output. Any other line break comes from the input, and is escaped.
+    for line in text.splitlines() if isinstance(error.__cause__, SetupError) else [text]:
+        print_error(line)
+    return code
+
+
+class _ArgumentParser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        self.print_usage(sys.stderr)
+        self.exit(USAGE_ERROR, f"{self.prog}: {make_printable(message)}\n")
+
+
+def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
+    """Build the parser. With `is_check`, it has only `check`: loading the others would double its time."""
+    from splitbrain.harness.cli import check
+
+    parser = _ArgumentParser(
+        prog="splitbrain",
+        description="Test a distributed system under faults, check the recorded histories, and find and "
+        "shrink failures in a deterministic simulator.",
+        epilog=FIRST_STEPS,
+        formatter_class=GroupedCommandsFormatter,
+    )
+    parser.add_argument("--version", action="version", version=f"splitbrain {__version__}")
+    commands = parser.add_subparsers(title="commands", required=True, metavar="COMMAND")
+    if is_check:
+        check.add_check_command(commands)
+        return parser
+    from splitbrain.harness import options as run_options
+    from splitbrain.harness.cli import clean, doctor, hosts, hunt, index, night, simulation, starters, survey
+
+    starters.add_init_command(commands)
+    doctor.add_doctor_command(commands)
+
+    test = commands.add_parser(
+        "test",
+        usage="%(prog)s [options]",
+        help="run workloads against a system under faults, and check the results",
+        description="Run each workload against the system under the selected faults, check its history, "
+        "and write a report into the store. In a clone of the repository, `pytest harness/` does the same.",
+        epilog="This command also accepts every pytest option, and returns pytest's exit codes.",
+    )
+    machine_output.add_json_option(test)
+    run_options.add_option_groups(test, "test")
+
+    night.add_night_command(commands)
+    hunt.add_hunt_command(commands)
+
+    check.add_check_command(commands)
+
+    simulation.add_simulation_commands(commands)
+
+    bugs = commands.add_parser(
+        "bugs",
+        help="list the known bugs that --bug=NAME can inject",
+        description="List the deliberate bugs that --bug=NAME can inject into a system.",
+    )
+    bugs.add_argument(
+        "system",
+        nargs="?",
+        default="proconsul",
+        metavar="SYSTEM",
+        help="the system's name (default: proconsul)",
+    )
+    bugs.set_defaults(run=_run_bugs_command)
+
+    check.add_export_command(commands)
+    index.add_index_commands(commands)
+    survey.add_survey_command(commands)
+    hosts.add_hosts_command(commands)
+
+    clean.add_clean_command(commands)
+    starters.add_completion_command(commands, parser)
+    return parser
+
+
+# --- splitbrain bugs -----------------------------------------------------------------------------------
+
+
+def _run_bugs_command(options: argparse.Namespace) -> int:
+    from splitbrain.harness import registry
+
+    found = registry.create_system(options.system).list_deliberate_bugs()
+    for name, sentence in found.items():
+        print_lines(f"{name}\n    {sentence}")
+    if not found:
+        print_line(f"{options.system} has no known bugs to inject.")
+    return 0

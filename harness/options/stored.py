@@ -1,0 +1,106 @@
+"""Takes options from stored files, under the rules of `harness.trust`: for `--again` and `--resume`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness import registry, store, trust
+from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.faults.plan_files import is_plan_file
+from splitbrain.harness.faults.timeline import SCRIPT
+from splitbrain.harness.options import (
+    TABLE,
+    RunOptions,
+    WrongOption,
+    build_parser,
+    parse_run_options,
+    read_options,
+    rerun,
+    resolve,
+)
+from splitbrain.harness.store import paths
+from splitbrain.harness.store.commands import has_run_options
+from splitbrain.harness.store.redaction import HIDDEN
+from splitbrain.harness.store.spec import BaseSpec
+
+
+def find_run(name: str, root: str) -> Path:
+    """Return the directory of the run that `--again` names. Raises WrongOption.
+
+    A run that has moved, as from a Dask worker, is looked for in the store `root`.
+    """
+    path = Path(os.path.expanduser(name))
+    for directory in (path.parent if os.path.isfile(path) else path, Path(root, *path.parts[-2:])):
+        if os.path.lexists(directory / "test.json"):
+            return directory.resolve()
+    raise WrongOption(
+        f"--again={name}: it has no test.json; name the directory of one run, such as store/latest"
+    )
+
+
+def add_options_of_run(options: RunOptions, directory: Path) -> RunOptions:
+    """Return the options of the run in `directory`, overridden by the given `options`. Raises WrongOption."""
+    try:
+        with paths.allow_external_symlinks(options.trust):
+            stored = _read_options(directory, is_trusted=options.trust)
+    except (store.StoreError, trust.TrustRequired) as error:
+        raise WrongOption(f"--again: {error}") from error
+    except (WrongOption, registry.UnknownName, NemesisError, OSError) as error:
+        raise WrongOption(f"--again={options.again}: {error}") from error
+    settings = {setting.partition("=")[0]: setting for setting in (*stored.setting, *options.setting)}
+    merged = replace(options, **{name: getattr(stored, name) for name in stored.given - options.given})
+    merged = replace(merged, setting=tuple(settings.values()))
+    for flag, values in (("--setting", merged.setting), ("--upgrade-to", merged.upgrade_to)):
+        for name in (value.partition("=")[0] for value in values if HIDDEN in value):
+            raise WrongOption(f"--again: the run does not store its secrets; add {flag}={name}=VALUE")
+    return merged
+
+
+def _read_options(directory: Path, *, is_trusted: bool) -> RunOptions:
+    record = store.read_test_record(directory)
+    if record.nemesis == SCRIPT or not has_run_options(record.command):
+        raise WrongOption("a script or a scenario made this run; use the command in its report")
+    if not 0 < record.datacenters <= len(record.nodes):
+        raise WrongOption(f"{len(record.nodes)} nodes cannot be in {record.datacenters} datacenters")
+    if not is_trusted:
+        # Hidden values never reach the system: the user has to replace them.
+        known = {name: value for name, value in record.extra.items() if HIDDEN not in value}
+        _check_fields(directory / "test.json", msgspec.structs.asdict(record) | {"extra": known})
+    return parse_run_options(rerun.spec_to_arguments(record))
+
+
+def check_options_are_allowed(file: Path, options: RunOptions) -> None:
+    """Check that the untrusted `file` may have `options`. Raises TrustRequired, WrongOption, UnknownName."""
+    for setting in options.setting:
+        if "=" not in setting:
+            raise WrongOption(f"{file}: --setting={setting}: must be NAME=VALUE")
+    _check_fields(file, resolve.convert_to_fields(options))
+
+
+def _check_fields(file: Path, fields: Mapping[str, Any]) -> None:
+    for option in TABLE:
+        if option.world and (value := fields.get(option.attribute)) is not None:
+            raise trust.TrustRequired(file, f"--{option.name}", value, "chooses machines or their software")
+    if is_plan_file(fields["nemesis"]):
+        raise trust.TrustRequired(file, "nemesis", fields["nemesis"], "is a file that may name code")
+    trust.check_run_is_allowed(
+        file, msgspec.convert(fields, BaseSpec), fields.get("workload", ""), fields["world"]
+    )
+    trust.check_nemeses_are_allowed(file, fields["nemesis"])
+
+
+def suggest_trust_flag(directory: Path, arguments: Sequence[str]) -> list[str]:
+    """Return `["--trust"]` if `--again` needs it for a run in `directory` with these options, and else `[]`.
+
+    `arguments` must be the user's own. Words that are not options of a run are ignored.
+    """
+    options = read_options(build_parser().parse_known_args(arguments)[0])
+    return trust.list_trust_flag_if_required(
+        lambda: check_options_are_allowed(directory / "test.json", options)
+    )
