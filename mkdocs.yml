@@ -62,6 +62,7 @@ nav:
       - reference/client-protocol.md
       - reference/workloads.md
       - reference/faults.md
+      - reference/plans.md
       - reference/disks.md
       - reference/clocks.md
       - reference/simulator.md

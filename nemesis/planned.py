@@ -65,6 +65,10 @@ def fit_plan_to_run(plan: FaultPlan, timing: FaultTiming, capabilities: frozense
         victims = tuple(word for word in fault.words if word in timing.nodes or is_role_or_position(word))
         variants = tuple(word for word in fault.words if word not in victims)
         faults[position] = fault = structs.replace(fault, victims=victims, variants=variants)
+        anchors = (one.kind for one in faults if one.name and one.name == fault.trigger.during)
+        if fault.kind in anchors and not fault.all_victims:
+            why = f"a {fault.kind} during another one needs victims: a role, or {', '.join(timing.nodes)}"
+            raise InvalidFault(position, "target", why)
         for key, why in _iter_mistakes(fault, end, timing, capabilities):
             raise InvalidFault(position, key, why)
     return structs.replace(plan, faults=tuple(faults))

@@ -55,5 +55,3 @@ def _iter_mistakes(
         elif fault.duration or fault.every:
             key = "duration" if fault.duration else "every"
             yield key, f"a {fault.kind} during another one ends with that one; remove `{key}`"
-        elif not fault.all_victims:
-            yield "during", f"a {fault.kind} during another one adds victims to it; give it a `target`"

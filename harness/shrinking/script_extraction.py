@@ -22,8 +22,13 @@ from splitbrain.harness.faults.values import OBSERVED
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.findings import locate_failures
 from splitbrain.harness.scenarios.fault_script import RecordedStep, ScriptStep, round_seconds
-from splitbrain.harness.store import FAILED, Results
-from splitbrain.harness.store.signatures import CRASHED, list_failure_signatures, list_verdict_anomaly_names
+from splitbrain.harness.store import Results
+from splitbrain.harness.store.signatures import (
+    ALLOWED_SUFFIX,
+    CRASHED,
+    list_verdict_anomaly_names,
+)
+from splitbrain.harness.store.signatures import list_symptoms as list_symptoms
 from splitbrain.nemesis.moments import ELECTION, LOG, parse_moment_option
 from splitbrain.nemesis.schedule import CONSTANT, LEADER, NEXT_LEADER
 
@@ -33,25 +38,11 @@ _RECORDED = OBSERVED | {
 }
 """The fields of a completion that describe what happened, and not what to do."""
 
-_ALLOWED = " (allowed)"
 
 _FIRST_POLL_SECONDS = 0.5
 """The run asks for the leader as a fault starts. A response within this time precedes any failover."""
 _HURRY_SECONDS = 0.1
 """A fault that follows the previous step sooner has no time to ask for the leader."""
-
-
-def list_symptoms(results: Results) -> list[str]:
-    """Return short names for what went wrong in a run.
-
-    The run's failures come first, beginning with the likely cause. They are followed by the anomalies that
-    the system's promise allows.
-    """
-    allowed = (one for one in results.verdicts if one.valid == "allowed")
-    return [
-        *(list_failure_signatures(results) if results.outcome in FAILED else ()),
-        *dict.fromkeys(name + _ALLOWED for one in allowed for name in list_verdict_anomaly_names(one)),
-    ]
 
 
 def find_first_anomaly_window(history: History, results: Results, symptom: str) -> tuple[float, float] | None:
@@ -60,7 +51,7 @@ def find_first_anomaly_window(history: History, results: Results, symptom: str) 
     The window is (earliest, latest), in seconds. For a lost write, it lasts from the time at which the value
     was last seen to the read that missed it.
     """
-    name = symptom.removesuffix(_ALLOWED)
+    name = symptom.removesuffix(ALLOWED_SUFFIX)
     verdicts = []
     for verdict in results.verdicts:
         evidence = [

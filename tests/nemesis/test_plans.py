@@ -63,11 +63,7 @@ def test_the_example_runs_on_etcd(tmp_path):
     faults = list_injected_faults(History.read(path))
     check_example(faults)
     [killed] = faults[1].nodes
-    assert any(
-        "became leader" in log.read_text()
-        for log in path.parent.rglob("*.log")
-        if killed in str(log.relative_to(path.parent))
-    )
+    assert "became leader" in (path.parent / "nodes" / killed / "log").read_text()
 
 
 def test_each_fault_has_its_own_times():

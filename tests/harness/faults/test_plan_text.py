@@ -36,7 +36,8 @@ def test_the_options_parse_into_a_plan():
 
 
 def test_a_file_and_a_line_give_the_same_plan(tmp_path):
-    text = "[[faults]]\r\nkind='network'\r\nbetween=['leader', ['a', 'b']]\r\nat.log='x, \"y\"]'\r\nevery='~1min'"
+    text = "[[faults]]\r\nkind='network'\r\nbetween=['leader', ['a', 'b']]\r\n"
+    text += "at.log='x, \"y\"]'\r\nevery='~1min'"
     (tmp_path / "plan.toml").write_bytes(text.encode("utf-16"))
     fault = PlannedFault(
         "network",
