@@ -17,15 +17,16 @@ import inspect
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from splitbrain._compat.renamed import accept_old_names, get_renamed_methods
+from splitbrain._compat.renamed import LATER_SYSTEM_ATTRIBUTES, accept_old_names, get_renamed_methods
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.systems import System
+from splitbrain.harness.systems import System, declared
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.known import KnownResult
+from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.catalogue import WORLDS as WORLDS
 
@@ -53,7 +54,10 @@ DEFAULT_NODES: Mapping[str, int] = {"redis-cluster": 6}
 DEFAULT_WORKLOADS: Mapping[str, Sequence[str]] = {"rabbitmq": ("queue",)}
 """The default of `--workload` for the built-in systems that promise none of the general ones."""
 
-_OPTIONAL = frozenset({"list_requirements", "packages"})
+_WITH_COMMON_LOGS = ("proconsul", "etcd")
+"""The systems whose log patterns are tried on every system, because many use the same Raft libraries."""
+
+_OPTIONAL = frozenset({"list_requirements", *LATER_SYSTEM_ATTRIBUTES})
 """Members that a class written for an earlier release lacks, if it does not inherit from the protocol."""
 
 _also_searched: Sequence[Path] = ()
@@ -96,6 +100,35 @@ def create_system(name: str) -> System:
         raise UnknownName(f"--system={name}: this looks like a Compose file; use --compose={name}")
     made: System = instantiate_class_by_name("system", name, SYSTEMS, System)
     return made
+
+
+def find_adapter_class(name: str, *, may_import: bool) -> object:
+    """Return the class of the named system, for `harness.systems.declared`, or None if it is unavailable.
+
+    Without `may_import`, a user's class is found only if its module is already loaded.
+    """
+    module, colon, class_name = name.partition(":")
+    if name in SYSTEMS or (may_import and colon and not is_system_file(name)):
+        with suppress(UnknownName):  # `create_system` reports it
+            return import_class("system", name, SYSTEMS.get(name), search_here=name not in SYSTEMS)
+    found = getattr(sys.modules.get(module), "__dict__", {}).get(class_name)
+    return found if inspect.isclass(found) else None
+
+
+def get_default_nodes(name: str) -> int | None:
+    """Return the named system's own default of `--nodes`, if it has one. Imports its adapter."""
+    return declared.get_default_nodes(find_adapter_class(name, may_import=True))
+
+
+def get_default_workloads(name: str) -> tuple[str, ...]:
+    """Return the named system's own default workloads, if it has any. Imports its adapter."""
+    return declared.get_default_workloads(find_adapter_class(name, may_import=True))
+
+
+def list_log_patterns(name: str) -> list[LogPatterns]:
+    """Return the patterns to try on the named system's logs, its own first. Imports no user's code."""
+    adapters = (find_adapter_class(one, may_import=False) for one in (name, *_WITH_COMMON_LOGS))
+    return list(dict.fromkeys(filter(None, map(declared.get_log_patterns, adapters))))
 
 
 def instantiate_class_by_name(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:

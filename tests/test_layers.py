@@ -26,9 +26,9 @@ LAYERS = {
         scenarios
         index
         options
-        assembly.py
-        run trust
-        report /nemesis /workloads
+        assembly.py results.py
+        report run trust
+        /nemesis /workloads
         registry.py store test.py
         /checkers
         faults systems
@@ -130,3 +130,23 @@ def test_the_tree_in_the_manual_lists_every_directory():
         for path in (ROOT / top).rglob("__init__.py")
     }
     assert {name for name in listed if name.split("/")[0] in SOURCE} == packages
+
+
+def test_large_init_files_only_export():
+    texts = {path: path.read_text() for top in SOURCE for path in (ROOT / top).rglob("__init__.py")}
+    with_logic = [
+        path.relative_to(ROOT).as_posix()
+        for path, text in texts.items()
+        if text.count("\n") > 110 and re.search("^(class|def|async def) ", text, re.MULTILINE)
+    ]
+    assert not with_logic
+
+
+def test_reports_and_trust_rules_import_no_adapter():
+    adapters = tuple(f"harness/systems/{name.replace('-', '_')}/" for name in [*SYSTEMS, "consul_api"])
+    general = ("harness/report/", "harness/trust/", "harness/index/", "harness/store/")
+    assert not [
+        str(one)
+        for one in all_imports()
+        if one.source.startswith(general) and one.target.startswith(adapters)
+    ]

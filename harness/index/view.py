@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -18,6 +17,8 @@ from splitbrain.harness.index.grid import OutcomeGrid
 from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedRun
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
+from splitbrain.harness.store.commands import format_short_command
+from splitbrain.harness.store.commands import shorten_path as shorten_path
 from splitbrain.harness.store.night import TEST, NightRecord
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE
 from splitbrain.harness.systems.described import is_system_file
@@ -132,7 +133,9 @@ def suggest_command(root: Path, bug: Bug) -> SuggestedCommand | None:
                 return SuggestedCommand(title, shlex.join([*words, shorten_path(folder / name)]))
     for folder in there:
         try:
-            return SuggestedCommand("Run it again", shlex.join(store.read_test_record(folder).command))
+            return SuggestedCommand(
+                "Run it again", format_short_command(store.read_test_record(folder).command, folder)
+            )
         except (StoreError, FileNotFoundError):
             continue
     return None
@@ -149,9 +152,3 @@ def _may_need_trust_flag(folder: Path) -> bool:
     except (StoreError, FileNotFoundError):
         return False
     return bool(test.agent or test.upgrade_to or test.extra or test.client or is_system_file(test.system))
-
-
-def shorten_path(path: Path) -> str:
-    """Return the path relative to the current directory if it is inside it, and otherwise absolute."""
-    path, here = path.resolve(), Path.cwd()
-    return os.fspath(path.relative_to(here) if path.is_relative_to(here) else path)

@@ -16,9 +16,9 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.anomalies import classify_anomalies
 from splitbrain.harness.report.formatting import format_nodes, format_value
 from splitbrain.harness.store import Results
+from splitbrain.harness.store.anomalies import classify_anomalies
 from splitbrain.harness.verdict import Evidence, Verdict
 
 _UPDATES = ("write", "cas", "add", "txn")

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.history import Op
+from splitbrain.harness.registry import find_adapter_class
 from splitbrain.harness.report import involved_nodes, leaders, log_events, run_files, run_logs
 from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans, select_background
 from splitbrain.harness.report.findings import ANOMALY, WRONG_EVENT, Finding, locate_failures
@@ -29,7 +30,8 @@ from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
-from splitbrain.harness.systems.leadership import LEADERSHIP_BY_SYSTEM, Leadership
+from splitbrain.harness.systems.declared import get_leadership
+from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.terminal import make_printable
 
 GROUPS_MAX = 12
@@ -112,14 +114,14 @@ def list_findings(run: StoredRun) -> list[Finding]:
 
 
 def _get_leadership(run: StoredRun) -> Leadership:
-    return LEADERSHIP_BY_SYSTEM.get(run.test.system if run.test else "", Leadership())
+    return get_leadership(find_adapter_class(run.system, may_import=False))
 
 
 def list_protocol_events(run: StoredRun, logs: Sequence[Log]) -> Sequence[ProtocolEvent]:
     """Return the elections and other protocol events of the system under test, from its trace or `logs`."""
     if run.steps or _get_leadership(run).has_foreign_raft_logs:
         return run.steps
-    return log_events.extract_protocol_events(logs, run.history)
+    return log_events.extract_protocol_events(logs, run.history, run.system)
 
 
 def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequence[Log]) -> list[Explanation]:

@@ -12,12 +12,6 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
 )
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.report.anomalies import (
-    ClassifiedAnomaly,
-    format_broken_invariant_headline,
-    rank_anomalies,
-    relabel_stale_compare_and_set,
-)
 from splitbrain.harness.report.divergence import (
     ReplicaDivergence,
     find_first_divergence,
@@ -25,6 +19,12 @@ from splitbrain.harness.report.divergence import (
 )
 from splitbrain.harness.report.formatting import format_nodes, format_operation, format_seconds
 from splitbrain.harness.store import ProblemRecord, Results
+from splitbrain.harness.store.anomalies import (
+    ClassifiedAnomaly,
+    format_broken_invariant_headline,
+    rank_anomalies,
+    relabel_stale_compare_and_set,
+)
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.verdict import Evidence, Verdict
 

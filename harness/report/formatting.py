@@ -10,12 +10,12 @@ from datetime import datetime
 from typing import Any, Literal
 
 from splitbrain.harness.history import OK, OPEN, Op
-from splitbrain.harness.report.anomalies import (
+from splitbrain.harness.store import Outcome, Results
+from splitbrain.harness.store.anomalies import (
     classify_anomalies,
-    format_broken_invariant_headline,
     rank_anomalies,
 )
-from splitbrain.harness.store import Outcome, Results
+from splitbrain.harness.store.signatures import FailureSignature
 from splitbrain.harness.verdict import Verdict
 
 Tone = Literal["good", "bad", "doubt", "kept"]
@@ -52,8 +52,7 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
         return "Unfinished", "doubt", _NOT_JUDGED
     words, tone = _HEADLINES[results.outcome]
     if results.outcome == "invalid":
-        named = [one.headline for one in rank_anomalies(results)]
-        words = next(filter(None, [*named, *map(format_broken_invariant_headline, results.problems)]), words)
+        words = FailureSignature.from_results(results).headline or words
     elif results.outcome == "allowed":
         allowed = [one for one in results.verdicts if one.valid == "allowed"]
         words = next((_format_allowed_anomaly_headline(one) for one in allowed), words)

@@ -18,39 +18,39 @@ from splitbrain.harness.faults.timeline import (
     parse_fault_name,
 )
 from splitbrain.harness.history import History
+from splitbrain.harness.registry import list_log_patterns
 from splitbrain.harness.report.fault_spans import list_kills_at_calls, list_named_nodes
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
-from splitbrain.harness.systems.etcd import adapter as etcd
-from splitbrain.harness.systems.proconsul import adapter as proconsul
+from splitbrain.harness.systems.log_patterns import LogPatterns
 
-_PATTERNS = (proconsul.LOG_PATTERNS, etcd.LOG_PATTERNS)
-"""The log patterns to try. All are tried on every system, because many systems use etcd's Raft library."""
 _TERM_EVENTS = ("role", "vote", "leader")
 """The kinds of log event that include a Raft term."""
 
 
-def extract_protocol_events(logs: Iterable[Log], history: History | None) -> Sequence[ProtocolEvent]:
+def extract_protocol_events(
+    logs: Iterable[Log], history: History | None, system: str = ""
+) -> Sequence[ProtocolEvent]:
     """Parse the nodes' logs for protocol events, such as elections, and return them sorted by time.
 
     If there are any, the kills of nodes are added from the history.
     """
-    logs = list(logs)
+    logs, patterns = list(logs), list_log_patterns(system)
     ids = {
         found[1]: log.node
         for log in logs
         for line in log.lines
-        if (found := _match_log_line("started", line))
+        if (found := _match_log_line(patterns, "started", line))
     }
-    found_steps = [step for log in logs for step in _parse_events_from_log(log, ids)]
+    found_steps = [step for log in logs for step in _parse_events_from_log(patterns, log, ids)]
     if found_steps and history is not None:
         found_steps += _extract_node_kill_events(history, [step for step in found_steps if step.role])
     return sorted(found_steps, key=lambda step: step.at)
 
 
-def parse_role_change(line: str) -> tuple[str, int] | None:
+def parse_role_change(line: str, patterns: Sequence[LogPatterns] = ()) -> tuple[str, int] | None:
     """Return the role and the term that a log line announces, or None."""
-    found = _match_log_line("role", line)
+    found = _match_log_line(patterns or list_log_patterns(""), "role", line)
     return found and (found[1], int(found[2]))
 
 
@@ -78,27 +78,34 @@ def _extract_node_kill_events(history: History, roles: Sequence[ProtocolEvent]) 
                 yield ProtocolEvent(begun.time / 1e9, node, ended=True)
 
 
-def _match_log_line(event: str, line: str) -> re.Match[str] | None:
-    """Match a log line against each known system's pattern for `event`, which is a field name of
-    `LogPatterns`."""
-    for patterns in _PATTERNS:
-        pattern: re.Pattern[str] | None = getattr(patterns, event)
-        if pattern is not None and (found := pattern.search(line)):
+def _match_log_line(patterns: Sequence[LogPatterns], event: str, line: str) -> re.Match[str] | None:
+    """Return the first match of a log line for `event`, which is a field name of `LogPatterns`."""
+    for one in patterns:
+        pattern: re.Pattern[str] | None = getattr(one, event)
+        if (
+            pattern is not None
+            and (found := pattern.search(line))
+            and (event not in _TERM_EVENTS or (found[2] or "").isdecimal())
+        ):
             return found
     return None
 
 
-def _parse_events_from_log(log: Log, ids: Mapping[str, str]) -> Iterator[ProtocolEvent]:
+def _parse_events_from_log(
+    patterns: Sequence[LogPatterns], log: Log, ids: Mapping[str, str]
+) -> Iterator[ProtocolEvent]:
     role, term, vote, leader = "follower", 0, "", ""
     for at, line in zip(log.times, log.lines, strict=True):
         if at is None:
             continue
-        if found := _match_log_line("member", line):
+        if found := _match_log_line(patterns, "member", line):
             yield ProtocolEvent(at, log.node, member=found[1], believes=found[2])
             continue
-        if _match_log_line("started", line):
+        if _match_log_line(patterns, "started", line):
             role, term, vote, leader = "follower", 0, "", ""
-        elif events := [(name, match) for name in _TERM_EVENTS if (match := _match_log_line(name, line))]:
+        elif events := [
+            (name, match) for name in _TERM_EVENTS if (match := _match_log_line(patterns, name, line))
+        ]:
             event, found = events[0]
             what, of_term = found.groups()
             if int(of_term) != term:  # a new term resets the vote and the leader

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.report import formatting
-from splitbrain.harness.report.anomalies import relabel_stale_compare_and_set
 from splitbrain.harness.store import paths
+from splitbrain.harness.store.anomalies import relabel_stale_compare_and_set
 
 if TYPE_CHECKING:
     from jinja2 import Environment

@@ -55,6 +55,11 @@ class StoredRun:
     warnings: list[str] = field(default_factory=list)
 
     @property
+    def system(self) -> str:
+        """The value of `--system`, or "" if the run has no record."""
+        return self.test.system if self.test else ""
+
+    @property
     def start_time(self) -> datetime | None:
         """The wall-clock time at which the history began. It is used to align the logs with the history.
 

@@ -205,7 +205,7 @@ def _rank_violation(verdict: Verdict) -> int:
     """
     if verdict.valid != "invalid":
         return 0
-    from splitbrain.harness.report.anomalies import classify_anomalies  # slow to import
+    from splitbrain.harness.store.anomalies import classify_anomalies
 
     return classify_anomalies(verdict)[0].rank
 

@@ -115,6 +115,8 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     is run again for a report."""
     known: KnownResult | None = None
     """The row of the survey that it runs."""
+    plan_name: str = ""
+    """The named plans from which a hunt drew the trial's faults."""
     state: State = "planned"
     reason: str = ""
     """Why it was skipped, or what interrupted it."""

@@ -1,24 +1,61 @@
-"""Reads an adapter's optional attributes. An older adapter may use the same names for data of its own.
+"""Reads the attributes that `System` gained after its first release.
 
-A value of another type is therefore taken for such data, and the attribute counts as not declared.
+An adapter that does not inherit from `System` may lack them, and an older one may use the same names for data
+of its own. A missing value, or one of another type, therefore gives the default.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Any
+from difflib import get_close_matches
+from typing import Any, TypeVar
 
-from splitbrain.harness.worlds import DEFAULT_PACKAGES
+from splitbrain._compat.renamed import accept_old_names
+from splitbrain.harness.systems.abilities import Maintainable, RestrictsMaintenance
+from splitbrain.harness.systems.leadership import Leadership
+from splitbrain.harness.systems.log_patterns import LogPatterns
+from splitbrain.harness.systems.options import Options
+from splitbrain.harness.systems.search import SearchSpace
+from splitbrain.harness.systems.system import System
+
+_Value = TypeVar("_Value")
+_LISTS = (list, tuple, set, frozenset, range)
 
 
 def get_ports(system: object) -> tuple[int, ...]:
-    """Return the ports that the adapter's clients use, the main one first."""
-    return _get_items(system, "ports", int, ())
+    return _get_items(system, "ports", int)
 
 
 def get_packages(system: object) -> tuple[str, ...]:
-    """Return the Python packages that the system's nodes need."""
-    return _get_items(system, "packages", str, DEFAULT_PACKAGES)
+    return _get_items(system, "packages", str)
+
+
+def get_default_workloads(system: object) -> tuple[str, ...]:
+    return _get_items(system, "default_workloads", str)
+
+
+def get_default_nodes(system: object) -> int | None:
+    return _get(system, "default_nodes", int)
+
+
+def get_search_space(system: object) -> SearchSpace:
+    return _get(system, "search_space", SearchSpace) or SearchSpace()
+
+
+def get_log_patterns(system: object) -> LogPatterns | None:
+    return _get(system, "log_patterns", LogPatterns)
+
+
+def get_leadership(system: object) -> Leadership:
+    return _get(system, "leadership", Leadership) or Leadership()
+
+
+def get_topologies(system: object) -> tuple[Any, ...] | None:
+    """Return the adapter's `topologies`, not yet validated, or None if it declares none."""
+    value = getattr(system, "topologies", None)
+    return (
+        tuple(value) if isinstance(value, _LISTS) and not any(isinstance(one, str) for one in value) else None
+    )
 
 
 def get_choices(system: object, setting: str) -> Collection[object]:
@@ -28,10 +65,49 @@ def get_choices(system: object, setting: str) -> Collection[object]:
     return values if isinstance(values, Collection) and not isinstance(values, str | bytes) else ()
 
 
-def _get_items(system: object, name: str, kind: type, default: tuple[Any, ...]) -> tuple[Any, ...]:
+def list_maintenance_operations(system: object, options: Options) -> list[str]:
+    """Return the maintenance operations that the system can perform with these options."""
+    operations = system.operations if isinstance(system, Maintainable) else ()
+    if isinstance(system, RestrictsMaintenance):
+        return [one for one in operations if system.is_operation_available(options, one)]
+    return list(operations)
+
+
+def get_unknown_setting_error(system: System, setting: str) -> str | None:
+    """Return an error message if the system does not accept the name in "name=value", and otherwise None."""
+    name = setting.partition("=")[0]
+    if system.settings is None or name in system.settings or _get(system, "accepts_other_settings", bool):
+        return None
+    known = (
+        f"there are {', '.join(system.settings)}" if system.settings else "its adapter lists no `settings`"
+    )
+    return f"{system.name} has no setting {name!r}; {known}"
+
+
+def get_unknown_bug_error(system: System, bug: str) -> str | None:
+    """Return an error message if `bug` is not one of the deliberate bugs in `system.list_deliberate_bugs()`,
+    and otherwise None."""
+    accept_old_names(system, System)
+    known = system.list_deliberate_bugs()
+    if bug in known or getattr(system, "_new_bug_names", {}).get(bug) in known:
+        return None
+    if not known:
+        return f"there are none to be put into {system.name}"
+    near = get_close_matches(bug, known, 1, 0.5)
+    return f"no such bug{f'; is it {near[0]}?' if near else ''} `splitbrain bugs` lists them"
+
+
+def _get(system: object, name: str, kind: type[_Value]) -> _Value | None:
     value = getattr(system, name, None)
-    if isinstance(value, list | tuple | set | frozenset | range) and all(
-        isinstance(one, kind) for one in value
-    ):
-        return tuple(value)
-    return default
+    return value if isinstance(value, kind) else None
+
+
+def _get_items(system: object, name: str, kind: type) -> tuple[Any, ...]:
+    value: Any = getattr(system, name, None)
+    is_declared = isinstance(value, _LISTS) and all(isinstance(one, kind) for one in value)
+    return tuple(value if is_declared else getattr(System, name))
+
+
+# The names in earlier releases.
+unknown_bug = get_unknown_bug_error
+unknown_setting = get_unknown_setting_error

@@ -1,10 +1,10 @@
-"""What a report needs to know about each system's leaders, without loading the system's adapter."""
+"""What a report needs to know about a system's leaders."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,23 +20,3 @@ class Leadership:
     """The group of `announcement` that serves each workload. The other groups' leaders do not matter."""
     has_foreign_raft_logs: bool = False
     """Whether the nodes' logs include a coordinator's, such as etcd's, which has its own leader."""
-
-
-_POSTGRES = Leadership(
-    "primary", re.compile("database system is ready to accept connections"), has_routing_clients=True
-)
-_ROUTED = Leadership("primary", has_routing_clients=True)
-
-LEADERSHIP_BY_SYSTEM: Mapping[str, Leadership] = {
-    "mongodb": _ROUTED,
-    "nats": Leadership(
-        "stream leader",
-        re.compile(r"new stream leader for '\S+ > (\S+)'"),
-        group_by_workload={"queue": "queues", "register": "KV_keys", "stream": "log"},
-    ),
-    "patroni": replace(_POSTGRES, has_foreign_raft_logs=True),
-    "postgres": _POSTGRES,
-    "redis": _ROUTED,
-    "redis-cluster": _ROUTED,
-}
-"""The systems that `LogPatterns` cannot describe, because they log no Raft terms."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,3 +23,9 @@ class LogPatterns:
     """A server learns of a leader. The groups are the leader's id and the term."""
     member: re.Pattern[str] | None = None
     """A node changes its view of a member. The groups are the member and its status."""
+
+    def __post_init__(self) -> None:
+        for name, pattern in asdict(self).items():
+            groups = 1 if name == "started" else 2
+            if pattern is not None and not (isinstance(pattern, re.Pattern) and pattern.groups == groups):
+                raise ValueError(f"LogPatterns.{name} must be a result of re.compile with {groups} group(s)")

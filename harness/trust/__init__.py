@@ -3,138 +3,27 @@
 Rules
 -----
 1. A `module:Class` is imported only if it is one of the user's own adapters (`modules`).
-2. The file names no command, image, container or host.
+2. The file names no command, plan file, image, container or host.
 3. Its settings are plain values that name no command, file or address (`settings`).
 
 The commands call these checks before they build a test from the file. The Python API does not, because its
 caller is already code.
 """
 
-from __future__ import annotations
+from splitbrain.harness.trust.checks import (
+    NAME_MAX,
+    TrustRequired,
+    check_component_is_allowed,
+    check_nemeses_are_allowed,
+    check_run_is_allowed,
+    list_trust_flag_if_required,
+)
 
-import re
-from collections.abc import Callable
-from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
-
-from splitbrain.harness import registry
-from splitbrain.harness.faults.kinds import KINDS
-from splitbrain.harness.systems import System, is_setting
-from splitbrain.harness.systems.described import is_system_file
-from splitbrain.harness.test import Workload
-from splitbrain.harness.trust import modules, search_path, settings
-from splitbrain.harness.worlds import World
-
-if TYPE_CHECKING:
-    from splitbrain.harness.store.spec import BaseSpec
-
-NAME_MAX = 255
-"""The maximum length of a class name or bug name in an untrusted file."""
-
-_SHOWN_MAX = 80
-_PROTOCOLS: dict[str, type] = {"system": System, "workload": Workload, "world": World}
-
-
-class _CustomNemesisProtocol(Protocol):
-    """The interface of a custom nemesis. It copies `nemesis.custom.Nemesis`, which the harness may not
-    import.
-    """
-
-    def start(self) -> object: ...
-
-    def stop(self) -> object: ...
-
-
-class TrustRequired(Exception):
-    """The error for a file that names a command, a module or a setting that is allowed only with
-    `--trust`."""
-
-    def __init__(self, file: Path, field: str, value: str, reason: str) -> None:
-        shown = value if len(value) <= _SHOWN_MAX else f"{value[:_SHOWN_MAX]}..."
-        super().__init__(f"{file}: {field} {shown!r} {reason}; if you trust this file, add --trust")
-
-
-def list_trust_flag_if_required(run_trust_checks: Callable[[], object]) -> list[str]:
-    """Return the arguments to add to a command that is suggested to the user: `["--trust"]` or `[]`.
-
-    The flag is returned if `run_trust_checks`, which checks the command's input file, raises TrustRequired or
-    UnknownName. The checks ignore what this process has already imported, because the command will run in a
-    new process.
-
-    Use this only for a file that the user has just made.
-    """
-    try:
-        with modules.assume_fresh_import_state():
-            run_trust_checks()
-    except (TrustRequired, registry.UnknownName):
-        return ["--trust"]
-    return []
-
-
-def check_component_is_allowed(file: Path, kind: str, name: str) -> None:
-    """Check that the untrusted `file` may use the system, workload or world called `name`.
-
-    `kind` is "system", "workload" or "world". If `name` is an allowed `module:Class`, its module is imported.
-    Raises TrustRequired or `registry.UnknownName`.
-    """
-    _check_class_may_load(file, kind, name, _PROTOCOLS[kind])
-
-
-def check_nemeses_are_allowed(file: Path, names: str) -> None:
-    """Check that the untrusted `file` may use each of the comma-separated nemeses in `names`.
-
-    Imports the module of an allowed `module:Class`. Raises TrustRequired or `registry.UnknownName`.
-    """
-    for name in map(str.strip, names.split(",")):
-        if name.partition(":")[0] not in KINDS:
-            _check_class_may_load(file, "nemesis", name, _CustomNemesisProtocol)
-
-
-def check_run_is_allowed(file: Path, spec: BaseSpec, workload: str, world: str | None) -> None:
-    """Check that the run described in the untrusted `file` may start without `--trust`.
-
-    `spec`, `workload` and `world` are the file's choices. Pass None as `world` if the command line chose the
-    world. The nemesis is not checked here: call `check_nemeses_are_allowed` for that. Raises TrustRequired or
-    `registry.UnknownName`.
-    """
-    if spec.agent:
-        raise TrustRequired(file, "agent", " ".join(spec.agent), "is a command")
-    if spec.client:
-        raise TrustRequired(file, "client", " ".join(spec.client), "is a command")
-    for target in spec.upgrade_to:
-        if not is_setting(target):
-            raise TrustRequired(file, "upgrade target", target, "is a command")
-    if spec.bug and not re.fullmatch(rf"\w[\w.-]{{0,{NAME_MAX - 1}}}", spec.bug):
-        raise TrustRequired(file, "bug", spec.bug, "is not a plain name")
-    if world == "ssh":
-        raise TrustRequired(file, "world", world, "runs commands on other machines")
-    for kind, name in (("system", spec.system), ("workload", workload), ("world", world or "")):
-        check_component_is_allowed(file, kind, name)
-    system = registry.create_system(spec.system)
-    for name, value in [*spec.extra.items(), *(target.split("=", 1) for target in spec.upgrade_to)]:
-        if not settings.is_harmless_setting(system, name, value):
-            # The value may be a secret, so it is not shown.
-            raise TrustRequired(file, "setting", name, "could name a command, a file or an address")
-
-
-def _check_class_may_load(file: Path, kind: str, name: str, protocol: type) -> None:
-    module, colon, _ = name.partition(":")
-    if len(name) > NAME_MAX:
-        raise TrustRequired(file, kind, name, f"is longer than {NAME_MAX} characters")
-    if kind == "system" and is_system_file(name):
-        raise TrustRequired(file, kind, name, "is a file that names commands")
-    if not colon:
-        return
-    if not all(module.split(".")):  # Python would import `a` before it rejects `a.` or `a..b`
-        raise TrustRequired(file, kind, name, "is not the name of a module")
-    found = modules.locate_module(module)
-    if found is None:
-        error = registry.make_missing_module_error(kind, name, module.partition(".")[0])
-        if (directory := search_path.find_module_directory(module, file)) is None:
-            raise error
-        raise registry.UnknownName(f"{error}, but in {directory}; if you trust this file, add --trust")
-    if (reason := modules.explain_import_refusal(found, file)) is not None:
-        raise TrustRequired(file, kind, name, reason)
-    named = registry.import_class(kind, name, search_here=found.needs_current_directory)
-    if not registry.has_protocol_methods(named, protocol):
-        raise TrustRequired(file, kind, name, f"is not a class with the methods of a {kind}")
+__all__ = [
+    "NAME_MAX",
+    "TrustRequired",
+    "check_component_is_allowed",
+    "check_nemeses_are_allowed",
+    "check_run_is_allowed",
+    "list_trust_flag_if_required",
+]

@@ -10,7 +10,7 @@ from random import Random
 import msgspec
 
 from splitbrain.harness.systems import System
-from splitbrain.harness.systems.declared import get_choices
+from splitbrain.harness.systems.declared import get_choices, get_search_space
 
 _NAME = re.compile(r"[A-Za-z][\w.-]{0,99}", re.ASCII)
 _WORD = re.compile(r"\w[\w-]{0,99}", re.ASCII)
@@ -27,12 +27,12 @@ def is_harmless_setting(system: System, name: str, value: str) -> bool:
 
     - If the adapter lists its settings, the name must be listed. The value must be one word or a quantity (a
       number, a boolean, or a value such as "5s" or "64MB").
-    - If the adapter accepts any name, as etcd's does, the value must be a quantity or a JSON object of them.
+    - If the adapter accepts any name, the value must be a quantity or a JSON object of them.
       The name must not suggest a command, a file or an address.
     - Values that the adapter itself offers in `draw_random_settings`, `search_space` or `choices` are always
       allowed.
     """
-    drawn = getattr(getattr(system, "search_space", None), "settings", ())
+    drawn = get_search_space(system).settings
     if value in get_choices(system, name) or any(
         name in (one.name, *one.aliases) and value in one.values for one in drawn
     ):

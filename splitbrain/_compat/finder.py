@@ -14,7 +14,7 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 
-from splitbrain._compat.moved import ALIASED, MOVED, MOVED_NAMES, TOP_LEVEL
+from splitbrain._compat.moved import ALIASED, MOVED, MOVED_NAMES, STABLE, TOP_LEVEL
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
@@ -140,7 +140,8 @@ class _AliasLoader:
             import_module(f"{__package__}.adapters").restore_members()
         # A stand-in in this package names what replaces it.
         advice = vars(loaded).get("ADVICE", f"has moved to {new}")
-        warnings.warn(f"{old} {advice}", DeprecationWarning, stacklevel=2)
+        if old.removeprefix(_PREFIX) not in STABLE:
+            warnings.warn(f"{old} {advice}", DeprecationWarning, stacklevel=2)
         sys.modules[old] = loaded
 
     def get_code(self, name: str) -> Any:
@@ -208,6 +209,8 @@ def forward_names(module: str) -> Callable[[str], object]:
     path = module.removeprefix(_PREFIX)
 
     def find_moved_name(name: str) -> object:
+        if name == "__all__" and path in MOVED:  # for `from package import *`
+            return [one for one in vars(import_module(_PREFIX + MOVED[path])) if not one.startswith("_")]
         new = MOVED_NAMES.get(f"{path}.{name}") or _find_in_replaced_module(path, name)
         if new is None:
             raise AttributeError(f"module {module!r} has no attribute {name!r}")

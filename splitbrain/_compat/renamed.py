@@ -151,10 +151,10 @@ RENAMED = {
     "impl.simulation.watch.ClusterInvariantChecker": _SIM_WATCH,
     "harness.run.loop.Observer": {"phase": "on_phase", "event": "on_event"},
     "harness.store.protocol_trace.ProtocolTraceSource": {"steps": "list_protocol_events"},
-    "harness.systems.System": _SYSTEM,
-    "harness.systems.Reconfigurable": _SYSTEM,
-    "harness.systems.Maintainable": _SYSTEM,
-    "harness.systems.Replicated": _SYSTEM,
+    "harness.systems.system.System": _SYSTEM,
+    "harness.systems.abilities.Reconfigurable": _SYSTEM,
+    "harness.systems.abilities.Maintainable": _SYSTEM,
+    "harness.systems.abilities.Replicated": _SYSTEM,
     "harness.test.Workload": _WORKLOAD,
     "harness.test.HasOnlineCheckers": _WORKLOAD,
     "harness.worlds.world.World": _WORLD,
@@ -192,12 +192,28 @@ RENAMED = {
     "harness.systems.maelstrom.client.MaelstromClient": CLIENT_METHODS,
     "harness.systems.memory.adapter.MemoryKV": CLIENT_METHODS,
     "harness.systems.mongodb.client.MongoKV": CLIENT_METHODS,
-    "harness.systems.postgres.client.PostgresClient": CLIENT_METHODS,
+    "harness.systems.postgres.clients.PostgresClient": CLIENT_METHODS,
     "harness.systems.pysyncobj.adapter.PySyncObjClient": CLIENT_METHODS,
     "harness.systems.redis.client.RedisKV": CLIENT_METHODS,
     "harness.systems.zookeeper.client.ZooKeeperKV": CLIENT_METHODS,
 }
 """For each class below `splitbrain`, the old and new names of its methods."""
+
+LATER_SYSTEM_ATTRIBUTES = frozenset(
+    (
+        "accepts_other_settings",
+        "choices",
+        "default_nodes",
+        "default_workloads",
+        "leadership",
+        "log_patterns",
+        "packages",
+        "ports",
+        "search_space",
+        "topologies",
+    )
+)
+"""The attributes that `System` lacked in an earlier release. `harness.systems.declared` reads them."""
 
 _added_aliases: WeakKeyDictionary[type, set[str]] = WeakKeyDictionary()
 """The names that this module has added to each class."""
@@ -216,6 +232,7 @@ class KeepsOldNames(_ProtocolMeta):
     def __init__(cls, *arguments: Any, **keywords: Any) -> None:
         super().__init__(*arguments, **keywords)
         _add_aliases(cls, get_renamed_methods(cls))
+        _prefer_attributes_of_mixins(cls)
         update_abstractmethods(cls)  # type: ignore[arg-type]
 
     def __setattr__(cls, name: str, value: object) -> None:
@@ -241,6 +258,14 @@ class KeepsOldNames(_ProtocolMeta):
         except TypeError:
             # A protocol with data members allows this check only if `isinstance` is its direct caller.
             return type.__subclasscheck__(cls, subclass)
+
+
+def _prefer_attributes_of_mixins(cls: type) -> None:
+    """Keep a later default of `System` from hiding the attribute of a base class that is listed after it."""
+    for name in LATER_SYSTEM_ATTRIBUTES:
+        owners = [base for base in cls.__mro__ if name in vars(base)]
+        if len(owners) > 1 and owners[0].__module__ == "splitbrain.harness.systems.system":
+            type.__setattr__(cls, name, vars(owners[1])[name])
 
 
 def get_renamed_methods(cls: type) -> dict[str, str]:

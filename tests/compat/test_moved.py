@@ -112,8 +112,11 @@ def old_paths_in(text, present):
     for parts in (path.split(".") for path in paths):
         for length in range(2, len(parts) + 1):
             path, parent = ".".join(parts[:length]), ".".join(parts[: length - 1])
-            # A package that took a module's path has only submodules: its other names are forwarded.
-            if path not in present and (path in MOVED or path in MOVED_NAMES or parent in MOVED):
+            # A package that took a module's path forwards the names that it does not export.
+            is_forwarded = parent in MOVED and parts[length - 1] not in vars(
+                import_module(f"splitbrain.{parent}")
+            )
+            if path not in present and (path in MOVED or path in MOVED_NAMES or is_forwarded):
                 found.add(path)
                 break
     return found

@@ -14,6 +14,7 @@ from unittest import mock
 
 import msgspec
 import pytest
+from splitbrain.harness.simulation.scenario import RunResult
 
 from splitbrain import (
     ROOT,
@@ -33,9 +34,8 @@ from splitbrain.checkers.elle.registers import RwRegisterHistory
 from splitbrain.checkers.elle.transactions import from_history
 from splitbrain.checkers.linearizability.models import Counter, Model
 from splitbrain.harness import registry
-from splitbrain.harness.simulation.scenario import RunResult
-from splitbrain.harness.systems.keys import KeyPrefixClient
-from splitbrain.harness.systems.memory import Memory, MemoryKV
+from splitbrain.harness.systems.memory.adapter import Memory, MemoryKV
+from splitbrain.harness.systems.support.keys import KeyPrefixClient
 from splitbrain.harness.test import Environment, get_online_checkers
 from splitbrain.harness.worlds import WorldWithHostSpecificCapabilities
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld
@@ -202,13 +202,15 @@ def make_old_duck(cls, renamed):
     return type(f"Old{cls.__name__}", (), {**members, "_inner": cls(), "__getattr__": get_attribute})
 
 
-OldSystem = make_old_duck(Memory, RENAMED["harness.systems.System"])
+OldSystem = make_old_duck(Memory, RENAMED["harness.systems.system.System"])
 OldWorkload = make_old_duck(Register, RENAMED["harness.test.Workload"])
 OldWorld = make_old_duck(MemoryWorld, RENAMED["harness.worlds.world.World"])
 
 
 def test_a_stored_run_may_name_a_duck_typed_class():
-    assert registry.has_protocol_methods(make_old_duck(Memory, RENAMED["harness.systems.System"]), System)
+    assert registry.has_protocol_methods(
+        make_old_duck(Memory, RENAMED["harness.systems.system.System"]), System
+    )
 
 
 def test_a_run_calls_duck_typed_classes_by_their_old_names(tmp_path):

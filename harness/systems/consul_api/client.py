@@ -16,15 +16,17 @@ import base64
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, Protocol, runtime_checkable
 from urllib.parse import quote
 
 import msgspec
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import VersionedValue
+from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
+from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.attempts import exclude_from_current_attempt
 
 # Short, so that a silent holder soon loses its lock.
@@ -56,6 +58,13 @@ class DatacenterRoutingClient(HttpClient):
             separator = "&" if "?" in path else "?"
             path += f"{separator}dc={at_home[1] if at_home else 'dc1'}"
         return await super().request(method, path, body, headers)
+
+
+@runtime_checkable
+class ServesConsulApi(Protocol):
+    """An optional interface of a `System`, for the workloads that call Consul's HTTP API directly."""
+
+    def open_http_client(self, cluster: Cluster, options: Options, node: str) -> HttpClient: ...
 
 
 class ConsulKV(metaclass=KeepsOldNames):

@@ -14,9 +14,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from splitbrain.harness.systems import Options, System, client_program, format_log_tail
+from splitbrain.harness.systems import Options, System, format_log_tail
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.http import UnexpectedResponse, format_json
+from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.worlds import Cluster, SetupError
 
 _VALUE, _OTHER = 12, 13

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from splitbrain.harness.systems import Options, Promise, System, await_nodes, client_program
+from splitbrain.harness.systems import Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described import round_trip
 from splitbrain.harness.systems.described.file import (
@@ -28,6 +28,7 @@ from splitbrain.harness.systems.described.http import (
     find_named_node,
 )
 from splitbrain.harness.systems.search import SearchSpace, Setting
+from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.worlds import Cluster, SetupError
 

@@ -126,6 +126,7 @@ class Etcd(System):
     """An etcd cluster in which every node is a member."""
 
     name = "etcd"
+    log_patterns: LogPatterns | None = LOG_PATTERNS
     settings = None
     """Any flag of etcd's command line, without the dashes."""
     search_space = SEARCH_SPACE

@@ -21,6 +21,7 @@ from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System, format_log_tail
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.mongodb import settings as mongodb_settings
 from splitbrain.harness.systems.mongodb.login import build_uri
 from splitbrain.harness.systems.mongodb.settings import get_setting
@@ -77,6 +78,7 @@ class MongoDB(System):
     """The adapter for MongoDB, as either one replica set or a sharded cluster."""
 
     name = "mongodb"
+    leadership = Leadership("primary", has_routing_clients=True)
     settings = None
     """`mongodb_settings` lists them."""
     choices = mongodb_settings.OWN

@@ -7,6 +7,7 @@ https://docs.nats.io/nats-concepts/jetstream.
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.nats import settings as nats_settings
 from splitbrain.harness.systems.nats.admin import MOVES, OPERATIONS, NatsAdmin, fetch_monitoring_data
 from splitbrain.harness.systems.nats.client import connect
@@ -78,6 +80,11 @@ class Nats(System):
     """
 
     name = "nats"
+    leadership = Leadership(
+        "stream leader",
+        re.compile(r"new stream leader for '\S+ > (\S+)'"),
+        group_by_workload={"queue": "queues", "register": "KV_keys", "stream": "log"},
+    )
     settings = None
     search_space = nats_settings.SEARCH_SPACE
     operations = OPERATIONS

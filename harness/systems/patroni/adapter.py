@@ -59,6 +59,7 @@ class Patroni(postgres.Postgres):
     """The adapter for a PostgreSQL cluster whose failover Patroni manages."""
 
     name = "patroni"
+    leadership = replace(postgres.Postgres.leadership, has_foreign_raft_logs=True)
     ports = (postgres_login.PORT, PORT)
     choices: Mapping[str, Sequence[str]] = {**postgres.SETTINGS, **patroni_settings.CHOICES}
     operations = ("switchover", "restart", "reinitialize", "reload", "checkpoint", "vacuum")

@@ -20,6 +20,7 @@ from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.postgres import login as postgres_login
 from splitbrain.harness.systems.postgres import search as postgres_search
 from splitbrain.harness.systems.postgres import settings as postgres_settings
@@ -108,6 +109,9 @@ class Postgres(System):
     """The adapter for a PostgreSQL primary and its standbys."""
 
     name = "postgres"
+    leadership = Leadership(
+        "primary", re.compile("database system is ready to accept connections"), has_routing_clients=True
+    )
     settings: Sequence[str] | None = None
     """`postgres_settings` lists the adapter's own. The server checks the others."""
     choices: Mapping[str, Sequence[str]] = SETTINGS
@@ -292,7 +296,7 @@ async def open_client(cluster: Cluster, options: Options, node: str, primary: st
     The client writes to the server at the libpq connection string `primary`. It also reads from there, unless
     the run uses stale reads, which go to `node`.
     """
-    from splitbrain.harness.systems.postgres.client import PostgresClient  # its library may be missing
+    from splitbrain.harness.systems.postgres.clients import PostgresClient  # its library may be missing
 
     near = f"host={cluster.address(node)}" if options.reads == "stale" else primary
     if login := await postgres_login.build_login(cluster):
@@ -341,7 +345,7 @@ async def run_query(
     `parameters` sets PostgreSQL parameters for the session, as in "-c name=value". It does not fill
     placeholders in the statement.
     """
-    from splitbrain.harness.systems.postgres.client import PostgresAdminSession  # its library may be missing
+    from splitbrain.harness.systems.postgres.clients import PostgresAdminSession  # its library may be missing
 
     async with asyncio.timeout(timeout):
         session = await cluster.create_client_in_network(

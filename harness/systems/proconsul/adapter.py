@@ -77,6 +77,7 @@ class Proconsul(System):
     """
 
     name = "proconsul"
+    log_patterns: LogPatterns | None = LOG_PATTERNS
     ports: Sequence[int] = (HTTP_PORT,)
     settings = None
     _new_bug_names = NEW_BUG_NAMES  # lets `get_unknown_bug_error` accept the earlier names

@@ -139,6 +139,7 @@ class RabbitMQ(System):
     """The adapter for a cluster of RabbitMQ brokers. The module `rabbitmq_settings` lists its settings."""
 
     name = "rabbitmq"
+    default_workloads: Sequence[str] = ("queue",)
     settings = None
     search_space = rabbitmq_settings.SEARCH_SPACE
     operations = tuple(_OPERATIONS)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.redis import admin as redis_admin
 from splitbrain.harness.systems.redis.admin import (
     LOOKUP_SECONDS,
@@ -69,6 +70,7 @@ class Redis(System):
     """A Redis master with replicas. Clients send all commands to the master, including reads."""
 
     name = "redis"
+    leadership = Leadership("primary", has_routing_clients=True)
     search_space = SENTINEL_SEARCH_SPACE
     settings: Sequence[str] = ("min-replicas-to-write", "wait", *(one.name for one in search_space.settings))
     accepts_other_settings = True

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.systems import Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.redis import admin as redis_admin
 from splitbrain.harness.systems.redis.adapter import (
     Redis,
@@ -85,6 +86,8 @@ class RedisCluster(Redis):
     replicas."""
 
     name = "redis-cluster"
+    default_nodes: int | None = 6
+    leadership = Leadership("primary", has_routing_clients=True)
     ports = (PORT,)
     search_space = CLUSTER_SEARCH_SPACE
     settings = ("min-replicas-to-write", "wait", *(one.name for one in search_space.settings))

@@ -47,6 +47,6 @@ def test_index_does_not_advise_an_option_that_it_lacks(tmp_path, monkeypatch, ca
     def refuse(*_):
         raise OSError(errno.EROFS, "Read-only file system")
 
-    monkeypatch.setattr(index, "_write_pages", refuse)
+    monkeypatch.setattr(index.updates, "_write_pages", refuse)
     assert main(["index", str(tmp_path)]) == 65
     assert capsys.readouterr().err.endswith("Read-only file system; make it writable, or work on a copy\n")

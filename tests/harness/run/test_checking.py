@@ -17,8 +17,8 @@ from splitbrain.harness import report, store
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.kernels.cache import HEARD
 from splitbrain.harness.kernels.timing import OVERHEAD
+from splitbrain.harness.results import check_and_write_results
 from splitbrain.harness.run.checking import (
-    check_and_write_results,
     check_history_and_decide_outcome,
     run_checker_with_timeout,
 )

@@ -18,7 +18,8 @@ from splitbrain.harness.history.op import decode
 from splitbrain.harness.options import resolve
 from splitbrain.harness.report.findings import locate_failures
 from splitbrain.harness.report.formatting import build_headline
-from splitbrain.harness.run.checking import check_history_and_decide_outcome, write_results_and_report
+from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.scenarios.scenario import compute_failure_signature
 from splitbrain.harness.store import ProblemRecord

@@ -13,7 +13,7 @@ import psutil
 import pytest
 
 from splitbrain import Indeterminate, Refused, SetupError, VersionedValue
-from splitbrain.harness.systems import client_program
+from splitbrain.harness.systems.support import client_program
 from tests.support.commands import ROOT, get_only_run, replace_in, require_programs, run_test, write_example
 
 EXAMPLES = ROOT / "docs" / "examples" / "clients"

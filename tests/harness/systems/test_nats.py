@@ -12,7 +12,6 @@ import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.leadership import LEADERSHIP_BY_SYSTEM
 from splitbrain.harness.systems.nats import admin as nats_admin
 from splitbrain.harness.systems.nats import settings as nats_settings
 from splitbrain.harness.systems.nats.adapter import Nats
@@ -179,7 +178,7 @@ def test_a_server_without_a_raft_node_leads_only_an_unreplicated_stream(
 
 def test_the_report_knows_the_stream_of_each_workload():
     streams = {"queue": STREAM, "register": f"KV_{BUCKET}", "stream": LOG}
-    assert LEADERSHIP_BY_SYSTEM["nats"].group_by_workload == streams
+    assert Nats.leadership.group_by_workload == streams
 
 
 def test_only_the_peers_of_a_stream_are_compared(monkeypatch):

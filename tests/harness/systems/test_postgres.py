@@ -44,7 +44,7 @@ class ServerError(psycopg.Error):  # type: ignore[misc, name-defined]
 
 
 def client(monkeypatch: pytest.MonkeyPatch, answer: Callable[[str], Any]) -> Any:
-    from splitbrain.harness.systems.postgres.client import PostgresClient
+    from splitbrain.harness.systems.postgres.clients import PostgresClient
 
     monkeypatch.setattr(psycopg, "connect", lambda *_, **__: Connection(answer))
     return PostgresClient("host=n1", "host=n1", "serializable")
@@ -80,7 +80,7 @@ def test_a_commit_that_ends_in_a_rollback_has_committed_nothing(monkeypatch: pyt
 
 
 def test_a_failed_connection_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    from splitbrain.harness.systems.postgres.client import PostgresClient
+    from splitbrain.harness.systems.postgres.clients import PostgresClient
 
     def refuse(*_: Any, **__: Any) -> None:
         raise psycopg.OperationalError("the database system is starting up")

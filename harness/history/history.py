@@ -1,0 +1,338 @@
+"""`History`: the events of a run, as columns and as objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, fields, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+from numpy.typing import NDArray
+
+from splitbrain.harness.history import sidecar, stored
+from splitbrain.harness.history.columns import (
+    NEMESIS_CODE,
+    NOTHING,
+    OTHER,
+    PAIR,
+    PLAIN,
+    Values,
+    build_columns,
+    build_value_columns,
+)
+from splitbrain.harness.history.op import (
+    INFO,
+    INVOKE,
+    OPEN,
+    BrokenHistory,
+    Op,
+)
+from splitbrain.harness.history.stored import EventData
+
+
+@dataclass(frozen=True, slots=True)
+class Operations:
+    """The client operations of a history, as columns of equal length in invocation order."""
+
+    invoke: NDArray[np.int64]
+    """The index of each operation's invocation event."""
+    complete: NDArray[np.int64]
+    """The index of each operation's completion event, or -1 if it never completed."""
+    outcome: NDArray[np.int8]
+    """OK, FAIL, INFO, or OPEN if no completion was recorded. Checkers treat OPEN like INFO."""
+    process: NDArray[np.int64]
+    f: NDArray[np.int32]
+    """Index into `History.fs`."""
+    key: NDArray[np.int32]
+    """Index into `History.keys`."""
+
+    def __len__(self) -> int:
+        return len(self.invoke)
+
+    def take(self, which: NDArray[Any]) -> Operations:
+        """Return the operations selected by a boolean mask or an array of positions."""
+        return Operations(*(getattr(self, column.name)[which] for column in fields(self)))
+
+
+class History:
+    """The events of a run in real-time order: the input of every checker.
+
+    Load one with `History.read`, or build one from `Op` objects:
+
+        history = History([
+            Op(index=0, time=0, type="invoke", process=0, f="write", value=7),
+            Op(index=1, time=5, type="ok", process=0, f="write", value=7),
+        ])
+        for invocation, completion in history.pairs():
+            print(invocation.f, completion and completion.type)
+
+    `ops` and `pairs()` give the events as objects. `operations`, `time`, `type` and the other numpy columns
+    are faster for large histories. Do not modify a history: all checkers of a run share it.
+
+    `source` names the history in messages, and `lines` has each event's line number in that file (by default,
+    one event per line). `warnings` and `by_time` set the attributes of those names.
+
+    Raises BrokenHistory if the events violate the rules of `splitbrain.harness.history`.
+    """
+
+    def __init__(
+        self,
+        ops: Iterable[Op] | EventData,
+        *,
+        source: str | Path = "history",
+        warnings: Iterable[str] = (),
+        lines: Sequence[int] | None = None,
+        by_time: bool = False,
+    ) -> None:
+        if not isinstance(ops, EventData):
+            rows = ops if isinstance(ops, list) else list(ops)
+            index = np.fromiter([op.index for op in rows], np.int64, len(rows))
+            ops = EventData(rows, build_columns(rows), index=index)
+        self.ops: Sequence[Op] = ops.rows
+        """The events as `Op` objects, in order."""
+        self.source = str(source)
+        self.lines = lines
+        """Each event's line number in `source`, or None if there is one event per line."""
+        self.by_time = by_time
+        """Whether only the timestamps order the events. If so, the order of events with equal timestamps is
+        unknown (`harness.history.order`)."""
+        self.warnings: list[str] = list(warnings)
+        """What was assumed or skipped while reading, such as an incomplete last line."""
+        columns = ops.columns
+        self.time: NDArray[np.int64] = columns.time
+        """The time of each event, in nanoseconds since the run began."""
+        self.type: NDArray[np.int8] = columns.type
+        """The type of each event: INVOKE, OK, FAIL or INFO."""
+        self.process: NDArray[np.int64] = columns.process
+        """The process of each event. The nemesis is -1."""
+        self.f: NDArray[np.int32] = columns.f
+        """The function of each event, as an index into `fs`."""
+        self.fs: list[str] = columns.fs
+        self.key: NDArray[np.int32] = columns.key
+        """The key of each event, as an index into `keys`."""
+        self.keys: list[int | str | None] = columns.keys
+        """The distinct keys. Includes None if some event has no key."""
+        self.node: NDArray[np.int32] = columns.node
+        """The node of each event, as an index into `nodes`."""
+        self.nodes: list[str | None] = columns.nodes
+        """The distinct node names. Includes None if some event has no node."""
+        self.version: NDArray[np.int64] = columns.version
+        """The `Op.version` of each event, or -1 if it has none."""
+        self._events = ops
+        if ops.partner is not None:
+            self._partner = ops.partner
+            return
+        order, self._partner = self._pair_events()
+        broken = self._find_first_malformed_event(order, ops.index)
+        if broken is not None:
+            position, why = broken
+            raise BrokenHistory(self.source, self.get_line_number(position), why)
+
+    @classmethod
+    def read(
+        cls,
+        path: str | Path,
+        *,
+        keep: bool = False,
+        load: Callable[[Path], bytes] = Path.read_bytes,
+        inspect: stored.Inspect | None = None,
+    ) -> History:
+        """Read the `history.jsonl` of a stored run. `splitbrain.harness.history.formats` reads other formats.
+
+        With `keep`, save a cache beside the file, which makes later reads faster. `load` reads the file's
+        bytes, and `inspect` is called with lines before they are decoded. `formats.read` uses
+        these two hooks to enforce its limits.
+
+        Raises BrokenHistory if the file is damaged, and OSError if it cannot be read.
+        """
+        path = Path(path)
+        warnings: list[str] = []
+        copy = sidecar.load(path, warnings)
+        if copy is not None:
+            return cls(copy, source=path, warnings=warnings)
+        data = load(path)
+        history = cls(stored.parse(path, data, warnings, inspect), source=path, warnings=warnings)
+        if keep:
+            sidecar.save(
+                path, sidecar.compute_checksum(data), replace(history._events, partner=history._partner)
+            )
+        return history
+
+    def __len__(self) -> int:
+        """Return the number of events."""
+        return len(self.time)
+
+    def __repr__(self) -> str:
+        return f"<History of {len(self)} events from {self.source}>"
+
+    def copy_with_events_reordered(self, order: NDArray[np.int64]) -> History:
+        """Return a copy with the events rearranged: `order` lists their indices in the new order.
+
+        In the copy, a process may invoke an operation before its previous one has completed.
+        """
+        place = np.empty_like(order)
+        place[order] = np.arange(len(order))
+        rows = [msgspec.structs.replace(self.ops[at], index=index) for index, at in enumerate(order.tolist())]
+        partner = self._partner[order]
+        events = EventData(rows, build_columns(rows), partner=np.where(partner >= 0, place[partner], -1))
+        lines = [self.get_line_number(at) for at in order.tolist()]
+        return History(events, source=self.source, lines=lines, by_time=self.by_time)
+
+    def get_line_number(self, event: int) -> int:
+        """Return the 1-based line number, in the file `self.source`, of the event with index `event`."""
+        return event + 1 if self.lines is None else self.lines[event]
+
+    @cached_property
+    def values(self) -> Values:
+        """The events' values, encoded as numpy columns. See `Values` for the encoding."""
+        return self._events.values or build_value_columns([op.value for op in self.ops])
+
+    @cached_property
+    def operations(self) -> Operations:
+        """The client operations, as numpy columns in invocation order."""
+        clients = self.process >= 0
+        invoke = np.flatnonzero(clients & (self.type == INVOKE))
+        complete = self._partner[invoke]
+        outcome = np.where(complete >= 0, self.type[complete], np.int8(OPEN)).astype(np.int8)
+        return Operations(invoke, complete, outcome, self.process[invoke], self.f[invoke], self.key[invoke])
+
+    def arguments(self, operations: Operations) -> list[Any]:
+        """Return the value of each operation's invocation."""
+        return self.list_event_values(operations.invoke)
+
+    def results(self, operations: Operations) -> list[Any]:
+        """Return the value of each operation's completion, or None if it never completed."""
+        return self.list_event_values(operations.complete)
+
+    def list_event_values(self, events: NDArray[np.int64]) -> list[Any]:
+        """Return the values of the events with these indices. The index -1 gives None."""
+        if isinstance(self.ops, list):
+            ops = self.ops
+            return [ops[i].value if i >= 0 else None for i in events.tolist()]
+        values = self.values
+        kind = np.where(events >= 0, values.kind[events], PLAIN)
+        first = np.where(events >= 0, values.first[events], NOTHING)
+        found: list[Any] = first.tolist()
+        for i in np.flatnonzero(first == NOTHING).tolist():
+            found[i] = None
+        for i in np.flatnonzero(kind == PAIR).tolist():
+            second = int(values.second[events[i]])
+            found[i] = [found[i], None if second == NOTHING else second]
+        for i in np.flatnonzero(kind == OTHER).tolist():
+            found[i] = self.ops[events[i]].value
+        return found
+
+    def pairs(self) -> Iterator[tuple[Op, Op | None]]:
+        """Yield the invocation and the completion of each client operation, in invocation order.
+
+        The completion is None if the operation never completed.
+        """
+        operations = self.operations
+        for invoke, complete in zip(operations.invoke.tolist(), operations.complete.tolist(), strict=True):
+            yield self.ops[invoke], self.ops[complete] if complete >= 0 else None
+
+    @cached_property
+    def nemesis(self) -> list[tuple[Op, Op | None]]:
+        """The invocation and completion of each nemesis operation. Consecutive events are paired, as in
+        Jepsen."""
+        events = [self.ops[i] for i in np.flatnonzero(self.process < 0).tolist()]
+        return [(events[i], events[i + 1] if i + 1 < len(events) else None) for i in range(0, len(events), 2)]
+
+    def _pair_events(self) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+        """Match each client invocation with its completion, and return two arrays of event indices.
+
+        The first array lists the client events, sorted by process. The second has an entry for each event:
+        the other event of the same operation, or -1 if there is none.
+
+        A process runs one operation at a time, so its next event after an invocation is the completion.
+        """
+        clients = np.flatnonzero(self.process >= 0)
+        processes = self.process[clients]
+        # Use the narrowest integer type: numpy uses radix sort for up to 16 bits.
+        narrow = processes.astype(np.min_scalar_type(int(processes.max(initial=0))))
+        order = clients[np.argsort(narrow, kind="stable")]
+        partner = np.full(len(self), -1, np.int64)
+        first, second = order[:-1], order[1:]
+        paired = (
+            (self.process[first] == self.process[second])
+            & (self.type[first] == INVOKE)
+            & (self.type[second] != INVOKE)
+        )
+        partner[first[paired]] = second[paired]
+        partner[second[paired]] = first[paired]
+        return order, partner
+
+    def _find_first_malformed_event(
+        self, order: NDArray[np.int64], index: NDArray[np.int64] | None
+    ) -> tuple[int, str] | None:
+        """Return (position, reason) for the first malformed event, or None if all events are well-formed.
+
+        An example is a completion without an invocation. `order` has the positions of the client events,
+        sorted by process. `index` has the sequence number that each event carries, which must equal its
+        position. Pass None to skip that check.
+        """
+        count = len(self)
+        if not count:
+            return None
+        found: list[tuple[int, str]] = []
+
+        def record_first_malformed_event(
+            is_malformed: NDArray[np.bool_], positions: NDArray[np.int64], reason: str
+        ) -> None:
+            if is_malformed.any():
+                found.append((int(positions[is_malformed].min()), reason))
+
+        everything = np.arange(count)
+        if index is not None:
+            record_first_malformed_event(
+                index != everything,
+                everything,
+                "the index is not the previous one plus 1: events are missing",
+            )
+        record_first_malformed_event(
+            self.time[1:] < self.time[:-1], everything[1:], "the time is before the previous event's"
+        )
+        others = np.flatnonzero(self.process < 0)
+        record_first_malformed_event(self.type[others] != INFO, others, "the nemesis's events are all info")
+        strangers = self.process[others] != NEMESIS_CODE
+        record_first_malformed_event(strangers, others, "a process is a number from 0 up, or the nemesis")
+
+        before, after = order[:-1], order[1:]
+        same = self.process[before] == self.process[after]
+        record_first_malformed_event(
+            same & (self.type[before] == INVOKE) & (self.type[after] == INVOKE),
+            after,
+            "the process begins an operation while its last one is still open",
+        )
+        record_first_malformed_event(
+            same & (self.type[before] == INFO),
+            after,
+            "the process is dead: its last operation ended as info, and it may do nothing more",
+        )
+        completions = order[(self.type[order] != INVOKE) & (self._partner[order] < 0)]
+        record_first_malformed_event(
+            np.ones(len(completions), np.bool_), completions, "a completion without an operation that is open"
+        )
+        completed = order[(self.type[order] != INVOKE) & (self._partner[order] >= 0)]
+        invoked = self._partner[completed]
+        record_first_malformed_event(
+            self.f[completed] != self.f[invoked], completed, "the completion's f is not its invocation's"
+        )
+        record_first_malformed_event(
+            self.key[completed] != self.key[invoked],
+            completed,
+            "the completion's key is not its invocation's",
+        )
+        if not found:
+            return None
+        position, reason = min(found)
+        op = self.ops[position]
+        return position, f"{reason} (index {op.index}, process {op.process}, {op.type} {op.f})"
+
+    # The names of earlier releases.
+    line = get_line_number
+    in_order = copy_with_events_reordered
+    values_at = list_event_values

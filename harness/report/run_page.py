@@ -1,0 +1,239 @@
+"""Collects the content of a run's report, and renders page.html with it."""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import shlex
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.faults.timeline import SCRIPT
+from splitbrain.harness.report import embedded_run, formatting, pages
+from splitbrain.harness.report.run_files import (
+    StoredRun,
+    load,
+    read_isolation_notes,
+    read_source_and_config_files,
+)
+from splitbrain.harness.store.commands import format_short_command
+from splitbrain.harness.store.coverage import list_untested
+
+if TYPE_CHECKING:
+    import numpy as np
+    from numpy.typing import NDArray
+
+    from splitbrain.harness.report import series
+
+
+_HERE = Path(__file__).parent
+
+
+def write(directory: Path) -> Path:
+    """Write `report.html` into a run's directory, and return its path. The run may be incomplete.
+
+    Raises NotADirectoryError if the directory is missing, and OSError if the page cannot be written.
+    """
+    return pages.write(directory / "report.html", render_page(load(directory)))
+
+
+def render_page(run: StoredRun) -> str:
+    """Render the run's report as HTML."""
+    from splitbrain.harness.report import divergence, figures
+
+    if run.history is not None and run.results is not None:
+        run = replace(run, results=divergence.relabel_reads_of_diverged_replicas(run.history, run.results))
+    data, shown = _build_report_content(run)
+    bokeh = figures.read_bokeh_script() if "charts" in data else ""
+    word, tone, why = formatting.build_headline(run.results)
+    scripts = {
+        name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "logs", "protocol")
+    }
+    return pages.render(
+        _HERE / "page.html",
+        {**scripts, "bokeh": bokeh},
+        _HERE / "page.css",
+        run=run,
+        test=run.test,
+        results=run.results,
+        word=word,
+        tone=tone,
+        why=why,
+        untested=list_untested(run.results) if run.results is not None else [],
+        isolation=read_isolation_notes(run),
+        faults=formatting.get_fault_statistics(run.results),
+        models=list(formatting.describe_consistency_models(run.results)),
+        command=format_short_command(run.test.command, run.directory) if run.test is not None else "",
+        complete_command=shlex.join(run.test.command) if run.test is not None else "",
+        bokeh=_compress_to_base64(bokeh.encode()),
+        data=_compress_to_base64(_encode_json(data)),
+        protocol=data.get("protocol"),
+        carried=embedded_run.pack_run_files(run.directory),
+        texts=read_source_and_config_files(run),
+        **shown,
+    )
+
+
+def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the report's content as two dicts: the data for its JavaScript, and its template variables."""
+    from splitbrain.harness.report import (
+        cycle,
+        evidence,
+        explanation,
+        fault_spans,
+        linearization,
+        logs,
+        protocol,
+        run_logs,
+        series,
+        shades,
+    )
+    from splitbrain.harness.report.findings import order_evidence
+
+    history = run.history
+    seconds = series.get_duration_seconds(history) if history is not None else 0.0
+    data: dict[str, Any] = {"seconds": seconds}
+    shown: dict[str, Any] = {
+        "seconds": seconds, "marks": [], "functions": [], "latencies": [], "operations": 0, "ended": {},
+        "pictures": [], "steps": [], "answered_by": {}, "clocks": {},
+        "has": dict.fromkeys(("faults", "operations", "membership"), False), "events": 0,
+    }  # fmt: skip
+    if history is not None:
+        shown |= _build_history_content(run, data)
+    pictures = []
+    lasted: list[shades.LabelledFault] = shown.pop("lasted", [])
+    findings = explanation.list_findings(run)
+    for verdict, one in order_evidence(run.results, findings) if run.results is not None else []:
+        drawn = evidence.lay_out_diagram(history, one, lasted) if history is not None else None
+        order = linearization.lay_out_diagram(history, one, lasted)
+        pictures.append((verdict, one, drawn, order, cycle.lay_out_diagram(history, one)))
+    if "operations" in data:
+        data["operations"]["offending"] = sorted(
+            {
+                place
+                for verdict, _, drawn, *_ in pictures
+                if drawn and verdict.valid in ("invalid", "allowed")
+                for place in drawn.places
+            }
+        )
+    shown["pictures"] = pictures
+    found = run_logs.read_logs(run, findings[-1].at if findings else None)
+    shown["explanations"] = explanation.build_explanations(run, findings, found)
+    spans = fault_spans.list_fault_spans(history, run.nodes) if history is not None else []
+    data["moments"] = [
+        *({"at": one.begin, "kind": "fault", "text": f"Begins: {one.text}"} for one in spans),
+        *(
+            {"at": one.end, "kind": "fault", "text": f"Ends: {one.text}"}
+            for one in spans
+            if one.end <= seconds
+        ),
+        *({"at": one.finding.at, "kind": "wrong", "text": one.sentences[0]} for one in shown["explanations"]),
+    ]
+    shown["logs"] = found
+    if steps := explanation.list_protocol_events(run, found):
+        data["protocol"] = protocol.build_protocol_diagram_data(
+            steps, run.nodes, lasted, run.results, history
+        )
+    shown["levels"] = logs.LEVELS
+    data["logs"] = [
+        {"node": log.node, "lines": log.lines, "levels": log.levels, "times": log.times, "path": log.path,
+         "uncertain": log.uncertain, "gaps": {line: formatting.format_size(size) for line, size in log.gaps}}
+        for log in found
+    ]  # fmt: skip
+    return data, shown
+
+
+def _build_history_content(run: StoredRun, data: dict[str, Any]) -> dict[str, Any]:
+    """Build the parts of the report that show the history.
+
+    Add the charts and operations to `data`, which the page's JavaScript reads, and return the variables for
+    the HTML template.
+    """
+    from splitbrain.harness.report import charts, script_steps, series, shades
+
+    assert run.history is not None
+    history, nodes = run.history, run.nodes
+    marks = run.test.marks if run.test is not None else []
+    operations = series.build_operation_columns(history, run.test, nodes)
+    faults = series.extract_fault_intervals(history, marks, nodes)
+    bands = series.extract_membership_intervals(history, nodes)
+    answers = series.extract_datacenter_intervals(history)
+    offsets = series.extract_clock_offsets(history)
+    latencies = series.build_latency_table(history)
+    if len(history):
+        data["charts"] = charts.build_bokeh_document(
+            series.get_duration_seconds(history),
+            operations,
+            faults,
+            marks,
+            series.compute_rates(history),
+            bands,
+            answers,
+            offsets,
+            nodes,
+        )
+        data["operations"] = {
+            **_encode_times(operations),
+            "outcome": _encode_column(operations.outcome),
+            "f": _encode_column(operations.f),
+            "process": _encode_column(operations.process),
+            "row": _encode_column(operations.row),
+            "fs": operations.fs,
+            "rows": operations.rows,
+            "text": operations.text,
+            "hints": operations.hints,
+            "markers": list(charts.MARKERS),
+        }
+    used = {operations.fs[code] for code in set(operations.f.tolist())}
+    return {
+        "marks": [mark for number, mark in enumerate(marks) if any(fault.mark == number for fault in faults)],
+        "steps": script_steps.list_script_steps(history, nodes)
+        if run.test and run.test.nemesis == SCRIPT
+        else [],
+        "lasted": shades.label_faults(faults, marks),
+        "functions": [(code, f) for code, f in enumerate(operations.fs) if f in used],
+        "latencies": latencies,
+        "operations": len(operations.start),
+        "events": len(history),
+        "ended": {
+            outcome: sum(getattr(row, outcome) for row in latencies if row.f != "all" or len(latencies) == 1)
+            for outcome in ("ok", "fail", "info")
+        },
+        "answered_by": charts.assign_datacenter_colours(answers),
+        "clocks": charts.assign_clock_colours(offsets),
+        "has": {"faults": bool(faults), "operations": bool(len(operations.start)), "membership": bool(bands)},
+    }
+
+
+def _encode_times(operations: series.OperationColumns) -> dict[str, dict[str, str]]:
+    """Encode the operations' times for the page, as two columns of whole microseconds.
+
+    The column "since" has the time since the previous operation's start, and "took" has each operation's
+    duration. Such small numbers compress better than absolute times.
+    """
+    import numpy as np
+
+    start, end = (np.rint(times * 1e6).astype(np.int64) for times in (operations.start, operations.end))
+    return {
+        "since": _encode_column(np.diff(start, prepend=0).astype(np.uint32)),
+        "took": _encode_column((end - start).astype(np.uint32)),
+    }
+
+
+def _encode_column(values: NDArray[np.generic]) -> dict[str, str]:
+    return {"type": values.dtype.name, "base64": base64.b64encode(values.tobytes()).decode()}
+
+
+def _encode_json(data: dict[str, Any]) -> bytes:
+    import msgspec
+
+    return msgspec.json.encode(data)
+
+
+def _compress_to_base64(data: bytes) -> str:
+    """Compress `data` with gzip, and encode it as base64 for embedding in the HTML page.
+
+    The result is about a third of the size, and contains no markup.
+    """
+    return base64.b64encode(gzip.compress(data, compresslevel=6, mtime=0)).decode()

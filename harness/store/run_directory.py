@@ -1,0 +1,168 @@
+"""Creates the directories of runs, and reads and writes their records."""
+
+from __future__ import annotations
+
+import itertools
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+
+from splitbrain.harness.store import file_locks, formats, paths, redaction
+from splitbrain.harness.store.errors import StoreError, make_unwritable_error
+from splitbrain.harness.store.records import (
+    Results,
+    TestRecord,
+)
+
+ADAPTER, WORKLOAD = "adapter.py", "workload.py"
+"""The names of the copied source files in a run's directory."""
+
+LOCK = "lock"
+"""The name of the lock file in the directory of a run that is in progress."""
+
+_Record = TypeVar("_Record", bound=msgspec.Struct)
+
+
+def create_run_directory(root: Path, name: str) -> Path:
+    """Create and return the directory for a new run of the test `name`. Raises StoreError.
+
+    The symbolic links `root/latest` and `root/name/latest` are updated to point to it.
+    """
+    directory = create_timestamped_directory(root / name)
+    try:
+        _replace_symlink(root / "latest", f"{name}/{directory.name}")
+    except OSError as error:
+        raise make_unwritable_error(root, error) from error
+    return directory
+
+
+def create_timestamped_directory(parent: Path) -> Path:
+    """Create and return a subdirectory named after the current time, with a `latest` link. Raises
+    StoreError."""
+    stamp = datetime.now().astimezone().strftime("%Y%m%dT%H%M%S")
+    try:
+        parent.mkdir(parents=True, exist_ok=True)
+        for attempt in itertools.count(1):
+            directory = parent / (stamp if attempt == 1 else f"{stamp}-{attempt}")
+            try:
+                directory.mkdir()
+                break
+            except FileExistsError:
+                continue  # another run began in the same second
+        _replace_symlink(parent / "latest", directory.name)
+    except OSError as error:
+        raise make_unwritable_error(parent, error) from error
+    return directory
+
+
+@contextmanager
+def hold_run_lock(directory: Path) -> Iterator[None]:
+    """Hold the run's lock file within a block, to show that the run is in progress. Raises StoreError."""
+    path = directory / LOCK
+    try:
+        file = path.open("wb")
+    except OSError as error:
+        raise make_unwritable_error(path, error) from error
+    with file:
+        file_locks.acquire(file, seconds=1.0)  # a reader may hold the lock for a moment
+        try:
+            yield
+        finally:
+            path.unlink(missing_ok=True)
+
+
+def write_test_record(directory: Path, record: TestRecord) -> None:
+    """Write the record to the run's test.json, with secret settings redacted. Raises StoreError."""
+    shown = msgspec.structs.replace(
+        record,
+        extra={name: redaction.redact_setting(name, value) for name, value in record.extra.items()},
+        upgrade_to=list(map(redaction.redact_assignment, record.upgrade_to)),
+        command=list(map(redaction.redact_argument, record.command)),
+    )
+    write(directory / "test.json", shown)
+
+
+def write_results(directory: Path, results: Results) -> None:
+    """Write verdicts.json. Raises StoreError."""
+    write(directory / "verdicts.json", results)
+
+
+def read_test_record(directory: Path) -> TestRecord:
+    """Read test.json. Raises StoreError."""
+    return read(directory / "test.json", TestRecord)
+
+
+def read_results(directory: Path) -> Results:
+    """Read verdicts.json. Raises StoreError; FileNotFoundError if the run has no verdict."""
+    return read(directory / "verdicts.json", Results)
+
+
+def list_runs(root: Path) -> list[Path]:
+    """Return the directories of all runs in a store, the newest first."""
+    found = (path.parent for path in root.glob("*/*/test.json"))
+    directories = [one for one in found if not one.is_symlink() and not one.parent.is_symlink()]
+    return sorted(directories, key=lambda directory: directory.name, reverse=True)
+
+
+def write(path: Path, value: msgspec.Struct) -> None:
+    """Replace a file atomically with the value as JSON. Raises StoreError."""
+    try:
+        paths.write_atomically(path, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
+    except OSError as error:
+        raise make_unwritable_error(path, error) from error
+
+
+def read(path: Path, kind: type[_Record]) -> _Record:
+    """Read a JSON file, and decode it as the type `kind`.
+
+    Raises FileNotFoundError if there is no such file, and StoreError if it cannot be read or decoded.
+    """
+    try:
+        data = paths.require_safe_path(path).read_bytes()
+        formats.check_file_format(path, data)
+        return msgspec.json.decode(data, type=kind)
+    except FileNotFoundError:
+        raise
+    except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise StoreError(f"{path}: {error}") from error
+
+
+def _replace_symlink(path: Path, target: str) -> None:
+    """Point a symbolic link at the target, atomically."""
+    temporary = path.with_name(f".{path.name}.{os.getpid()}")
+    temporary.unlink(missing_ok=True)
+    temporary.symlink_to(target)
+    temporary.replace(path)
+
+
+def format_current_time() -> str:
+    """Return the local time with its offset, in ISO 8601."""
+    return datetime.now().astimezone().strftime("%Y-%m-%dT%H:%M:%S%z")
+
+
+def record_system_version(directory: Path, version: str) -> None:
+    """Add the system's version to test.json, if that file exists. Raises StoreError."""
+    try:
+        record = read_test_record(directory)
+    except FileNotFoundError:
+        return
+    record.versions[record.system] = version
+    write_test_record(directory, record)
+
+
+def record_cluster_start_time(directory: Path, time_ns: int) -> None:
+    """Store in the run's test.json what the cluster's wall clock showed when the history began.
+
+    Do nothing if that file does not exist. Raises StoreError.
+    """
+    try:
+        record = read_test_record(directory)
+    except FileNotFoundError:
+        return
+    started = datetime.fromtimestamp(time_ns / 1e9).astimezone().isoformat()
+    write_test_record(directory, msgspec.structs.replace(record, cluster_started=started))

@@ -1,0 +1,143 @@
+"""The optional interfaces of an adapter. Each enables further faults or checks."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
+
+from splitbrain._compat.renamed import KeepsOldNames
+from splitbrain.harness.systems.options import Options
+from splitbrain.harness.worlds import Cluster
+
+if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
+    from splitbrain.harness.history import VersionedValue
+
+ABILITIES: Mapping[str, str] = {
+    "membership": "replace its servers while it runs (splitbrain.Reconfigurable)",
+    "identity": "rename and move its servers (splitbrain.Renamable)",
+    "operations": "perform maintenance operations (splitbrain.Maintainable)",
+}
+"""The optional abilities of an adapter that a nemesis can require, each with a description for error
+messages."""
+
+
+@runtime_checkable
+class MayRejectReadinessProbes(Protocol):
+    """An optional interface of a `System` whose healthy nodes may return an error to the harness's probe.
+
+    The probe is the operation, usually a read, with which the harness tests whether a node serves clients.
+    """
+
+    def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
+        """Return whether a node counts as serving although it answered the harness's readiness probe with
+        `error`.
+
+        During start-up, `starting_for` is the number of seconds that the harness has waited for the node so
+        far. In probes after faults, it is 0.
+        """
+        ...
+
+
+@runtime_checkable
+class Reconfigurable(Protocol, metaclass=KeepsOldNames):
+    """An optional interface of a `System` whose servers can be replaced while it runs.
+
+    It enables the `membership` nemesis. Every method may raise `Refused` or `Indeterminate`.
+    """
+
+    async def remove_and_wipe_node(self, cluster: Cluster, options: Options, node: str) -> None:
+        """Remove a stopped node from the cluster, and wipe its data. The next `start` must add it as a new
+        member."""
+        ...
+
+    async def are_all_servers_members(self, cluster: Cluster, options: Options) -> bool:
+        """Return whether every server is a full member of the cluster, so that no replacement is still under
+        way.
+
+        The nemesis replaces a server only while this is true, so that the cluster lacks at most one server's
+        data at a time.
+        """
+        ...
+
+    async def try_leadership_transfer(self, cluster: Cluster, options: Options, node: str) -> bool:
+        """Try to transfer leadership to the node, and return whether it became the leader."""
+        ...
+
+
+@runtime_checkable
+class Renamable(Reconfigurable, Protocol):
+    """A `Reconfigurable` system whose servers have names and identities that are independent of their
+    addresses.
+
+    It enables the `rename`, `move` and `clone` changes of the `membership` nemesis. Each change takes effect
+    at the node's next start.
+    """
+
+    def assign_generated_name(self, node: str) -> None:
+        """Generate a name that the node has not had before, and assign it to the node."""
+        ...
+
+    def record_disk_swap(self, node: str, other: str) -> None:
+        """Record that the two nodes have swapped their disks. Each node takes the other's name, because a
+        server's name goes with its data."""
+        ...
+
+    async def impersonate(self, cluster: Cluster, options: Options, node: str, other: str) -> None:
+        """Give `node` the identity of `other`, until `remove_and_wipe_node` is called for `node`."""
+        ...
+
+
+@runtime_checkable
+class Maintainable(Protocol, metaclass=KeepsOldNames):
+    """An optional interface of a `System` on which operators perform maintenance while it serves.
+
+    It enables the `maintenance` nemesis. `RestrictsMaintenance` excludes operations from some runs.
+    """
+
+    operations: Sequence[str]
+    """The names of the operations, such as "compaction", "snapshot" or "reload"."""
+
+    async def perform_maintenance_operation(
+        self, cluster: Cluster, options: Options, node: str, operation: str
+    ) -> None:
+        """Perform the maintenance operation `operation`, one of `self.operations`, on a running node.
+
+        Other faults may hit the cluster meanwhile. If the method raises `Refused`, `Indeterminate` or
+        OSError, the history records that the node refused the operation, and the run does not fail.
+        """
+        ...
+
+
+@runtime_checkable
+class RestrictsMaintenance(Protocol):
+    """An optional interface of a `Maintainable` system whose operations depend on its settings."""
+
+    def is_operation_available(self, options: Options, operation: str) -> bool:
+        """Return whether the run's settings allow the maintenance operation."""
+        ...
+
+
+Operated = Maintainable
+"""Another name for `Maintainable`."""
+
+
+@runtime_checkable
+class Replicated(Protocol, metaclass=KeepsOldNames):
+    """An optional interface of a `System` whose nodes can each return their local copy of the data.
+
+    At the end of a run, the copies must become equal within `get_max_recovery_seconds`, or the run fails.
+    """
+
+    def list_replica_nodes(self, options: Options) -> Sequence[str]:
+        """Return the nodes that hold a copy."""
+        ...
+
+    async def read_local_replica(
+        self, cluster: Cluster, options: Options, node: str
+    ) -> Mapping[str, VersionedValue]:
+        """Return all of the node's keys with their values and versions, read without consulting another node.
+
+        Use version 0 if the system has no versions. Raises `Refused` or `Indeterminate`. A call that takes 10
+        seconds is repeated with twice the time, and the run is `unknown` if no call returns.
+        """
+        ...

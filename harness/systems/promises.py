@@ -1,0 +1,111 @@
+"""The guarantees and time bounds that an adapter declares."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
+    pass
+
+
+@dataclass(frozen=True, slots=True)
+class MembershipBounds:
+    """The time bounds of a gossip membership protocol, in seconds, derived from its parameters."""
+
+    detect: float
+    """The longest time from a node's death until every live node that could reach it sees it as failed."""
+    converge: float
+    """The longest time from the last heal until every live node sees every live node as alive."""
+    formula: str
+    """The derivation of the bounds, as text, for the report."""
+    spread: float = 0.0
+    """The longest time that an event needs to reach every node while there is no fault."""
+    discover: float = 0.0
+    """The longest time from the last change until clients discover exactly the running service instances."""
+
+
+@dataclass(frozen=True, slots=True)
+class Exemption:
+    """An exception to a `Promise`: a fault after which the system's documentation permits the loss of
+    acknowledged writes.
+
+    Pass it to the `Promise` as `unless`:
+
+        Promise("Writes are durable", unless=(Exemption("power cut", "Manual: fsync=off"),))
+    """
+
+    after: Literal["crash", "power cut"]
+    """A crash ends a node's processes. A power cut is a crash that also discards unsynced writes."""
+    source: str = ""
+    """The documentation that permits the loss."""
+    count: int = 1
+    """How many nodes must be down at the same time."""
+    nodes: tuple[str, ...] = ()
+    """The nodes whose failure counts; empty for all nodes."""
+    recovers: bool = True
+    """Whether the system still promises to recover. If not, a crash or an outage does not fail the run."""
+
+    def __post_init__(self) -> None:
+        if self.after not in ("crash", "power cut"):
+            raise ValueError(f'an Exemption is after a "crash" or a "power cut", not {self.after!r}')
+
+    def __str__(self) -> str:
+        victims = " or ".join(self.nodes) or "a node"
+        if self.count > 1:
+            victims = f"{self.count} {'of ' + ', '.join(self.nodes) if self.nodes else 'nodes'} at once"
+        return f"a {self.after} of {victims}" + (f" ({self.source})" if self.source else "")
+
+
+@dataclass(frozen=True, slots=True)
+class Promise:
+    """The guarantee that a system gives for one workload. It selects the checks, and the report quotes it.
+
+    For example:
+
+        Promise("Single keys are linearizable", source="Manual: Consistency", model="linearizable")
+    """
+
+    sentence: str
+    """The guarantee in one sentence, for the report."""
+    source: str = ""
+    """The document that gives the guarantee, such as a page of the system's manual."""
+    model: str | None = None
+    """The consistency model to check; None for the workload's strictest. Registers and sets accept
+    "linearizable" and "consistent-prefix" (reads may be stale). Transactions accept the models of
+    docs/reference/transactions.md, such as "snapshot-isolation"."""
+    staleness: float | None = None
+    """The greatest age of a stale read, in seconds; None for no limit. Sets and counters apply the limit only
+    after the last write."""
+    given: bool = True
+    """Whether the system really gives this guarantee. False marks one that users only assume: it is still
+    checked, but a violation is `allowed`, not `invalid`."""
+    totally_available: bool = False
+    """Whether every node must keep serving while it is cut off from the others."""
+    unless: tuple[Exemption, ...] = ()
+    """Faults that end the promise. A violation is `allowed` if it follows such a fault in the history."""
+    durable_reads: bool = True
+    """Whether a write is durable once a read has shown it. If not, a set or register may lose a write that
+    was read but never acknowledged."""
+
+    @property
+    def is_unconditional(self) -> bool:
+        """Whether the system guarantees this promise in all cases.
+
+        A violation of such a promise never gets the lenient verdict `allowed`.
+        """
+        return self.given and self.durable_reads and not self.unless
+
+    @property
+    def forbids_stale_reads(self) -> bool:
+        """Whether the promised consistency model forbids stale reads of registers and sets."""
+        return self.model is None or self.model.partition(",")[0] == "linearizable"
+
+    def __str__(self) -> str:
+        text = f"{self.sentence.removesuffix('.')} ({self.source})." if self.source else self.sentence
+        if self.unless:
+            text += f" Not promised after {' or '.join(map(str, self.unless))}."
+        return text if self.given else f"Not promised, though many rely on it: {text}"
+
+    # The names of earlier releases.
+    fresh = forbids_stale_reads

@@ -1,0 +1,95 @@
+"""Waits for nodes to become ready, and quotes the log of one that does not."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
+
+from splitbrain._compat.renamed import accept_old_names
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.unsettled import Unsettled
+from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds.errors import SLOW_START
+
+if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
+    pass
+
+
+async def await_nodes(
+    cluster: Cluster,
+    timeout: float,
+    not_ready: Callable[[str], Awaitable[str | Unsettled]],
+    *,
+    poll: float = 0.05,
+    unanswered: str = "it does not answer",
+) -> None:
+    """Wait until every node is ready, polling `not_ready(node)` every `poll` seconds.
+
+    `not_ready` returns the reason why the node is not ready, or "" if it is. An `Unsettled` may name another
+    node as the cause. The node is also not ready if the call raises `Refused`, `Indeterminate` or OSError.
+    A call that takes 2 seconds is cancelled, with `unanswered` as the reason, and each such cancellation
+    doubles the time of the next call.
+
+    Raises SetupError, with the end of its log, if a node exits or is not ready after `timeout` seconds.
+    """
+    import asyncio
+
+    accept_old_names(cluster, Cluster)
+    waiting: dict[str, str | Unsettled] = dict.fromkeys(cluster.nodes, unanswered)
+
+    async def await_node(node: str) -> None:
+        seconds = 2.0  # a request that reached a starting node may hang, although a new one would succeed
+        while True:
+            if not cluster.is_process_running(node):
+                how = next((record.status for record in reversed(cluster.exits) if record.node == node), "")
+                raise SetupError(f"{node} ended by itself: {how}\n{format_log_tail(cluster, node)}")
+            try:
+                async with asyncio.timeout(seconds) as limit:
+                    waiting[node] = await not_ready(node)
+            except (Refused, Indeterminate, OSError) as error:  # TimeoutError is an OSError
+                waiting[node] = str(error) or "it does not answer"
+                if limit.expired():
+                    waiting[node], seconds = unanswered, 2 * seconds
+            if not waiting[node] and not isinstance(waiting[node], Unsettled):
+                del waiting[node]
+                return
+            await asyncio.sleep(poll)
+
+    tasks = [asyncio.create_task(await_node(node)) for node in cluster.nodes]
+    try:
+        async with asyncio.timeout(timeout):
+            await asyncio.gather(*tasks)
+    except TimeoutError:
+        if not waiting:  # the last node became ready just at the deadline
+            return
+        node, why = next(iter(waiting.items()))
+        if isinstance(why, Unsettled) and why.node is not None and why.node in cluster.nodes:
+            node = why.node
+        raise SetupError(
+            f"{node} did not become ready within {timeout:.0f} s: {why}\n{format_log_tail(cluster, node)}",
+            code=SLOW_START,
+        ) from None
+    finally:
+        for task in tasks:  # after one node has failed, stop polling the others
+            task.cancel()
+
+
+_LOG_LINE_MAX = 400
+"""The characters shown of each log line. One line of a structured log can fill a terminal."""
+
+
+def format_log_tail(cluster: Cluster, node: str, lines: int = 15) -> str:
+    """Return the last lines of a node's log, formatted for an error message."""
+    accept_old_names(cluster, Cluster)
+    try:
+        text = cluster.get_log_path(node).read_text(errors="replace")
+    except OSError as error:
+        return f"(no log: {error})"
+    return "".join(
+        f"  {node}| {line[:_LOG_LINE_MAX]}{'…' * (len(line) > _LOG_LINE_MAX)}\n"
+        for line in text.splitlines()[-lines:]
+    )
+
+
+# The name in earlier releases.
+tail_of_log = format_log_tail
