@@ -14,7 +14,7 @@ from splitbrain.harness.assembly import (
     copy_adapter_and_workload_sources,
 )
 from splitbrain.harness.history import History
-from splitbrain.harness.run.checking import check_and_write_results
+from splitbrain.harness.results import check_and_write_results
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.scenarios.scenario import Scenario, compute_failure_signature, encode

@@ -1,4 +1,4 @@
-"""Names the symptoms of a failed run, so that the same bug can be recognised in another run.
+"""The signature of a failure, by which sweeps, hunts, shrinking and reports recognise and name it.
 
 Rules
 -----
@@ -18,9 +18,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
 
 from splitbrain.harness.old_messages import UNCLASSIFIED
-from splitbrain.harness.store import KEPT, ProblemRecord, Results
+from splitbrain.harness.store import FAILED, KEPT, Outcome, ProblemRecord, Results
+from splitbrain.harness.store.anomalies import (
+    format_broken_invariant_headline,
+    list_deciding_verdicts,
+    rank_anomalies,
+)
 from splitbrain.harness.verdict import LIVENESS_EXCUSES, Verdict
 
 BROKEN: Mapping[str, str] = {
@@ -56,6 +62,8 @@ NOT_RECOVERED = "Did not recover"
 CRASHED = "An agent crashed"
 NOT_SET_UP = "The cluster did not come up"
 LACKS_EVIDENCE = "Too little evidence for a pass"
+LACKS_EVIDENCE_LABEL = "unknown: evidence"
+ALLOWED_SUFFIX = " (allowed)"
 
 _INCONCLUSIVE = {
     "crowded": (
@@ -73,17 +81,62 @@ _INCONCLUSIVE = {
 _NAME_MAX = 120
 
 
-def list_failure_signatures(results: Results) -> list[str]:
-    """Return short names for the ways in which a run failed, with the likely cause first.
+@dataclass(frozen=True, slots=True)
+class FailureSignature:
+    """What went wrong in a run, without the details that differ between runs with the same bug."""
 
-    The list is empty if the run passed. If the run was only inconclusive, it has the reasons for that.
-    """
-    if results.outcome in KEPT:
-        return []
-    failed = [*_list_safety_failures(results), *_list_crash_and_recovery_failures(results)]
-    return list(dict.fromkeys(failed or _list_inconclusive_reasons(results))) or [
-        results.outcome.capitalize()
-    ]
+    outcome: Outcome
+    symptoms: tuple[str, ...]
+    """The ways in which the run failed, with the likely cause first, or else why it was inconclusive."""
+    allowed: tuple[str, ...]
+    """The anomalies that the system's promise allows."""
+    detector: str | None
+    """The invariant or checker that made the outcome `invalid` or `allowed`."""
+    headline: str
+    """A report's title for the most serious anomaly. Unlike a symptom, it is not stored, and may change."""
+
+    @classmethod
+    def from_results(cls, results: Results) -> FailureSignature:
+        symptoms = []
+        if results.outcome not in KEPT:
+            symptoms = [*_list_safety_failures(results), *_list_crash_and_recovery_failures(results)]
+            symptoms = symptoms or [*_list_inconclusive_reasons(results)] or [results.outcome.capitalize()]
+        allowed = (verdict for verdict in results.verdicts if verdict.valid == "allowed")
+        headlines = [anomaly.headline for anomaly in rank_anomalies(results)]
+        headlines += map(format_broken_invariant_headline, results.problems)
+        return cls(
+            results.outcome,
+            tuple(dict.fromkeys(symptoms)),
+            tuple(dict.fromkeys(name for verdict in allowed for name in list_verdict_anomaly_names(verdict))),
+            next(_list_detectors(results), None),
+            next(filter(None, headlines), ""),
+        )
+
+    @property
+    def name(self) -> str | None:
+        """The name under which sweeps and hunts group the run, such as "Stale reads"."""
+        return next(iter(self.symptoms or self.allowed), None)
+
+    @property
+    def label(self) -> str | None:
+        """The value of a scenario's `failure`, such as "invalid: linearizable"; None for a valid run."""
+        if self.detector is not None:
+            return f"{self.outcome}: {self.detector}"
+        if self.symptoms == (LACKS_EVIDENCE,):
+            return LACKS_EVIDENCE_LABEL
+        return None if self.outcome == "valid" else self.outcome
+
+
+def list_failure_signatures(results: Results) -> list[str]:
+    """Return the run's `FailureSignature.symptoms`. The list is empty if the run passed."""
+    return [*FailureSignature.from_results(results).symptoms]
+
+
+def list_symptoms(results: Results) -> list[str]:
+    """Return the values of a script's `symptom` that match the run: failures, then allowed anomalies."""
+    signature = FailureSignature.from_results(results)
+    failures = signature.symptoms if signature.outcome in FAILED else ()
+    return [*failures, *(name + ALLOWED_SUFFIX for name in signature.allowed)]
 
 
 def list_verdict_anomaly_names(verdict: Verdict) -> list[str]:
@@ -118,6 +171,13 @@ def strip_run_specific_details(text: str, nodes: Collection[str] = ()) -> str:
     line = re.sub(r"\bn\d+\b(?:, n\d+\b)*", "a node", line)
     line = re.sub(r"(?<![A-Za-z])\d[\d.,:]*(?<![.,:])", "…", line)
     return line if len(line) <= _NAME_MAX else f"{line[: _NAME_MAX - 1]}…"
+
+
+def _list_detectors(results: Results) -> Iterator[str]:
+    if results.outcome == "invalid":
+        yield from (str(problem.detail) for problem in results.problems if problem.kind == "violation")
+    if results.outcome in ("invalid", "allowed"):
+        yield from (verdict.checker for verdict in list_deciding_verdicts(results))
 
 
 def _list_safety_failures(results: Results) -> list[str]:

@@ -10,7 +10,7 @@ from splitbrain.harness.assembly import build_test
 from splitbrain.harness.generator import Operation, repeat
 from splitbrain.harness.options import parse_options
 from splitbrain.harness.options.resolve import build_test_record
-from splitbrain.harness.scenarios.scenario import _simulate_test, simulate
+from splitbrain.harness.scenarios.running import _simulate_test, simulate
 from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 

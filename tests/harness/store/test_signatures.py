@@ -7,7 +7,12 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
-from splitbrain.harness.store.signatures import list_failure_signatures, strip_run_specific_details
+from splitbrain.harness.store.signatures import (
+    FailureSignature,
+    list_failure_signatures,
+    list_symptoms,
+    strip_run_specific_details,
+)
 from splitbrain.harness.verdict import Evidence, Verdict
 
 
@@ -105,3 +110,13 @@ def test_a_crash_has_one_name_whatever_the_nodes_are_called(nodes: tuple[str, st
     assert crashed(one) == crashed(other)
     lines = f"{one} lost {other}", f"{other} lost {one}"
     assert len({strip_run_specific_details(line, nodes) for line in lines}) == 1
+
+
+def test_the_names_in_hunts_scenarios_scripts_and_reports_are_views_of_one_signature() -> None:
+    failed = results("invalid", invalid("linearizable", "Stale read"), invalid("set-full", "lost"))
+    signature = FailureSignature.from_results(failed)
+    assert signature.name == signature.headline == "Acknowledged writes were lost"
+    assert signature.label == "invalid: linearizable"
+    assert list_symptoms(failed) == [signature.name, "Stale reads"]
+    passed = FailureSignature.from_results(results("valid"))
+    assert (passed.name, passed.label) == (None, None)

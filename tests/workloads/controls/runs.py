@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain.harness.assembly import build_test, find_workload, new_test_record
-from splitbrain.harness.scenarios.scenario import _run_and_check, simulate_seed
+from splitbrain.harness.scenarios.running import _run_and_check, simulate_seed
 from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
 from tests.workloads.controls import proconsul

@@ -1,0 +1,100 @@
+"""Reads and writes the JSON file of a scenario."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness import limits, trust
+from splitbrain.harness.history import json_text
+from splitbrain.harness.scenarios.fault_script import (
+    FaultScript,
+)
+from splitbrain.harness.scenarios.model import (
+    VERSION,
+    BrokenScenario,
+    Scenario,
+)
+from splitbrain.harness.scenarios.validation import check_trust, validate
+from splitbrain.harness.store import paths
+from splitbrain.harness.text_files import UnsupportedEncoding, read_text
+
+
+def read(path: Path) -> Scenario:
+    """Read and validate a scenario file. Raises BrokenScenario, or OSError if the file cannot be read."""
+    try:
+        data = read_text(path, limits.SCENARIO_SIZE).encode()
+        json_text.check_json_limits(path, data)
+        _check_version(path, data)
+        scenario = msgspec.json.decode(data, type=Scenario)
+    except (UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:
+        raise BrokenScenario(str(error)) from error
+    except msgspec.MsgspecError as error:
+        offset = re.search(r" \(byte (\d+)\)$", str(error))
+        if offset is None:
+            raise BrokenScenario(f"{path}: {error}") from error
+        line = data.count(b"\n", 0, int(offset[1])) + 1
+        raise BrokenScenario(f"{path}:{line}: {str(error).removesuffix(offset[0])}") from error
+    validate(scenario, path)
+    return scenario
+
+
+class _VersionHeader(msgspec.Struct):
+    """The `version` field of a scenario file, which is decoded first because every file format has it."""
+
+    version: int = VERSION
+
+
+def _check_version(path: Path, data: bytes) -> None:
+    """Raise BrokenScenario for an unknown version, whatever other fields the file has."""
+    version = msgspec.json.decode(data, type=_VersionHeader).version
+    if not 1 <= version <= VERSION:
+        remedy = ": use the newer version of splitbrain that wrote it" if version > VERSION else ""
+        raise BrokenScenario(f"{path}: version {version}; this program knows versions 1 to {VERSION}{remedy}")
+
+
+def encode(scenario: Scenario) -> bytes:
+    """Encode the scenario as JSON. Each operation and fault gets its own line, to keep diffs small."""
+    fields = msgspec.to_builtins(scenario)
+    lines = []
+    for name, value in fields.items():
+        if name in ("startup", "operations", "faults", "departures", "lookups") and value:
+            items = ",\n    ".join(msgspec.json.encode(item).decode() for item in value)
+            lines.append(f'  "{name}": [\n    {items}\n  ]')
+        elif name != "script":
+            lines.append(f'  "{name}": {msgspec.json.encode(value).decode()}')
+        elif scenario.script is not None:
+            lines.append(f'  "{name}": {_encode_script(scenario.script)}')
+    return ("{\n" + ",\n".join(lines) + "\n}\n").encode()
+
+
+def _encode_script(script: FaultScript) -> str:
+    head = msgspec.structs.asdict(script)
+    lists = ""
+    for name in ("background", "steps"):
+        lines = [
+            f"\n    {msgspec.json.encode(step.get_non_default_fields()).decode()}" for step in head.pop(name)
+        ]
+        if lines or name == "steps":
+            lists += f',"{name}":[{",".join(lines)}\n  ]'
+    return f"{msgspec.json.encode(head).decode()[:-1]}{lists}}}"
+
+
+def write(scenario: Scenario, path: Path) -> None:
+    """Write the scenario to a file atomically. Raises OSError."""
+    paths.write_atomically(path, encode(scenario))
+
+
+def suggest_trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:
+    """Return the arguments to add to a suggested `replay` or `shrink` command: `["--trust"]` or `[]`.
+
+    The flag is returned if those commands would refuse the scenario without it. Never call this for a
+    scenario from elsewhere, only for one that the user's own run has just produced. If `scenario` is None, it
+    is read from `path`.
+    """
+    try:
+        return trust.list_trust_flag_if_required(lambda: check_trust(scenario or read(path), path))
+    except (BrokenScenario, OSError):
+        return []

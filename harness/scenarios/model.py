@@ -1,0 +1,236 @@
+"""Scenarios: readable, editable descriptions that determine a simulated run.
+
+A seeded run draws its operations, faults and departures at random, and is recorded as a scenario. A
+*departure* is an injected deviation, such as a dropped packet or a slow fsync. Running the scenario repeats
+all three without drawing them. The remaining randomness comes from the scenario's `entropy`: the agents' own
+random choices, link latencies, and which unsynced bytes survive a power cut.
+
+The file is JSON. Times are seconds since the first operation, with nanosecond precision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from operator import attrgetter
+from typing import Annotated, Any
+
+import msgspec
+
+from splitbrain.harness.assembly import (
+    build_test,
+    create_configured_world,
+    new_test_record,
+    probe_world_capabilities,
+)
+from splitbrain.harness.faults.kinds import KILL
+from splitbrain.harness.faults.timeline import parse_fault_name
+from splitbrain.harness.generator import Operation, nanoseconds
+from splitbrain.harness.scenarios.fault_script import (
+    FaultScript,
+)
+from splitbrain.harness.scenarios.names import make_file_stem
+from splitbrain.harness.scenarios.script import Invocation, ScriptedGenerator
+from splitbrain.harness.store import TestRecord
+from splitbrain.harness.store.signatures import LACKS_EVIDENCE_LABEL
+from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
+from splitbrain.harness.systems.lookups import LeaderLookup
+from splitbrain.harness.test import Script, Test
+from splitbrain.harness.worlds import World
+from splitbrain.harness.worlds.sim import Sim
+from splitbrain.harness.worlds.sim.departures import IoFault, Kind
+
+VERSION = 6
+"""Version 2 added `healed`, `rejoined` and `lookups`, and version 3 `script`. Version 4 added `client`,
+`assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Their defaults
+give an older file its meaning."""
+
+MILLISECOND_NS = 1_000_000
+
+
+class BrokenScenario(Exception):
+    """An invalid scenario file. The message names the file and the error."""
+
+
+class Fault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """A nemesis operation in a scenario, stored as `[at, f, value]`.
+
+    `at` is the time in seconds, and `f` is the operation's name, such as "start-kill". `value` names the
+    exact nodes or links to hit, in the format that `splitbrain.nemesis` describes.
+    """
+
+    at: Annotated[float, msgspec.Meta(ge=0)]
+    f: str
+    value: Any = None
+
+    @property
+    def kind(self) -> str:
+        """The name of the nemesis package that handles this fault."""
+        return parse_fault_name(self.f)
+
+
+class PacketOrDiskFault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """A small fault that the simulator injects into one event, such as dropping a packet or delaying a disk
+    sync.
+
+    It is stored as `[place, number, kind, delay_ms]`. For example, the place "n1>n2 datagram" and the number
+    3 mean the third datagram from n1 to n2.
+    """
+
+    place: str
+    number: Annotated[int, msgspec.Meta(ge=1)]
+    kind: Kind
+    delay_ms: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+
+
+class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The operations, faults and parameters of one run.
+
+    Only the simulator repeats it exactly. A regression test builds a scenario and simulates it:
+
+        scenario = Scenario(
+            workload="register",
+            time_limit=2.0,
+            operations=[Invocation(0.1, 0, "write", "x", 1), Invocation(1.0, 1, "read", "x")],
+            faults=[Fault(0.5, "start-kill", {"nodes": ["n1"]})],
+        )
+        assert simulate(scenario).failure is None
+    """
+
+    version: int = VERSION
+    failure: str | None = None
+    """The failure signature of the recorded run (`RunResult.shown`)."""
+    world: str = "sim"
+    """The world in which the scenario was recorded. Replay and shrinking use it by default."""
+    workload: str
+    nodes: int = 5
+    """The total number of nodes in all datacenters."""
+    names: list[str] = msgspec.field(default_factory=list)
+    """The nodes' names, if they are those of Compose services."""
+    placement: dict[str, str] = msgspec.field(default_factory=dict)
+    """The options with which the docker world creates the nodes, such as "compose" (`PLACEMENT_FIELDS`)."""
+    rate: float = 20.0
+    """Operations per second in the final phase, whose operations the scenario does not list."""
+    time_limit: float
+    entropy: int = 0
+    safety_only: bool = False
+    final: bool = True
+    """Whether the workload's final operations follow."""
+    left_out: list[str] = msgspec.field(default_factory=list)
+    """The nodes that are killed after the heal, and restarted once the others have recovered without them."""
+    recovered: float = 0.0
+    """The earliest time at which the recovery may end. Some systems need a period of reads to recover."""
+    healed: float = 0.0
+    """The earliest time at which the faults are healed. It is capped at `time_limit`."""
+    rejoined: float = 0.0
+    """The earliest time at which the nodes in `left_out` are restarted."""
+    startup: list[Fault] = msgspec.field(default_factory=list)
+    """The faults while the cluster forms, timed from the start of its processes (simulator only)."""
+    operations: list[Invocation] = msgspec.field(default_factory=list)
+    faults: list[Fault] = msgspec.field(default_factory=list)
+    departures: list[PacketOrDiskFault] = msgspec.field(default_factory=list)
+    lookups: list[LeaderLookup] = msgspec.field(default_factory=list)
+    script: FaultScript | None = None
+    """The faults to repeat while the workload generates operations at `rate`. It replaces all the lists."""
+
+    @property
+    def nemesis(self) -> str:
+        """The kinds of fault in the scenario, as a value for `--nemesis`."""
+        kinds = {fault.kind for fault in self.faults} | ({KILL.name} if self.left_out else set())
+        kinds |= {parse_fault_name(step.f) for step in self.script.all_steps} if self.script else set()
+        return ",".join(sorted(kinds)) or "none"
+
+    @property
+    def node_names(self) -> list[str]:
+        return self.names or generate_node_names(self.nodes, self.datacenters)
+
+    @property
+    def wall_clock_seconds(self) -> float:
+        """The length of the main phase in wall-clock seconds: `time_limit` divided by `speed`."""
+        return self.time_limit / self.speed
+
+    def describe_size(self) -> str:
+        """Describe the scenario's size, as in "3 nodes, 2 operations, 1 fault, 0 departures".
+
+        "Departures" are the simulator's packet and disk faults.
+        """
+        faults = len(self.startup) + len(self.faults)
+        parts = [(self.nodes, "node"), (len(self.operations), "operation"), (faults, "fault")]
+        parts.append((len(self.departures), "departure"))
+        if self.script is not None:
+            parts = [(self.nodes, "node"), (len(self.script.faults), "fault")]
+        return ", ".join(f"{count} {what}{'s' * (count != 1)}" for count, what in parts)
+
+    def build_test_record(self, world: str) -> TestRecord:
+        """Return the record for a run of this scenario in `world`. Raises `registry.UnknownName`."""
+        spec = self._build_spec(world)
+        return msgspec.structs.replace(
+            new_test_record(spec),
+            name=f"{make_file_stem(self.workload)}-scenario",
+            adopted=spec.compose is not None,
+            **({} if world == "sim" else probe_world_capabilities(self.create_world(world), self.nemesis)),
+        )
+
+    def create_world(self, world: str) -> World:
+        """Return the real world called `world`, configured for this scenario. Raises
+        `registry.UnknownName`."""
+        return create_configured_world(self._build_spec(world))
+
+    def _build_spec(self, world: str) -> Spec:
+        return Spec(
+            **self.get_base_fields() | (self.placement if world == self.world else {}),
+            seed=self.entropy,
+            world=world,
+            workload=self.workload,
+            nemesis=self.nemesis,
+            nodes=self.node_names,
+            rate=self.rate,
+            time_limit=self.time_limit,
+        )
+
+    def build_test(self, world: str = "sim") -> Test:
+        """Build the test that replays this scenario. Raises `registry.UnknownName` or
+        `nemesis.NemesisError`."""
+        if self.script is not None:
+            raise ValueError("a scenario with a script is run by splitbrain.harness.shrinking.script_runs")
+        test = build_test(self.build_test_record(world))
+        # An edited file may be out of order, and a generator waits for its first entry.
+        operations = tuple(sorted(self.operations, key=attrgetter("at")))
+        faults = _schedule_faults(self.faults)
+        core = Operation(KILL.start_operation_name, {"nodes": self.left_out}) if self.left_out else None
+        forming = None
+        if self.startup and world == Sim.name:
+            early = msgspec.structs.replace(self, faults=self.startup, left_out=[]).build_test_record(world)
+            forming = replace(build_test(early).nemesis, generator=_schedule_faults(self.startup))
+        return replace(
+            test,
+            script=Script(
+                ScriptedGenerator(operations),
+                faults,
+                self.final,
+                recovered_ns=nanoseconds(self.recovered),
+                healed_ns=nanoseconds(min(self.healed, self.time_limit)),
+                rejoined_ns=nanoseconds(min(self.rejoined, self.recovered)),
+                lookups=sorted(self.lookups, key=attrgetter("at")),
+                requires_evidence=self.failure == LACKS_EVIDENCE_LABEL,
+            ),
+            nemesis=replace(test.nemesis, core=core, safety_only=self.safety_only, asked=(), startup=forming),
+        )
+
+    def index_packet_and_disk_faults(self) -> dict[tuple[str, int], IoFault]:
+        """Return the scenario's packet and disk faults, keyed by (place, event number), for the simulator."""
+        return {
+            (one.place, one.number): IoFault(one.kind, round(one.delay_ms * MILLISECOND_NS))
+            for one in self.departures
+        }
+
+    # The names of earlier releases.
+    size = describe_size
+    record = build_test_record
+    test = build_test
+    departed = index_packet_and_disk_faults
+
+
+def _schedule_faults(faults: Sequence[Fault]) -> list[Operation]:
+    ordered = sorted(faults, key=attrgetter("at"))
+    return [Operation(fault.f, fault.value, time=nanoseconds(fault.at)) for fault in ordered]

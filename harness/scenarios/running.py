@@ -1,0 +1,227 @@
+"""Runs a scenario or a seed without the store, and records the run as a scenario."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from splitbrain.harness import registry
+from splitbrain.harness.assembly import (
+    build_in_process_checkers,
+    build_test,
+)
+from splitbrain.harness.history import History
+from splitbrain.harness.history.op import decode_lines
+from splitbrain.harness.run.checking import (
+    check_history_and_decide_outcome,
+    is_unknown_due_to_unresponsive_nodes,
+)
+from splitbrain.harness.run.loop import run_synchronously
+from splitbrain.harness.run.progress import PhaseRecorder
+from splitbrain.harness.scenarios.model import (
+    MILLISECOND_NS,
+    Fault,
+    PacketOrDiskFault,
+    Scenario,
+)
+from splitbrain.harness.scenarios.recording import PhaseTimes, extract_faults, extract_leader_lookups
+from splitbrain.harness.scenarios.script import Invocation
+from splitbrain.harness.store import KEPT, Results, TestRecord
+from splitbrain.harness.store.signatures import FailureSignature
+from splitbrain.harness.test import Test
+from splitbrain.harness.verdict import Evidence
+from splitbrain.harness.worlds import World
+from splitbrain.harness.worlds.sim import Sim
+from splitbrain.harness.worlds.sim.departures import IoFault
+from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
+
+
+@dataclass(frozen=True)
+class RunResult:
+    """The result of running a scenario or a seed."""
+
+    results: Results
+    shown: str | None
+    """The signature of the failure or allowed anomaly, such as "invalid: linearizable"; None for a valid run.
+    The same bug always gives the same signature."""
+    scenario: Scenario
+    """The scenario recorded from this run."""
+    history: History
+
+    @property
+    def failure(self) -> str | None:
+        """A short name for the run's failure, such as "invalid: linearizable".
+
+        It is None if the run was valid, or showed only an allowed anomaly.
+        """
+        return None if self.results.outcome in KEPT else self.shown
+
+    @property
+    def symptom(self) -> str | None:
+        """The name under which sweeps and hunts group the run, such as "Stale reads"; None if `shown` is."""
+        return self.shown and FailureSignature.from_results(self.results).name
+
+    @property
+    def evidence(self) -> Evidence | None:
+        """The first piece of evidence from the checker that reported the run's anomaly, or None."""
+        named = (one for one in self.results.verdicts if self.shown == f"{one.valid}: {one.checker}")
+        return next((evidence for verdict in named for evidence in verdict.evidence), None)
+
+    @property
+    def failure_key(self) -> tuple[str | None, object]:
+        """A key that is equal for two runs that failed for the same reason.
+
+        It is more specific than `self.failure`. For example, it differs for a stale read and a lost write,
+        and for two crashes with different messages.
+        """
+        if self.evidence is not None:
+            return self.shown, self.evidence.details.get("kind")
+        return self.shown, self.symptom if self.shown in ("crashed", "unknown") else None
+
+    reason = failure_key  # the name of earlier releases
+
+
+@dataclass(frozen=True)
+class SimulatedRun(RunResult):
+    """The result of a run in the simulator."""
+
+    trace: int
+    """A hash of the event loop's execution. Identical runs have the same hash."""
+    seconds: float
+    """The length of the run in virtual time."""
+    traps_sprung: int
+    """The number of power cuts that crash points triggered."""
+
+
+def run_scenario(scenario: Scenario) -> RunResult:
+    """Run the scenario in the world that it names, and check its history. Nothing is saved in the store.
+
+    Raises the same exceptions as `simulate`.
+    """
+    if scenario.world == Sim.name:
+        return simulate(scenario)
+    return _run_and_check(
+        scenario.build_test(scenario.world),
+        scenario.build_test_record(scenario.world),
+        registry.create_world(scenario.world),
+    )
+
+
+def simulate(scenario: Scenario) -> SimulatedRun:
+    """Run the scenario in the simulator, and check its history.
+
+    Raises KeyboardInterrupt after Ctrl-C, because the verdict of a partial run is not reproducible.
+    """
+    with disable_automatic_gc():
+        return _simulate_test(
+            scenario.build_test(), scenario.build_test_record("sim"), scenario.index_packet_and_disk_faults()
+        )
+
+
+def simulate_seed(record: TestRecord) -> SimulatedRun:
+    """Simulate the run whose operations and faults are generated from the record's seed.
+
+    Raises the same exceptions as `simulate`.
+    """
+    with disable_automatic_gc():
+        return _simulate_test(build_test(record), record, None)
+
+
+def _simulate_test(
+    test: Test, record: TestRecord, departures: dict[tuple[str, int], IoFault] | None
+) -> SimulatedRun:
+    world = Sim(departures, tells=False)
+    played = _run_and_check(test, record, world)
+    assert world.cluster is not None and world.loop is not None
+    return SimulatedRun(
+        **vars(played),
+        trace=world.loop.trace,
+        seconds=world.loop.now_ns / 1e9,
+        traps_sprung=world.cluster.traps_sprung,
+    )
+
+
+def _run_and_check(test: Test, record: TestRecord, world: World) -> RunResult:
+    phases = PhaseRecorder()
+    with TemporaryDirectory(prefix="splitbrain-") as scratch:
+        directory = Path(scratch)
+        try:
+            problems = run_synchronously(test, world, directory, phases)
+        except asyncio.CancelledError:  # Ctrl-C during setup, or a second Ctrl-C
+            raise KeyboardInterrupt from None
+        if any(problem.kind == "interrupted" for problem in problems):
+            raise KeyboardInterrupt
+        # `History.read` is lazy, and the file is about to be deleted.
+        history = History(decode_lines((directory / "history.jsonl").read_bytes()))
+    # The directory is gone, and its random name would make two runs of one seed differ.
+    problems = [
+        replace(
+            one,
+            message=one.message.replace(f"{scratch}/", ""),
+            detail=one.detail and one.detail.replace(f"{scratch}/", ""),
+        )
+        for one in problems
+    ]
+    results = check_history_and_decide_outcome(
+        history, build_in_process_checkers(test), problems, test.nemesis.safety_only
+    )
+    shown = compute_failure_signature(results, test.nemesis.safety_only)
+    return RunResult(
+        results, shown, build_scenario_from_run(record, test, history, phases, world, shown), history
+    )
+
+
+def compute_failure_signature(results: Results, safety_only: bool = False) -> str | None:
+    """Return a short name for the run's failure, such as "invalid: linearizable", or None if it did not fail.
+
+    Set `safety_only` if the system need not recover from the run's faults. The run then does not fail merely
+    because the nodes have stopped responding.
+    """
+    is_excused = safety_only and is_unknown_due_to_unresponsive_nodes(results)
+    return None if is_excused else FailureSignature.from_results(results).label
+
+
+def build_scenario_from_run(
+    record: TestRecord, test: Test, history: History, phases: PhaseRecorder, world: World, shown: str | None
+) -> Scenario:
+    """Build a scenario that repeats the operations and faults of a finished run.
+
+    `shown` names the run's failure, such as "invalid: linearizable", or is None if it passed. It is stored in
+    `Scenario.failure`.
+    """
+    departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
+    course = PhaseTimes.from_run(phases, history)
+    faults, left_out = extract_faults(history, course.heal_event)
+    final = phases.first.get("final", len(history))
+    early = test.nemesis.startup.generator if test.nemesis.startup else []
+    assert isinstance(early, list)
+    return Scenario(
+        **record.get_base_fields(),
+        failure=shown,
+        world=record.world,
+        workload=record.workload,
+        nodes=len(record.nodes),
+        rate=record.rate,
+        time_limit=max(record.time_limit, course.healed),
+        entropy=record.seed,
+        safety_only=test.nemesis.safety_only,
+        final=test.script is None or test.script.final,
+        recovered=course.recovered,
+        healed=course.healed,
+        left_out=left_out,
+        rejoined=course.rejoined,
+        startup=[Fault(one.time / 1e9, one.f, one.value) for one in early],
+        operations=[
+            Invocation(op.time / 1e9, op.process % record.concurrency, op.f, op.key, op.value)
+            for op in history.ops[:final]
+            if op.type == "invoke" and isinstance(op.process, int)
+        ],
+        faults=[Fault(at_ns / 1e9, f, value) for at_ns, f, value in faults],
+        lookups=[*(test.script.lookups if test.script else ()), *extract_leader_lookups(history)],
+        departures=[
+            PacketOrDiskFault(place, number, departure.kind, departure.delay_ns / MILLISECOND_NS)
+            for (place, number), departure in departures.items()
+        ],
+    )
