@@ -32,7 +32,6 @@ from typing import TextIO
 
 from splitbrain.harness import index, store
 from splitbrain.harness.night import plan
-from splitbrain.harness.night.process import Worker, WorkerPool, mark_interrupted_if_running
 from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import IN_MEMORY, SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
@@ -43,6 +42,7 @@ from splitbrain.harness.store.night import (
     EntryRecord,
     NightRecordWriter,
 )
+from splitbrain.harness.workers.pool import Worker, WorkerPool
 
 _OVERHEAD_SECONDS = 20.0
 """The estimated time of a run besides its main phase: set-up, recovery and checking."""
@@ -96,7 +96,7 @@ class Scheduler:
             for number, entry in enumerate(self.record.entries)
             if entry.state not in ("done", "skipped")
         }
-        self._workers: dict[int, Worker] = {}
+        self._workers: dict[int, Worker[EntryRecord]] = {}
         """The running workers, by the number of their entry."""
         self._selector = selectors.DefaultSelector()
         self._spent_before = self.record.spent_seconds
@@ -286,7 +286,9 @@ class Scheduler:
         if not self._is_saved and time.monotonic() >= self._next_save:
             self._save_record()
 
-    def _receive_updates(self, *, is_stopping: bool = False) -> Iterator[tuple[int, Worker | None]]:
+    def _receive_updates(
+        self, *, is_stopping: bool = False
+    ) -> Iterator[tuple[int, Worker[EntryRecord] | None]]:
         """Wait for messages from the workers, and update their entries in memory.
 
         Yield (entry index, worker) for each message, or (entry index, None) if the worker has exited.
@@ -305,11 +307,10 @@ class Scheduler:
                 continue
             self._selector.unregister(worker.stdout)
             del self._workers[number]
-            if is_stopping and self.record.entries[number].state == "running":
-                self.record.entries[number].reason_code = STOPPED
-            self.record.entries[number] = mark_interrupted_if_running(
-                self.record.entries[number], worker.wait_for_exit()
-            )
+            entry, death = self.record.entries[number], worker.wait_for_exit()
+            if entry.state == "running":
+                entry.state, entry.reason = "interrupted", death or "its process ended too early"
+                entry.reason_code = STOPPED if is_stopping else entry.reason_code
             yield number, None
 
     def _stop_workers(self) -> None:

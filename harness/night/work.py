@@ -1,4 +1,4 @@
-"""The worker process that runs one entry of a night.
+"""The job that runs one entry of a night.
 
 Rules
 -----
@@ -13,32 +13,25 @@ Rules
 4. Ctrl-C and the end of the budget are not failures. The history so far is checked and reported.
 5. A hunt's trial is one run in any world. If it fails with a symptom that is new to the hunt, it is rerun a
    few times, and only then are its nodes' disks kept. A run that passes keeps only its records.
-
-The protocol is lines of JSON on the standard streams. The worker reads an `EntryJob`, writes the entry after
-each change, and reads an empty line as the acknowledgement. If its standard input closes, the scheduler is
-dead, and the worker kills itself and its cluster. All other output goes to standard error.
 """
 
 from __future__ import annotations
 
-import os
-import signal
 import sys
-import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from io import FileIO
+from functools import partial
 from pathlib import Path
-from queue import SimpleQueue
+from typing import Self
 
 import msgspec
 
-from splitbrain.harness import assembly, store
+from splitbrain.harness import assembly, registry, store
 from splitbrain.harness.execution import MissingDependency, copy_record_at_normal_speed, execute_run
-from splitbrain.harness.night import import_path, plan, trial
+from splitbrain.harness.night import plan, transfer, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
-from splitbrain.harness.run.checking import write_results_and_report
+from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.scenarios import formatting, scenario
@@ -47,10 +40,15 @@ from splitbrain.harness.simulation import sweep
 from splitbrain.harness.simulation.stored_run import store_run
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord, night
 from splitbrain.harness.store.night import RERUNS, EntryRecord, RunRecord
+from splitbrain.harness.workers import capacity, pool
+from splitbrain.harness.workers.local import LocalPool
 
 SHRINK_SECONDS = 300.0
 """The time limit for shrinking a failure. Other entries are waiting."""
+TRIALS_PER_CORE_MAX = 12
 
+_SIMULATED_NICENESS = 10
+"""On a busy machine, a simulated run gets a tenth of the processor time of a real run."""
 _UPDATE_SECONDS = 2.0
 """How often a sweep reports its progress."""
 
@@ -66,7 +64,7 @@ class TrialContext(msgspec.Struct, kw_only=True):
     """The directory of the hunt's record, which has the later failures. Another machine cannot read it."""
 
 
-class EntryJob(msgspec.Struct, kw_only=True):
+class EntryJob(pool.Job[EntryRecord], kw_only=True):
     """A request to a worker: the plan entry to run, the store for its results, and the remaining time."""
 
     entry: EntryRecord
@@ -75,6 +73,32 @@ class EntryJob(msgspec.Struct, kw_only=True):
     """The time that is left of the budget. It limits sweeps, reruns and shrinking, but ends no run that has
     begun."""
     trial: TrialContext | None = None
+
+    def run(self, send_update: Callable[[EntryRecord], None]) -> None:
+        EntryRunner(self, send_update).run()
+
+    @property
+    def niceness(self) -> int:
+        return _SIMULATED_NICENESS if self.entry.world == SIMULATED_WORLD else 0
+
+    def relocate(self, scratch: Path) -> Self:
+        return msgspec.structs.replace(self, store=str(scratch / "store"))
+
+    def pack_updates(self, updates: list[EntryRecord]) -> tuple[EntryRecord, bytes]:
+        entry = updates[-1] if updates else self.entry
+        return entry, transfer.pack_runs(self._list_new_runs(entry), Path(self.store))
+
+    def unpack_updates(self, packed: tuple[EntryRecord, bytes]) -> list[EntryRecord]:
+        entry, archive = packed
+        try:
+            transfer.unpack_runs(self._list_new_runs(entry), archive, Path(self.store))
+        except OSError as error:
+            raise store.make_unwritable_error(Path(self.store), error) from error
+        return [entry]
+
+    def _list_new_runs(self, entry: EntryRecord) -> list[RunRecord]:
+        """Leave out the runs from before the night was resumed, which another machine does not have."""
+        return entry.runs[len(self.entry.runs) :]
 
 
 class EntryRunner:
@@ -317,41 +341,33 @@ def _find_aborting_problem(results: Results) -> ProblemRecord | None:
     return whys[0] if whys and results.outcome in ("unknown", *store.KEPT) else None
 
 
-# --- The process -------------------------------------------------------------------------------------------
+def create_trial_pool(workloads: Sequence[str], jobs: int | None = None) -> LocalPool:
+    """Return the local pool for a hunt. Unless `jobs` is given, it admits trials as the load allows.
 
-
-def main() -> None:
-    """Run a worker process: read one `EntryJob` from standard input, run it, and write its updates to
-    standard output.
+    A trial mostly waits for timeouts, so one for each core would leave the machine idle.
     """
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # a script's background job ignores it
-    import_path.restore_user_pythonpath()
-    told = os.fdopen(os.dup(1), "wb")
-    os.dup2(2, 1)
-    # Unbuffered, because Python cannot exit while a daemon thread holds the lock of a buffer.
-    orders = os.fdopen(os.dup(0), "rb", buffering=0)
-    job = msgspec.json.decode(orders.readline(), type=EntryJob)
-    written: SimpleQueue[bytes] = SimpleQueue()
-    over = threading.Event()
-    threading.Thread(target=_monitor_parent_pipe, args=(orders, written, over), daemon=True).start()
-
-    def send_update(entry: EntryRecord) -> None:
-        told.write(msgspec.json.encode(entry) + b"\n")
-        told.flush()
-        written.get()
-
-    EntryRunner(job, send_update).run()
-    over.set()
+    most = jobs or TRIALS_PER_CORE_MAX * capacity.count_usable_cores()
+    return LocalPool(jobs, most=most, preload=partial(_preload_modules, [*workloads]))
 
 
-def _monitor_parent_pipe(
-    from_parent: FileIO, confirmations: SimpleQueue[bytes], finished: threading.Event
-) -> None:
-    for line in from_parent:
-        confirmations.put(line)
-    if not finished.is_set():
-        os.kill(os.getpid(), signal.SIGKILL)
+def _preload_modules(workloads: Sequence[str], job: EntryJob) -> None:
+    """Import the built-in system, world and workloads, and initialize Numba, so that forked workers start
+    quickly.
 
+    Users' modules are not imported, because they may start threads, which makes forking unsafe.
+    """
+    from numba.core.registry import cpu_target
 
-if __name__ == "__main__":
-    main()
+    from splitbrain.harness.kernels import cache, dispatch
+
+    system, world = job.entry.system, job.entry.world
+    dispatch.disable_interpreter()  # it would save no time, because Numba is loaded
+    for name in workloads:
+        if ":" not in name:
+            assembly.find_workload(name)
+    cache.get_cache_directory()
+    cpu_target.target_context.refresh()  # the first load of a kernel spends most of its time here
+    if ":" not in system:
+        registry.create_system(system)
+    if world == "netns":
+        registry.create_world(world).find_setup_problem()  # the result of the probe is cached

@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 import io
-import multiprocessing
 import shutil
-import signal
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import FIRST_COMPLETED, Future, wait
-from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,35 +14,28 @@ import msgspec
 
 from splitbrain.harness import registry, store
 from splitbrain.harness.errors import describe_exception
-from splitbrain.harness.execution import execute_run
-from splitbrain.harness.night.admission import LoadGate
+from splitbrain.harness.execution import execute_run_once
+from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.scenarios.scenario import Scenario, encode
 from splitbrain.harness.shrinking.candidates import get_script, sum_step_delay_seconds
-from splitbrain.harness.shrinking.script_extraction import list_symptoms
 from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.shrinking.search import REPLAY_SECONDS, TrialResult
-from splitbrain.harness.simulation import pool
 from splitbrain.harness.store import Results
-from splitbrain.harness.store.signatures import list_failure_signatures
+from splitbrain.harness.store.signatures import list_failure_signatures, list_symptoms
 from splitbrain.harness.workers import capacity
+from splitbrain.harness.workers.local import LocalPool
+from splitbrain.harness.workers.pool import Job, JobGroup
 from splitbrain.nemesis import NemesisError
 
 _TRIALS_PER_CORE = 2
 """A trial mostly waits. Many more would saturate the machine, and change how often a script fails."""
-_TRIAL_MEMORY_BYTES = 1 << 30
+_TRIALS_PER_PROCESS = 100
 _ELAPSED_FACTOR_MAX = 3
 _SCRIPT_FILE = "script.json"
 
 ReplayCommand = Sequence[str] | Callable[[Path], Sequence[str]]
 """The command that repeats a run, or a function that builds it from the path of the run's script."""
-
-
-class _NeedsNormalSpeed(Exception):
-    """An exception that aborts `execute_run` when it begins to repeat a sped-up run at normal speed.
-
-    That repetition would have random faults instead of the script's, so `run_script` repeats the run itself.
-    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,18 +58,12 @@ def run_script(scenario: Scenario, root: Path, command: ReplayCommand = ()) -> S
     As with a hunt's trial, a passing run gets no report. The run keeps a copy of the scenario, because the
     user may edit the original, and records `command`.
 
-    Raises the exceptions of `execute_run`, and KeyboardInterrupt after Ctrl-C.
+    Raises the exceptions of `execute_run_once`, and KeyboardInterrupt after Ctrl-C.
     """
     record = msgspec.structs.replace(
         scenario.build_test_record(scenario.world), started=store.format_current_time(), command=[]
     )
     test, world = build_script_test(scenario), scenario.create_world(scenario.world)
-    directories: list[Path] = []
-
-    def abort_on_normal_speed_rerun(directory: Path) -> None:
-        directories.append(directory)
-        if len(directories) > 1:
-            raise _NeedsNormalSpeed
 
     def save_script(directory: Path) -> list[str]:
         try:
@@ -89,23 +72,20 @@ def run_script(scenario: Scenario, root: Path, command: ReplayCommand = ()) -> S
             raise store.StoreError(f"cannot write {directory / _SCRIPT_FILE}: {error.strerror}") from error
         return list(command(directory / _SCRIPT_FILE) if callable(command) else command)
 
-    try:
-        directory, results = execute_run(
-            record,
-            test,
-            world,
-            root,
-            io.StringIO(),
-            began=abort_on_normal_speed_rerun,
-            is_trial=True,
-            crowding=CpuLoadMonitor(),
-            build_command=save_script,
-        )
-    except _NeedsNormalSpeed:
-        shutil.rmtree(directories[-1], ignore_errors=True)
-        return run_script(msgspec.structs.replace(scenario, speed=1), root, command)
+    directory, results = execute_run_once(
+        record,
+        test,
+        world,
+        root,
+        io.StringIO(),
+        is_trial=True,
+        crowding=CpuLoadMonitor(),
+        build_command=save_script,
+    )
     if any(problem.kind == "interrupted" for problem in results.problems):
         raise KeyboardInterrupt
+    if needs_rerun_at_normal_speed(results) and all(problem.kind != "store" for problem in results.problems):
+        return run_script(msgspec.structs.replace(scenario, speed=1), root, command)
     return ScriptRun(directory, results, get_script(scenario).symptom in list_symptoms(results))
 
 
@@ -143,8 +123,7 @@ def can_inject_script_faults(scenario: Scenario) -> bool:
 
 def compute_default_parallelism() -> int:
     """Return how many trials this machine should run at once."""
-    memory = capacity.read_available_memory_bytes() / _TRIAL_MEMORY_BYTES
-    return max(1, int(min(_TRIALS_PER_CORE * capacity.count_usable_cores(), memory)))
+    return capacity.count_parallel_runs(_TRIALS_PER_CORE)
 
 
 class ParallelTrialRunner:
@@ -156,65 +135,57 @@ class ParallelTrialRunner:
         With `follows_load`, trials beyond one for each core start only while the machine has room for them.
         Once a cluster has failed to start, that holds for all trials but one.
         """
-        self._jobs = jobs
-        self._gate = LoadGate() if follows_load else None
-        self._least = min(jobs, capacity.count_usable_cores())
-        self.slots = self._least if follows_load else jobs
+        self._follows_load = follows_load
+        self.slots = min(jobs, capacity.count_usable_cores()) if follows_load else jobs
+        self._pool = LocalPool(self.slots, most=jobs, jobs_per_process=_TRIALS_PER_PROCESS, imports_main=True)
+        self._group: JobGroup[_TrialJob] = JobGroup(self._pool)
         self._scratch = Path(tempfile.mkdtemp(prefix="shrinking-", dir=directory.resolve()))
-        self._aborted, self._abort = multiprocessing.Pipe(duplex=False)
-        self._pool = pool.start_pool(jobs, self._aborted)
-        self._running: dict[Future[TrialResult], Scenario] = {}
 
     def now(self) -> float:
         return time.monotonic()
 
     def start(self, scenario: Scenario) -> None:
-        arguments = scenario, self._scratch, registry.list_used_search_directories()
-        try:
-            future = self._pool.submit(_run_trial, *arguments)
-        except BrokenProcessPool:
-            self._pool.shutdown()
-            self._pool = pool.start_pool(self._jobs, self._aborted)
-            future = self._pool.submit(_run_trial, *arguments)
-        self._running[future] = scenario
-        if self._gate is not None:
-            self._gate.record_start()
+        self._group.start(_TrialJob(scenario, self._scratch, registry.list_used_search_directories()))
 
     def wait(self, seconds: float) -> list[TrialResult]:
-        trials = []
-        for future in wait(self._running, seconds, FIRST_COMPLETED).done:
-            scenario = self._running.pop(future)
-            if (error := future.exception()) is None:
-                trials.append(future.result())
-            else:
-                trials.append(TrialResult(scenario, False, 0.0, describe_exception(error), has_started=False))
-        if self._gate is not None:
-            if not all(trial.has_started for trial in trials):
-                self._least = 1
-            admitted = len(self._running) + self._gate.has_spare_capacity()
-            self.slots = max(self._least, min(admitted, self._jobs))
+        trials: list[TrialResult] = []
+        for ended in self._group.wait(seconds):
+            trials += ended.updates or [ended.job.make_error_result(str(ended.death))]
+        if self._follows_load and not all(trial.has_started for trial in trials):
+            self._pool.least = 1
+        self.slots = self._pool.get_concurrency_limit()
         return trials
 
     def close(self) -> None:
         """Abandon the running trials, and wait until their clusters are shut down."""
-        self._abort.close()
         try:
-            self._pool.shutdown(cancel_futures=True)
+            self._group.close()
         finally:
-            self._aborted.close()
             shutil.rmtree(self._scratch, ignore_errors=True)
 
 
-def _run_trial(scenario: Scenario, scratch: Path, module_directories: Sequence[Path]) -> TrialResult:
+class _TrialJob(Job[TrialResult]):
+    scenario: Scenario
+    scratch: Path
+    module_directories: Sequence[Path]
+
+    def run(self, send_update: Callable[[TrialResult], None]) -> None:
+        try:
+            with registry.extend_module_search_path(self.module_directories):
+                result = _run_trial(self.scenario, self.scratch)
+        except Exception as error:
+            result = self.make_error_result(describe_exception(error))
+        send_update(result)
+
+    def make_error_result(self, reason: str) -> TrialResult:
+        return TrialResult(self.scenario, False, 0.0, reason, has_started=False)
+
+
+def _run_trial(scenario: Scenario, scratch: Path) -> TrialResult:
     began, root = time.monotonic(), Path(tempfile.mkdtemp(dir=scratch))
     try:
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-        if pool.is_aborted.is_set():
-            raise KeyboardInterrupt
-        with registry.extend_module_search_path(module_directories):
-            run = run_script(scenario, root)
+        run = run_script(scenario, root)
     finally:
-        signal.signal(signal.SIGINT, signal.SIG_IGN)
         shutil.rmtree(root, ignore_errors=True)
     outcome, seconds = run.results.outcome, time.monotonic() - began
     if run.has_symptom or outcome in store.KEPT:

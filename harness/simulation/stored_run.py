@@ -12,7 +12,7 @@ from splitbrain.harness.assembly import (
     copy_adapter_and_workload_sources,
 )
 from splitbrain.harness.history import History, encode
-from splitbrain.harness.run.checking import check_and_write_results
+from splitbrain.harness.results import check_and_write_results
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.simulation.sweep import SeedResultWithHistory
 from splitbrain.harness.store import ProblemRecord, TestRecord

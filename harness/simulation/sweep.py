@@ -13,8 +13,6 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from concurrent.futures import FIRST_COMPLETED, Future, wait
-from concurrent.futures.process import BrokenProcessPool
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -28,7 +26,6 @@ from splitbrain.harness.scenarios.names import make_file_stem
 from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.simulation.budget import TimeBudget
 from splitbrain.harness.simulation.coverage import CoverageTotals
-from splitbrain.harness.simulation.pool import start_pool
 from splitbrain.harness.simulation.seeds import RATES as RATES
 from splitbrain.harness.simulation.seeds import SeedResult as SeedResult
 from splitbrain.harness.simulation.seeds import SeedResultWithHistory as SeedResultWithHistory
@@ -38,12 +35,18 @@ from splitbrain.harness.simulation.seeds import make_worker_death_result
 from splitbrain.harness.simulation.seeds import run_seed as run_seed
 from splitbrain.harness.simulation.seeds import run_seed_with_history as run_seed_with_history
 from splitbrain.harness.store import Outcome
+from splitbrain.harness.test import get_traits
 from splitbrain.harness.workers import capacity
+from splitbrain.harness.workers.dask import DaskWorkerPool
+from splitbrain.harness.workers.local import LocalPool
+from splitbrain.harness.workers.pool import Job, JobGroup, WorkerPool
 
 RUNS_PER_PROCESS = 100
 """The number of runs after which worker processes are replaced, in case a simulated program leaks."""
 SETUP_ATTEMPTS = 5
 """A sweep ends if this many runs, and one of each workload, fail in setup before any run starts."""
+_REMOTE_BATCH_SIZE = 16
+"""The seeds of a Dask job: enough to amortize a process start, and few enough that a loss costs little."""
 
 
 @dataclass
@@ -56,9 +59,9 @@ class SweepTotals:
     virtual_seconds: float = 0.0
     reached: Counter[str] = field(default_factory=Counter)
     failures: dict[str, list[SeedResult]] = field(default_factory=dict)
-    """The failed seeds, by failure signature."""
+    """The failed seeds, by `SeedResult.shown`."""
     allowed: dict[str, list[SeedResult]] = field(default_factory=dict)
-    """The seeds that showed an allowed anomaly, by signature."""
+    """The seeds that showed an allowed anomaly, likewise."""
     unanswered: list[SeedResult] = field(default_factory=list)
     """Runs that are `unknown` and have no scenario, because no node was left to answer the final reads."""
     outcomes: Counter[Outcome] = field(default_factory=Counter)
@@ -116,10 +119,13 @@ class SweepTotals:
         yield f"{self.operations:,} operations in {self.virtual_seconds:,.0f} s of virtual time"
         reached = ", ".join(f"{what} {count:,}" for what, count in sorted(self.reached.items()))
         yield f"reached: {reached or 'no faults'}"
-        for shown, seeds in [*sorted(self.failures.items()), *sorted(self.allowed.items())]:
-            first = seeds[0]
-            yield f"{shown}: {len(seeds)} of {self.seeds}, first of {first.workload}, seed {first.seed}"
-            is_traceback = shown.startswith("simulator:")
+        groups: dict[str, list[SeedResult]] = {}
+        for seed in itertools.chain(*self.failures.values(), *self.allowed.values()):
+            groups.setdefault(_name_failure(seed), []).append(seed)
+        for name in sorted(groups, key=lambda name: (groups[name][0].failure is None, name)):
+            first = groups[name][0]
+            yield f"{name}: {len(groups[name])} of {self.seeds}, first of {first.workload}, seed {first.seed}"
+            is_traceback = first.symptom is None
             for line in first.summary.splitlines() if is_traceback else [first.summary]:
                 yield f"    {line}"
         if self.unanswered:
@@ -130,6 +136,18 @@ class SweepTotals:
             )
         if self.lost:
             yield f"{len(self.lost)} scenarios could not be written, first {self.lost[0]}"
+
+
+def format_failure(seed: SeedResult) -> str:
+    """Return the line that reports a failed seed."""
+    # `failure` ends with the name of the checker or invariant, and the summary may begin with it.
+    summary = seed.summary.removeprefix((seed.failure or "").rpartition(": ")[2] + ": ")
+    return f"{seed.workload}, seed {seed.seed}: {_name_failure(seed)}: {summary}"
+
+
+def _name_failure(seed: SeedResult) -> str:
+    """Return the outcome and the symptom, as a hunt prints them. A crash of the simulator has no symptom."""
+    return str(seed.shown) if seed.symptom is None else f"{seed.outcome}: {seed.symptom}"
 
 
 def sweep(
@@ -188,7 +206,7 @@ def sweep(
 
 def get_sweep_weights(plan: SweepPlan) -> dict[str, float]:
     """Return each workload's relative share of a time budget. Raises ValueError if one is not positive."""
-    weights = {name: getattr(find_workload(name), "sweep_weight", 1.0) for name in plan.workloads}
+    weights = {name: get_traits(find_workload(name)).sweep_weight for name in plan.workloads}
     for name, weight in weights.items():
         if not (isinstance(weight, int | float) and weight > 0):
             raise ValueError(f"the sweep_weight of {name} must be a number above 0, not {weight!r}")
@@ -242,79 +260,74 @@ def _save_scenario(scenario: Scenario, path: Path, tally: SweepTotals) -> None:
         tally.last_kept = path
 
 
+class SeedBatch(Job[SeedResult]):
+    """A job that simulates some seeds, and sends the result of each."""
+
+    plan: SweepPlan
+    work: list[tuple[str, int]]
+    """The (workload, seed) pairs to run."""
+    seconds: float | None = None
+    """The time after which the remaining pairs are dropped."""
+
+    def run(self, send_update: Callable[[SeedResult], None]) -> None:
+        began = time.monotonic()
+        for workload, seed in self.work:
+            send_update(run_seed(self.plan, workload, seed))
+            if self.seconds is not None and time.monotonic() - began >= self.seconds:
+                break
+
+
 def _run_seeds(
     plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int, on: str | None, deadline: float | None
 ) -> Generator[SeedResult]:
-    if on is None:
-        # A queued seed could start after the deadline.
-        return _run_locally(plan, work, jobs, pending_max=2 * jobs if deadline is None else jobs)
-    from splitbrain.harness.simulation import dask
-
-    return dask.run_seeds_on_cluster(on, plan, work, deadline)
-
-
-def _run_locally(
-    plan: SweepPlan, work: Iterator[tuple[str, int]], jobs: int, pending_max: int
-) -> Generator[SeedResult]:
+    if on is not None:
+        return _run_in_pool(DaskWorkerPool(on), plan, work, deadline, batch_size=_REMOTE_BATCH_SIZE)
     if jobs == 1:
-        for workload, seed in work:
-            yield run_seed(plan, workload, seed)
-        return
-    pool = start_pool(jobs)
-    pending: dict[Future[SeedResult], tuple[str, int]] = {}
-    given = 0
-    try:
+        return (run_seed(plan, workload, seed) for workload, seed in work)
+    pool = LocalPool(jobs, jobs_per_process=RUNS_PER_PROCESS, imports_main=True)
+    return _run_in_pool(pool, plan, work, deadline, retries_alone=True)
+
+
+def _run_in_pool(
+    pool: WorkerPool,
+    plan: SweepPlan,
+    work: Iterator[tuple[str, int]],
+    deadline: float | None = None,
+    *,
+    batch_size: int = 1,
+    retries_alone: bool = False,
+) -> Generator[SeedResult]:
+    """Yield the result of each (workload, seed) pair as it arrives, and close the pool.
+
+    A seed whose process dies has failed. With `retries_alone`, it first gets a new process with no other
+    beside it, because the machine may have run out of memory.
+    """
+    group: JobGroup[SeedBatch] = JobGroup(pool)
+    suspects: list[tuple[str, int]] = []
+
+    def start(batch: list[tuple[str, int]]) -> None:
+        group.start(SeedBatch(plan, batch, None if deadline is None else deadline - time.monotonic()))
+
+    with closing(group):
         while True:
-            suspects: list[tuple[str, int]] = []
-            # Submit only a few at a time: a sweep may have millions of seeds.
-            while (
-                not suspects
-                and len(pending) < pending_max
-                and given < jobs * RUNS_PER_PROCESS
-                and (item := next(work, None)) is not None
-            ):
-                given += 1
-                try:
-                    pending[pool.submit(run_seed, plan, *item)] = item
-                except BrokenProcessPool:
-                    suspects.append(item)
-            if not pending and not suspects:
-                if given < jobs * RUNS_PER_PROCESS:
+            room = 0 if suspects else pool.get_concurrency_limit()
+            while len(group.running) < room and (batch := [*itertools.islice(work, batch_size)]):
+                start(batch)
+            if not group.running:
+                if not suspects:
                     return
-                pool.shutdown()
-                pool, given = start_pool(jobs), 0
-                continue
-            for future in wait(pending, return_when=FIRST_COMPLETED).done:
-                item = pending.pop(future)
-                try:
-                    result = future.result()
-                except BrokenProcessPool:
-                    suspects.append(item)
-                else:
-                    yield result
-            if suspects:
-                # A dead process fails every pending seed. Run each one alone to find the cause.
-                suspects += pending.values()
-                pending.clear()
-                pool.shutdown()
-                for item in suspects:
-                    yield _run_in_own_process(plan, *item)
-                pool, given = start_pool(jobs), 0
-    finally:
-        for future in pending:
-            future.cancel()
-        pool.shutdown()
-
-
-def _run_in_own_process(plan: SweepPlan, workload: str, seed: int) -> SeedResult:
-    """Run one seed in its own process. If the process dies, return that as the seed's failure."""
-    began = time.monotonic()
-    with start_pool(1) as pool:
-        try:
-            return pool.submit(run_seed, plan, workload, seed).result()
-        except BrokenProcessPool:
-            summary = "the process crashed or was killed, and again when the seed ran alone"
-            return make_worker_death_result(workload, seed, summary, time.monotonic() - began)
+                yield from _run_in_pool(LocalPool(1, imports_main=True), plan, iter(suspects))
+                suspects.clear()
+            for ended in group.wait():
+                yield from ended.updates
+                if ended.death is None or not (left := ended.job.work[len(ended.updates) :]):
+                    continue
+                if retries_alone:
+                    suspects += left
+                    continue
+                yield make_worker_death_result(*left[0], ended.death, time.monotonic() - ended.began)
+                if left[1:] and (deadline is None or time.monotonic() < deadline):
+                    start(left[1:])
 
 
 def parse_seeds(text: str) -> Sequence[int]:

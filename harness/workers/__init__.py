@@ -1,1 +1,1 @@
-"""Capacity for parallel work: cores, memory and Dask workers."""
+"""The pool of worker processes, local or on Dask, that sweeps, nights, hunts and shrinking use."""

@@ -10,6 +10,8 @@ from pathlib import Path
 CGROUP = Path("/sys/fs/cgroup")
 """The root of the cgroup file system. In a container, it is the container's own cgroup."""
 MEMINFO = Path("/proc/meminfo")
+_RUN_MEMORY_BYTES = 1 << 30
+"""The memory that one run is assumed to need, for its nodes, history and checkers."""
 
 
 def count_usable_cores() -> int:
@@ -32,3 +34,10 @@ def read_available_memory_bytes() -> float:
         limit, used = ((CGROUP / name).read_text() for name in ("memory.max", "memory.current"))
         free = min(free, max(int(limit) - int(used), 0))
     return free
+
+
+def count_parallel_runs(per_core: int = 1) -> int:
+    """Return how many runs fit on this machine: `per_core` for each core, if there is enough memory."""
+    return max(
+        1, int(min(per_core * count_usable_cores(), read_available_memory_bytes() / _RUN_MEMORY_BYTES))
+    )

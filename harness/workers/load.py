@@ -1,9 +1,11 @@
-"""Measures how busy the processors are that this process may use."""
+"""Measures how busy the processors are that this process may use, and admits work by that load."""
 
 from __future__ import annotations
 
+import math
 import os
 import time
+from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,6 +13,13 @@ from pathlib import Path
 from splitbrain.harness.workers import capacity
 
 STAT = Path("/proc/stat")
+LOAD_MAX = 0.75
+"""No further trial starts above this load. The rest is for the bursts of the trials that are running."""
+WINDOW_SECONDS = 2.5
+"""The load is the mean over this time."""
+SPACING_CORE_SECONDS = 1.5
+"""The time between two admissions, times the cores. A trial's cost has to show before the next one starts."""
+MEMORY_RESERVE_BYTES = 2 << 30
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +44,31 @@ class CpuSample:
             return None
         of_quota = (self.quota_seconds - earlier.quota_seconds) / seconds
         return max((self.busy_ticks - earlier.busy_ticks) / ticks, of_quota)
+
+
+class LoadGate:
+    """A measurement of the machine's load and free memory, which says when another trial may start."""
+
+    def __init__(self) -> None:
+        self._cores = capacity.count_usable_cores()
+        self._samples = deque([sample_cpu_counters()])
+        self._last_start = -math.inf
+
+    def has_spare_capacity(self) -> bool:
+        now = sample_cpu_counters()
+        self._samples.append(now)
+        while len(self._samples) > 2 and now.seconds - self._samples[1].seconds >= WINDOW_SECONDS:
+            self._samples.popleft()
+        measured = now.compute_load_since(self._samples[0])
+        return (
+            measured is not None
+            and measured < LOAD_MAX
+            and now.seconds - self._last_start >= SPACING_CORE_SECONDS / self._cores
+            and capacity.read_available_memory_bytes() >= MEMORY_RESERVE_BYTES
+        )
+
+    def record_start(self) -> None:
+        self._last_start = sample_cpu_counters().seconds
 
 
 def sample_cpu_counters() -> CpuSample:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import runpy
 import signal
@@ -9,6 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import redirect_stderr, redirect_stdout
 from functools import partial
 from pathlib import Path
 
@@ -36,10 +38,13 @@ time-limit = 1
 
 
 def run(cwd: Path, *arguments: str, expect: int) -> str:
-    with begin(cwd, *arguments) as night:
-        out, err = night.communicate(timeout=600)
-    assert night.returncode == expect, out + err
-    return out + err
+    output = io.StringIO()
+    with pytest.MonkeyPatch.context() as patch, redirect_stdout(output), redirect_stderr(output):
+        patch.chdir(cwd)
+        patch.syspath_prepend(cwd)
+        patch.setattr("signal.signal", lambda *_: None)
+        assert cli.main(["night", *arguments]) == expect, output.getvalue()
+    return output.getvalue()
 
 
 def wait_for(condition: Callable[[], bool]) -> None:

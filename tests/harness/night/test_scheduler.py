@@ -11,11 +11,11 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.night import scheduler
-from splitbrain.harness.night.process import Worker
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.work import EntryJob
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
+from splitbrain.harness.workers.pool import Worker
 
 
 class Done:

@@ -7,9 +7,10 @@ import sys
 import pytest
 
 from splitbrain.harness import report
-from splitbrain.harness.night import plan, process, trial
+from splitbrain.harness.night import plan, trial
 from splitbrain.harness.night.work import EntryJob, EntryRunner, TrialContext
 from splitbrain.harness.options import parse_options
+from splitbrain.harness.workers.local import LocalPool
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs signals and priorities")
 
@@ -43,7 +44,7 @@ def test_a_worker_of_a_background_job_can_be_interrupted(tmp_path):
     )
     handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
-        worker = process.LocalWorkerProcess(job, tmp_path / "output")
+        worker = LocalPool().start_worker(job, tmp_path / "output")
     finally:
         signal.signal(signal.SIGINT, handler)
     assert worker.receive_update().runs
@@ -68,6 +69,6 @@ def test_a_simulated_worker_starts_under_nice(tmp_path, monkeypatch):
     job = EntryJob(
         entry=plan.build_entry(parse_options(["--world=sim"]), "set", 1), store=str(tmp_path), seconds=60
     )
-    worker = process.LocalWorkerProcess(job, tmp_path / "output")
-    worker._process.kill()
+    worker = LocalPool().start_worker(job, tmp_path / "output")
+    worker.process.kill()
     assert worker.wait_for_exit().startswith("its process was killed by SIGKILL")

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import signal
-import subprocess
-import sys
-import time
 from pathlib import Path
 from typing import Any
 
@@ -44,6 +41,8 @@ WORKLOADS = tuple(
 
 DETECTING = ("gossip", "services")
 """Workloads that need their default time limit, to see a failure detected."""
+
+RESULTS: dict[str, SeedResult] = {}
 
 BY_DAY = (144, 502)
 """They meet every fault, and find nine of the eleven bugs of `tests/support/mutants` that were tried with
@@ -89,6 +88,19 @@ def test_stale_reads_break_no_promise(workload: str) -> None:
     assert run.failure is None, run.summary
 
 
+@pytest.fixture
+def cached_seeds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Simulate each seed of a plan only once for all the tests that use this fixture."""
+
+    def run_once(*arguments: Any) -> SeedResult:
+        if (key := repr(arguments)) not in RESULTS:
+            RESULTS[key] = run_seed(*arguments)
+        return RESULTS[key]
+
+    monkeypatch.setattr("splitbrain.harness.simulation.sweep.run_seed", run_once)
+
+
+@pytest.mark.usefixtures("cached_seeds")
 def test_failures_are_kept_as_scenarios_that_fail_again(tmp_path: Path) -> None:
 
     plan = SweepPlan(
@@ -108,7 +120,7 @@ def test_what_is_allowed_is_no_failure_and_is_told_and_kept_all_the_same(tmp_pat
     tally = sweep(plan, range(1), jobs=1, failures=tmp_path)
     assert (tally.failures, list(tally.allowed), tally.kept) == ({}, ["allowed: linearizable"], 1)
     assert "0 failed, 1 allowed" in tally.format_progress_line()
-    assert any(line.startswith("allowed: linearizable: 1 of 1") for line in tally.format_summary_lines())
+    assert any(line.startswith("allowed: Stale reads: 1 of 1") for line in tally.format_summary_lines())
     stale = read(tmp_path / "register-0.json")
     smaller = shrink(stale, runs_max=2)
     assert smaller.failure == "allowed: linearizable"
@@ -152,6 +164,7 @@ def test_processes_that_have_done_their_part_have_successors(monkeypatch: pytest
     assert sweep(plan, range(5), jobs=2).outcomes == {"valid": 5}
 
 
+@pytest.mark.usefixtures("cached_seeds")
 def test_a_scenario_that_cannot_be_written_does_not_end_the_sweep(tmp_path: Path) -> None:
 
     (tmp_path / "file").touch()
@@ -171,6 +184,7 @@ def test_ctrl_c_ends_a_sweep_and_not_only_the_seed_that_is_under_way(
 ) -> None:
     interrupt_at(monkeypatch, phase, run=2)
     arguments = ["--seeds=0:9", "--workload=register", "--nemesis=none", "--time-limit=1", "--jobs=1"]
+    arguments += ["--nodes=1", "--rate=20"]
     assert main(["sweep", *arguments, f"--failures={tmp_path / 'none'}"]) == 130
     told = capsys.readouterr().out
     assert "1 run," in told and "stopped by Ctrl-C" in told
@@ -259,6 +273,8 @@ def test_the_command_sweeps_with_progress_and_exits_by_the_weightiest_outcome(
         "--workload=register",
         "--nemesis=none",
         "--time-limit=4",
+        "--nodes=3",
+        "--rate=20",
         "--jobs=1",
     ]
     assert main([*arguments, f"--failures={tmp_path / 'none'}"]) == 0
@@ -359,39 +375,6 @@ def test_a_majority_recovers_without_the_rest() -> None:
     assert 0 < len(played.scenario.left_out) <= 2
 
 
-KILLED = """
-import os, signal
-from splitbrain.harness.simulation.pool import start_pool
-
-if __name__ == "__main__":
-    pool = start_pool(2)
-    for asked in [pool.submit(os.getpid) for _ in range(4)]:
-        asked.result()
-    print(*pool._processes, flush=True)
-    os.kill(os.getpid(), signal.SIGKILL)
-"""
-
-
-def test_the_workers_of_a_sweep_that_was_killed_end(tmp_path: Path) -> None:
-    (tmp_path / "killed.py").write_text(KILLED)
-    with (tmp_path / "workers").open("w") as said:  # and no pipe, which they would keep open
-        subprocess.run([sys.executable, tmp_path / "killed.py"], stdout=said, check=False)
-    workers = (tmp_path / "workers").read_text().split()
-    assert workers
-    deadline = time.monotonic() + 30
-    while any(map(_works, workers)):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-
-
-def _works(pid: str) -> bool:
-    """Whether it is a worker, and runs."""
-    try:
-        return b"spawn_main" in Path(f"/proc/{pid}/cmdline").read_bytes()
-    except OSError:
-        return False
-
-
 def test_without_a_workload_it_sweeps_those_that_are_promised(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -418,3 +401,13 @@ def test_an_unknown_run_without_a_scenario_is_named():
     tally.add_seed_result(SeedResult("set", 7, "unknown", None, "no final read", None, 0, {}, 0.0, 0.0))
     assert "0 failed, 1 unknown" in tally.format_progress_line()
     assert any(line.startswith("unknown") and "seed 7" in line for line in tally.format_summary_lines())
+
+
+def test_the_summary_groups_by_symptom_whichever_checker_found_it():
+    tally = SweepTotals()
+    for checker, symptom in [("set-full", "Lost"), ("linearizable", "Lost"), ("linearizable", "Stale")]:
+        shown = f"invalid: {checker}"
+        tally.add_seed_result(SeedResult("set", 0, "invalid", shown, "", None, 0, {}, 0, 0, symptom=symptom))
+    groups = [line.partition(",")[0] for line in tally.format_summary_lines() if line.startswith("invalid")]
+    assert groups == ["invalid: Lost: 2 of 3", "invalid: Stale: 1 of 3"]
+    assert [*tally.failures] == ["invalid: set-full", "invalid: linearizable"]

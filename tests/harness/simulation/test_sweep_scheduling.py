@@ -1,13 +1,13 @@
 """Which runs a sweep makes: its time budget, its early end, and the topologies that its seeds draw."""
 
+import pickle
 from types import SimpleNamespace
 
-import msgspec
 import pytest
 
 from splitbrain.harness.cli import main
-from splitbrain.harness.simulation import budget, dask
-from splitbrain.harness.simulation.sweep import SeedResult, SweepPlan, sweep
+from splitbrain.harness.simulation import budget
+from splitbrain.harness.simulation.sweep import SeedBatch, SeedResult, SweepPlan, sweep
 from splitbrain.harness.simulation.topologies import list_topologies
 from splitbrain.workloads.set import Set
 
@@ -60,8 +60,10 @@ def test_fail_fast_stops_at_the_first_failure(runs):
 @pytest.mark.nightly
 def test_a_dask_batch_ends_with_the_budget_and_returns_its_coverage():
     plan = SweepPlan(workloads=("set",), nemesis="none", nodes=1, servers=1, time_limit=1, coverage=True)
-    batch = dask.SeedBatch(plan, [("set", seed) for seed in range(9)], seconds=0.05)
-    (result,) = msgspec.json.decode(dask._run_batch(msgspec.json.encode(batch)), type=list[SeedResult])
+    batch = SeedBatch(plan, [("set", seed) for seed in range(9)], seconds=0.0)
+    updates = []
+    batch.run(updates.append)
+    (result,) = pickle.loads(pickle.dumps(updates))
     assert any(result.coverage["impl/features/kv.py"].values())
 
 

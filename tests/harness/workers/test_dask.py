@@ -1,10 +1,11 @@
-"""A night on a Dask cluster: a scheduler and two workers on this machine."""
+"""Sweeps, nights and hunts on a Dask cluster: a scheduler and two workers on this machine."""
 
 from __future__ import annotations
 
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -14,9 +15,11 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.cli import main
 from splitbrain.harness.simulation.sweep import SeedResult, SweepPlan, SweepTotals, sweep
 from splitbrain.harness.store import list_runs
 from splitbrain.harness.store import night as record
+from splitbrain.harness.workers import dask
 from tests.support.night_command import begin, last, plan
 
 NIGHT = """
@@ -31,7 +34,7 @@ time-limit = [2, 3]
 def start(directory: Path, *words: str) -> subprocess.Popen[bytes]:
     """A part of the cluster. It listens on loopback alone."""
     path = os.pathsep.join([str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH", "")])
-    with (directory / f"{words[-1]}.log").open("wb") as log:
+    with (directory / f"{words[-1] if words[0] == 'worker' else words[0]}.log").open("wb") as log:
         return subprocess.Popen(
             [sys.executable, "-m", "dask", *words, "--scheduler-file", "file", "--no-dashboard"],
             cwd=directory,
@@ -58,7 +61,7 @@ def cluster(tmp_path: Path) -> Iterator[tuple[str, list[subprocess.Popen[bytes]]
             stack.callback(process.kill)
             return process
 
-        started("scheduler", "--host", "127.0.0.1", "--port", "0")
+        started("scheduler", "--host", "127.0.0.1", "--port", "0", "--dashboard-address", "127.0.0.1:0")
         wait_for((tmp_path / "file").exists)
         workers = [
             started("worker", "--host", "127.0.0.1", "--no-nanny", "--nthreads", "1", "--name", name)
@@ -107,15 +110,36 @@ def test_every_seed_of_a_sweep_is_run_once_though_a_worker_is_killed(
     assert tally.outcomes == {"valid": 48}
 
 
-def test_a_cluster_that_is_not_there_is_one_clear_error(tmp_path: Path) -> None:
-    code = (
-        "import sys; from splitbrain.harness import cli; from splitbrain.harness.workers import dask;"
-        "dask._CONNECT_SECONDS = 0.5;"
-        f"sys.exit(cli.main(['night', {plan(tmp_path, NIGHT)!r}, '--on=tcp://127.0.0.1:1']))"
-    )
-    done = subprocess.run(
-        [sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
-    )
-    assert done.returncode == 64
-    assert done.stderr.startswith("splitbrain night: --on=tcp://127.0.0.1:1: there is no scheduler: ")
+def test_a_sweep_and_a_hunt_use_both_workers_and_give_a_failure_one_name(
+    cluster, tmp_path, monkeypatch, capsys
+):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    monkeypatch.setattr("splitbrain.harness.simulation.sweep._REMOTE_BATCH_SIZE", 2)
+    options = [f"--on={cluster[0]}", "--workload=register", "--nodes=3", "--time-limit=2", "--rate=20"]
+    options += ["--nemesis=none", "--bug=AppliesNondeterministically"]
+    with dask.connect(cluster[0]) as client:
+
+        def count_jobs():
+            return [*client.run(lambda dask_worker: dask_worker.state.executed_count).values()]
+
+        client.wait_for_workers(2)
+        assert main(["sweep", "--seeds=0:4", *options]) == 1
+        assert count_jobs() == [1, 1]
+        swept = capsys.readouterr().out
+        assert main(["hunt", "--world=sim", "--trials=2", "--budget=1h", "--seed=1", *options]) == 1
+        assert count_jobs() == [2, 2]
+    for run in (entry.trial_runs[0] for entry in last(tmp_path).entries):
+        assert f"\n{run.outcome}: {run.trial.first_symptom}: 4 of 4" in swept
+        assert (tmp_path / "store" / run.folder / "report.html").exists()
+
+
+def test_a_cluster_that_is_not_there_is_one_clear_error(tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(dask, "_CONNECT_SECONDS", 0.5)
+    with socket.socket() as unused:  # reserves a port, and does not listen
+        unused.bind(("127.0.0.1", 0))
+        option = f"--on=tcp://127.0.0.1:{unused.getsockname()[1]}"
+        assert main(["night", plan(tmp_path, NIGHT), option]) == 64
+    assert capsys.readouterr().err.startswith(f"splitbrain night: {option}: there is no scheduler: ")
     assert not (tmp_path / "store").exists()

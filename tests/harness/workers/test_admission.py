@@ -1,20 +1,17 @@
-"""How many trials run at once, and the forked processes that run them."""
+"""How many trials run at once."""
 
 import os
-import signal
 import sys
-from contextlib import closing
 from types import SimpleNamespace
 
-import psutil
 import pytest
 
-from splitbrain.harness.night import admission, plan
-from splitbrain.harness.night.work import EntryJob
-from splitbrain.harness.options import parse_options
+from splitbrain.harness.night.work import create_trial_pool
 from splitbrain.harness.workers import capacity, load
+from splitbrain.harness.workers.local import LocalPool
+from splitbrain.harness.workers.pool import Job
 
-only_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has these counters and forks")
+only_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has these counters")
 
 
 @pytest.fixture
@@ -22,15 +19,14 @@ def machine(monkeypatch):
     """Two cores. Each trial uses `cost` of them, and never ends."""
     state = SimpleNamespace(seconds=0.0, busy=0.0, trials=0, cost=0.1, memory=1 << 40)
 
-    def start(self, job, output):
+    def start(self, job, channel, output):
         state.trials += 1
-        return SimpleNamespace(has_ended=False)
 
     def fill(jobs=None):
-        shared = admission.AdaptiveLocalPool([], jobs)
+        shared = create_trial_pool([], jobs)
         for _ in range(400):
             while state.trials < shared.get_concurrency_limit():
-                shared.start_worker(SimpleNamespace(trial=None), None)
+                shared.start_worker(Job())
             state.seconds += 0.25
             state.busy += 25 * min(1.0, state.trials * state.cost)
         return state.trials
@@ -40,7 +36,7 @@ def machine(monkeypatch):
     )
     monkeypatch.setattr(capacity, "count_usable_cores", lambda: 2)
     monkeypatch.setattr(capacity, "read_available_memory_bytes", lambda: state.memory)
-    monkeypatch.setattr(admission.AdaptiveLocalPool, "_spawn_process", start)
+    monkeypatch.setattr(LocalPool, "_start_process", start)
     state.fill = fill
     return state
 
@@ -73,22 +69,3 @@ def test_the_load_is_that_of_the_allowed_cores_or_of_the_quota(tmp_path, monkeyp
     (tmp_path / "cpu.stat").write_text("usage_usec 400000\nuser_usec 1\n")
     now = load.sample_cpu_counters()
     assert now.compute_load_since(load.CpuSample(now.seconds - 1)) == pytest.approx(0.8)
-
-
-@only_linux
-def test_the_death_of_a_worker_or_of_its_server_costs_no_other_trial(tmp_path):
-    entry = plan.build_entry(parse_options(["--world=memory", "--system=memory"]), "set", 1)
-    job = EntryJob(entry=entry, store=str(tmp_path), seconds=60)
-    with closing(admission.AdaptiveLocalPool(["set"])) as machine:
-        for has_server in (True, False):
-            worker = machine.start_worker(job, tmp_path / "output")
-            assert worker.receive_update().runs
-            process = psutil.Process(worker._process.pid)
-            assert (process.ppid() != os.getpid()) == has_server
-            if has_server:
-                server = process.parent().parent()
-                server.kill()
-                os.waitid(os.P_PID, server.pid, os.WEXITED | os.WNOWAIT)
-            process.send_signal(signal.SIGKILL)
-            assert worker.receive_update() is None
-            assert worker.wait_for_exit().startswith("its process was killed by SIGKILL")

@@ -2,6 +2,7 @@
 
 import io
 import os
+import pickle
 import tarfile
 from concurrent.futures import Future
 from types import SimpleNamespace
@@ -9,9 +10,9 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from splitbrain.harness.night.dask import DaskJobResult, RemoteWorker
 from splitbrain.harness.night.work import EntryJob
 from splitbrain.harness.store.night import EntryRecord, RunRecord
+from splitbrain.harness.workers.dask import RemoteWorker
 
 
 def receive(root, members, folder="run"):
@@ -27,7 +28,8 @@ def receive(root, members, folder="run"):
     runs = [RunRecord(folder=folder)]
     entry = EntryRecord(system="memory", world="memory", workload="set", nemesis="none", seed=7, runs=runs)
     future = Future()
-    future.set_result(msgspec.msgpack.encode(DaskJobResult(entry, packed.getvalue())))
+    future.set_result(pickle.dumps(((entry, packed.getvalue()), None)))
+    entry.runs = []
     worker = RemoteWorker(
         SimpleNamespace(submit=lambda *_, **__: future), EntryJob(entry=entry, store=str(root), seconds=1)
     )
@@ -74,3 +76,15 @@ def test_a_path_outside_the_run_is_refused(folder, name, tmp_path):
     error = receive(tmp_path / "store", [(name.format(tmp_path), {})], folder)
     assert "outside its run" in error
     assert [path for path in tmp_path.rglob("*") if path.name != "store"] == []
+
+
+def test_a_resumed_entry_sends_back_only_its_new_runs(tmp_path):
+    runs = [RunRecord(folder="old"), RunRecord(folder="new")]
+    entry = EntryRecord(system="memory", world="memory", workload="set", nemesis="none", seed=7, runs=runs)
+    job = EntryJob(
+        entry=msgspec.structs.replace(entry, runs=runs[:1]), store=str(tmp_path / "here"), seconds=1
+    )
+    for directory in ("here/old", "there/store/new"):
+        (tmp_path / directory).mkdir(parents=True)
+    (update,) = job.unpack_updates(job.relocate(tmp_path / "there").pack_updates([entry]))
+    assert {run.folder for run in update.runs} == {*os.listdir(tmp_path / "here")} == {"old", "new"}

@@ -1,4 +1,4 @@
-"""Gives a worker the scheduler's import path, without passing it on to the system under test.
+"""Gives a worker its parent's import path, without passing it on to the system under test.
 
 A node that runs another Python would otherwise import the harness's libraries instead of its own.
 """

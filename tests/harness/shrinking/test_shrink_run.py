@@ -12,11 +12,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness import execution, store
+from splitbrain.harness import store
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import History
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario, read, write
+from splitbrain.harness.shrinking import script_runs
 from splitbrain.harness.shrinking.candidates import get_script
 from splitbrain.harness.shrinking.script_formatting import format_script_as_pytest_test
 from splitbrain.harness.shrinking.script_runs import repeat_script, run_script
@@ -94,7 +95,7 @@ def test_a_run_that_is_repeated_at_normal_speed_keeps_its_script(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     is_late = [False, True]
-    monkeypatch.setattr(execution, "needs_rerun_at_normal_speed", lambda results: is_late.pop())
+    monkeypatch.setattr(script_runs, "needs_rerun_at_normal_speed", lambda results: is_late.pop())
     run = run_script(LOSING, tmp_path)
     assert not is_late and len(store.list_runs(tmp_path)) == 2
     assert History.read(run.directory / "history.jsonl").nemesis[0][0].value == "step 1"

@@ -1,7 +1,10 @@
 """Shrinking on a machine that is too busy to start clusters."""
 
-from concurrent.futures import Future
-from contextlib import closing
+import os
+import pickle
+from contextlib import closing, suppress
+from multiprocessing.connection import Connection
+from threading import Thread
 from types import SimpleNamespace
 
 import pytest
@@ -11,6 +14,7 @@ from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.shrinking import script_runs
 from splitbrain.harness.shrinking.search import TrialResult
+from splitbrain.harness.workers import child, load
 
 STEPS = [ScriptStep(0.3, "start-pause", {"nodes": ["n1"]}), ScriptStep(0.05, "stop-pause")]
 SCRIPT = Scenario(
@@ -23,16 +27,22 @@ def machine(monkeypatch):
     """Two cores, whose trials end with the fields in `result`, or never."""
     state = SimpleNamespace(is_idle=False, result=None)
 
-    def submit(function, scenario, *_):
-        future = Future()
-        if state.result is not None:
-            future.set_result(TrialResult(scenario, False, 1.0, "a timeout", **state.result))
-        return future
+    def serve(channel):
+        with channel, suppress(EOFError, OSError):
+            while (message := channel.recv()) != child.INTERRUPT:
+                if message == child.CONFIRM:
+                    channel.send(None)
+                elif state.result is not None:
+                    scenario = pickle.loads(message[1]).scenario
+                    channel.send(TrialResult(scenario, False, 1.0, "a timeout", **state.result))
 
-    pool = SimpleNamespace(submit=submit, shutdown=lambda **_: None)
-    monkeypatch.setattr(script_runs.pool, "start_pool", lambda *_: pool)
+    def start_thread(module, channel, output):
+        Thread(target=serve, args=(Connection(os.dup(channel.fileno())),)).start()
+        return SimpleNamespace(wait=lambda: 0)
+
+    monkeypatch.setattr(child, "start_interpreter", start_thread)
     monkeypatch.setattr(script_runs.capacity, "count_usable_cores", lambda: 2)
-    monkeypatch.setattr(script_runs.LoadGate, "has_spare_capacity", lambda _: state.is_idle)
+    monkeypatch.setattr(load.LoadGate, "has_spare_capacity", lambda _: state.is_idle)
     return state
 
 
@@ -49,7 +59,8 @@ def test_a_failed_start_on_a_busy_machine_leaves_one_trial_at_a_time(machine, tm
     machine.result = {"has_started": False}
     with closing(script_runs.ParallelTrialRunner(4, tmp_path, follows_load=True)) as runner:
         runner.start(SCRIPT)
-        runner.wait(0)
+        while not runner.wait(1):
+            pass
         assert runner.slots == 1
 
 

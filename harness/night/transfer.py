@@ -1,0 +1,83 @@
+"""Moves an entry's runs from a store on another machine into the night's store."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import shutil
+import tarfile
+from contextlib import suppress
+from pathlib import Path
+
+from splitbrain.harness.store.night import RunRecord
+from splitbrain.harness.workers.pool import RejectedResult
+
+
+def pack_runs(runs: list[RunRecord], root: Path) -> bytes:
+    """Return the directories of the runs in the store at `root`, as a compressed tar file."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as archive:
+        for run in runs:
+            if run.folder is not None:
+                archive.add(root / run.folder, run.folder)
+    return packed.getvalue()
+
+
+def unpack_runs(runs: list[RunRecord], packed: bytes, root: Path) -> None:
+    """Extract the result of `pack_runs` into the store at `root`.
+
+    If the store already has a directory with a run's name, a number is appended to the name.
+    """
+    with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
+        for run in runs:
+            if run.folder is None:
+                continue
+            there, number = _check_path_stays_inside(run.folder), 1
+            first = re.sub(r"(T\d{6})-\d+$", r"\1", there)
+            while True:
+                with suppress(FileExistsError):
+                    (root / run.folder).mkdir(parents=True)
+                    break
+                number += 1
+                run.folder = f"{first}-{number}"
+            try:
+                _extract_directory(archive, there, root / run.folder)
+            except (OSError, RejectedResult):
+                shutil.rmtree(root / run.folder, ignore_errors=True)
+                raise
+
+
+def _extract_directory(archive: tarfile.TarFile, folder: str, target: Path) -> None:
+    """Copy the archive's `folder` into `target`, and write nowhere else.
+
+    tarfile's own `filter="data"` needs Python 3.11.4, and Debian 12 has 3.11.2. Owners and special modes are
+    dropped. So are sockets, devices and links that leave the run, which a node's data directory may contain.
+    """
+    inside = target.resolve()
+    links: dict[Path, str] = {}
+    for member in archive.getmembers():
+        if not member.name.startswith(f"{folder}/"):
+            continue
+        path = inside / _check_path_stays_inside(member.name.removeprefix(f"{folder}/"))
+        (path if member.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
+        if member.issym():
+            links[path] = member.linkname
+        elif (member.isfile() or member.islnk()) and (content := archive.extractfile(member)):
+            with content, path.open("wb") as file:
+                shutil.copyfileobj(content, file)
+            path.chmod(member.mode & 0o755 | 0o600)
+            os.utime(path, (member.mtime, member.mtime))
+    # Links come last, so that no file is written through one. A link's own directory is never a link.
+    for path, destination in links.items():
+        with suppress(FileExistsError):
+            path.symlink_to(destination)
+    for path in [one for one in links if not Path(os.path.realpath(one)).is_relative_to(inside)]:
+        path.unlink()
+
+
+def _check_path_stays_inside(name: str) -> str:
+    """Return the path `name` unchanged. Raises RejectedResult if it is absolute or has a ".." component."""
+    if os.path.isabs(name) or ".." in Path(name).parts:
+        raise RejectedResult(f"the worker sent a path outside its run: {name!r}")
+    return name

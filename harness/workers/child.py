@@ -1,0 +1,99 @@
+"""The program of a worker process, whose standard input is a socket to the pool.
+
+The pool sends pickled jobs, one at a time. The worker sends each update and waits for `CONFIRM`, and sends
+None when the job has ended. If the socket closes during a job, the pool's owner is dead. The worker then
+kills itself, which also ends its cluster.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from multiprocessing import current_process, spawn
+from multiprocessing.connection import Connection
+from queue import SimpleQueue
+from typing import IO, Any
+
+from splitbrain.harness.workers.import_path import build_worker_environment, restore_user_pythonpath
+
+CONFIRM, INTERRUPT = "confirm", "interrupt"
+
+
+def start_interpreter(
+    module: str, channel: Connection | socket.socket, output: IO[bytes] | int | None
+) -> subprocess.Popen[bytes]:
+    """Run `module` in a new Python process that has `channel` as its standard input."""
+    return subprocess.Popen(
+        [sys.executable, "-P", "-m", module],
+        stdin=channel.fileno(),
+        stdout=output,
+        stderr=output,
+        env=build_worker_environment(),
+        # This keeps Ctrl-C away. A new session would do too, but priorities count only within one.
+        process_group=0,
+    )
+
+
+def serve_jobs() -> None:
+    """Run the pool's jobs until it closes the socket."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a script's background job ignores it
+    restore_user_pythonpath()
+    pool = Connection(os.dup(0))
+    with open(os.devnull) as nothing:  # a program that inherited the socket would hide this one's death
+        os.dup2(nothing.fileno(), 0)
+    jobs: SimpleQueue[tuple[dict[str, Any], bytes] | None] = SimpleQueue()
+    confirmations: SimpleQueue[None] = SimpleQueue()
+    is_busy, main_thread = threading.Event(), threading.get_ident()
+
+    def receive_messages() -> None:
+        with suppress(EOFError, OSError):
+            while True:
+                if (message := pool.recv()) == CONFIRM:
+                    confirmations.put(None)
+                elif message != INTERRUPT:
+                    is_busy.set()
+                    jobs.put(message)
+                elif is_busy.is_set():
+                    signal.pthread_kill(main_thread, signal.SIGINT)
+                else:
+                    break  # Ctrl-C may have made the pool miss the end of the job
+        if is_busy.is_set():
+            os.kill(os.getpid(), signal.SIGKILL)
+        jobs.put(None)
+
+    def send_update(update: object) -> None:
+        pool.send(update)
+        confirmations.get()
+
+    try:
+        threading.Thread(target=receive_messages, daemon=True).start()
+        for main_module, job in iter(jobs.get, None):
+            _import_main_module(main_module)
+            pickle.loads(job).run(send_update)
+            is_busy.clear()
+            pool.send(None)
+    except KeyboardInterrupt:  # dies as Python would, but without a traceback
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        signal.raise_signal(signal.SIGINT)
+
+
+def describe_main_module() -> dict[str, Any]:
+    """Return what a worker needs to import this program's `__main__`, as `multiprocessing` does."""
+    return {key: value for key, value in spawn.get_preparation_data("worker").items() if key != "authkey"}
+
+
+def _import_main_module(description: dict[str, Any]) -> None:
+    # With this flag, a script without a `__main__` guard gets an error, and does not start workers forever.
+    vars(current_process())["_inheriting"] = True
+    spawn.prepare(description)
+    del vars(current_process())["_inheriting"]
+
+
+if __name__ == "__main__":
+    serve_jobs()

@@ -1,0 +1,125 @@
+"""Starts workers by forking them from a process that has imported what they need.
+
+A new interpreter spends more than a processor second on imports and on probing the world, which is a third of
+a short trial. The pool's owner cannot fork itself, because it may have threads and the user's modules.
+
+    owner ── server ── monitor ── worker
+
+A request has four file descriptors: the worker's standard streams, and a pipe to which the monitor writes the
+worker's process id and later its exit code. The server exits when the owner's socket is closed.
+
+`multiprocessing` has only one fork server for a program, whose death loses every worker's exit code.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import pickle
+import signal
+import socket
+import subprocess
+import sys
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from multiprocessing.connection import Connection
+from typing import IO
+
+from splitbrain.harness.workers import child
+
+_DESCRIPTORS = 4
+_MESSAGE_BYTES_MAX = 1 << 18
+
+
+class ForkServer:
+    """A handle on the server process."""
+
+    def __init__(self, preload: Callable[[], None]) -> None:
+        """Start the server, which calls `preload` once. That must start no thread. Raises OSError."""
+        self._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with theirs:
+            self._socket.send(pickle.dumps(preload))
+            self._process = child.start_interpreter(__name__, theirs, subprocess.DEVNULL)
+
+    def fork(self, channel: Connection, output: IO[bytes] | None) -> ForkedProcess:
+        """Start a worker that has `channel` as its standard input. Raises OSError if the server has died."""
+        outputs = [1, 2] if output is None else [output.fileno()] * 2
+        status, theirs = os.pipe()
+        with suppress(OSError):  # the pipe then stays empty
+            socket.send_fds(self._socket, [b"fork"], [channel.fileno(), *outputs, theirs])
+        os.close(theirs)
+        return ForkedProcess(os.fdopen(status, "rb"))
+
+    def close(self) -> None:
+        """Stop the server. Workers that it has forked keep running."""
+        self._socket.close()
+        self._process.kill()
+        self._process.wait()
+
+
+class ForkedProcess:
+    """A handle on a forked worker, with the part of `subprocess.Popen`'s interface that the pool uses."""
+
+    def __init__(self, status: IO[bytes]) -> None:
+        if not (line := status.readline()):
+            status.close()
+            raise OSError("the fork server has died")
+        self.pid = int(line)
+        self._status = status
+
+    def wait(self) -> int:
+        with self._status:
+            return int(self._status.readline() or -signal.SIGKILL)
+
+
+def _serve_requests() -> None:
+    requests = socket.socket(fileno=0)
+    with suppress(Exception):  # the first worker meets the same error, and reports it
+        pickle.loads(requests.recv(_MESSAGE_BYTES_MAX))()
+    gc.freeze()  # a collection in a worker would copy every page that holds an object
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the monitors
+    while descriptors := socket.recv_fds(requests, _MESSAGE_BYTES_MAX, _DESCRIPTORS)[1]:
+        _call_in_fork(_monitor_worker, descriptors)
+        for descriptor in descriptors:
+            os.close(descriptor)
+
+
+def _monitor_worker(descriptors: list[int]) -> None:
+    *streams, status = descriptors
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    pid = _call_in_fork(_run_worker, descriptors)
+    for descriptor in (0, *streams):
+        os.close(descriptor)
+    os.write(status, b"%d\n" % pid)
+    os.write(status, b"%d\n" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+
+
+def _run_worker(descriptors: list[int]) -> None:
+    *streams, status = descriptors
+    os.close(status)
+    for number, descriptor in enumerate(streams):
+        os.dup2(descriptor, number)
+        os.close(descriptor)
+    child.serve_jobs()
+
+
+def _call_in_fork(function: Callable[[list[int]], None], descriptors: list[int]) -> int:
+    """Fork a process that calls `function` and exits. Return its id."""
+    if pid := os.fork():
+        return pid
+    code = 1
+    try:
+        function(descriptors)
+        code = 0
+    except BaseException:
+        traceback.print_exc()
+    finally:
+        with suppress(OSError):
+            sys.stdout.flush()
+            sys.stderr.flush()
+        os._exit(code)
+
+
+if __name__ == "__main__":
+    _serve_requests()

@@ -1,0 +1,170 @@
+"""The pool of worker processes on this machine."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from contextlib import nullcontext, suppress
+from functools import partial
+from multiprocessing.connection import Connection, Pipe
+from pathlib import Path
+from typing import IO, Any
+
+from splitbrain.harness.workers import capacity, child
+from splitbrain.harness.workers.fork_server import ForkedProcess, ForkServer
+from splitbrain.harness.workers.load import LoadGate
+from splitbrain.harness.workers.pool import INTERRUPTED, Job
+
+_OUTPUT_LINES = 3
+"""How many of a dead worker's last lines of output are reported."""
+
+
+class LocalPool:
+    """The local machine as a `pool.WorkerPool`."""
+
+    def __init__(
+        self,
+        jobs: int | None = None,
+        *,
+        most: int = 0,
+        jobs_per_process: int = 1,
+        preload: Callable[[Any], None] | None = None,
+        imports_main: bool = False,
+    ) -> None:
+        """Allow `jobs` jobs at a time; by default one for each core, if there is enough memory.
+
+        Further jobs, up to `most` in all, are admitted while the machine has room. A process is replaced
+        after `jobs_per_process` jobs. With `preload`, processes are forked from one that has called it with
+        the first job. With `imports_main`, jobs can use what the program's `__main__` module defines.
+        """
+        self.jobs = jobs
+        self.least = jobs or capacity.count_parallel_runs()
+        self._most = most
+        self._jobs_per_process = jobs_per_process
+        self._preload = preload if sys.platform == "linux" else None  # macOS's libraries break in a fork
+        self._main_module = child.describe_main_module() if imports_main else {}
+        self._gate = LoadGate()
+        self._server: ForkServer | None = None
+        self._workers: list[LocalWorker] = []
+
+    def get_concurrency_limit(self) -> int:
+        if self._most <= self.least:
+            return self.least
+        admitted = sum(worker.is_busy for worker in self._workers) + self._gate.has_spare_capacity()
+        return max(self.least, min(admitted, self._most))
+
+    def start_worker(self, job: Job[Any], output: Path | None = None) -> LocalWorker:
+        self._workers = [worker for worker in self._workers if not worker.stdout.closed]
+        if worker := next((one for one in self._workers if one.is_available()), None):
+            worker.start_job(job, {})
+        else:
+            ours, theirs = Pipe()
+            with theirs, output.open("wb") if output else nullcontext() as file:
+                process = self._start_process(job, theirs, file)
+            self._workers.append(worker := LocalWorker(process, ours, output, self._jobs_per_process))
+            worker.start_job(job, self._main_module)
+        self._gate.record_start()
+        return worker
+
+    def _start_process(
+        self, job: Job[Any], channel: Connection, output: IO[bytes] | None
+    ) -> subprocess.Popen[bytes] | ForkedProcess:
+        if self._preload is not None:
+            self._server = self._server or ForkServer(partial(self._preload, job))
+            with suppress(OSError):
+                return self._server.fork(channel, output)
+            self._server.close()
+            self._server = None  # the next job gets a new server
+        return child.start_interpreter(child.__name__, channel, output)
+
+    def close(self) -> None:
+        idle = [worker for worker in self._workers if not worker.is_busy and not worker.stdout.closed]
+        for worker in idle:
+            worker.stdout.close()
+        for worker in idle:
+            worker.process.wait()
+        if self._server is not None:
+            self._server.close()
+            self._server = None
+
+
+class LocalWorker:
+    """A worker process on this machine. Implements `pool.Worker`."""
+
+    def __init__(
+        self,
+        process: subprocess.Popen[bytes] | ForkedProcess,
+        channel: Connection,
+        output: Path | None,
+        jobs_left: int,
+    ) -> None:
+        self.process = process
+        self.stdout = channel
+        self.is_busy = False
+        self._output = output
+        self._jobs_left = jobs_left
+        self._error: str | None = None
+        self._has_finished_job = False
+        self._is_mid_message = False
+
+    def is_available(self) -> bool:
+        """Return whether the process waits for a job. One that died while it waited has a readable socket."""
+        return not self.is_busy and not self.stdout.poll()
+
+    def start_job(self, job: Job[Any], main_module: dict[str, Any]) -> None:
+        self.is_busy, self._has_finished_job = True, False
+        self._jobs_left -= 1
+        if job.niceness > max(0, os.getpriority(os.PRIO_PROCESS, 0)):  # only root may lower it
+            with suppress(ProcessLookupError):
+                os.setpriority(os.PRIO_PROCESS, self.process.pid, job.niceness)
+        self._send((main_module, pickle.dumps(job)))
+
+    def receive_update(self) -> Any:
+        if self._is_mid_message:  # Ctrl-C has cut a message, so the rest cannot be decoded
+            return None
+        self._is_mid_message = True
+        try:
+            message = self.stdout.recv_bytes()
+        except (EOFError, OSError):
+            return None
+        self._is_mid_message = False
+        try:
+            update = pickle.loads(message)
+        except Exception as error:
+            self._error = f"its result is unreadable, perhaps because splitbrain was upgraded: {error}"
+            return None
+        self._has_finished_job = update is None
+        return update
+
+    def confirm_update_saved(self) -> None:
+        self._send(child.CONFIRM)
+
+    def interrupt(self) -> None:
+        self._jobs_left = 0
+        self._send(child.INTERRUPT)
+
+    def _send(self, message: object) -> None:
+        with suppress(OSError):  # the worker is dead, which `receive_update` reports
+            self.stdout.send(message)
+
+    def wait_for_exit(self) -> str | None:
+        self.is_busy = False
+        if self._has_finished_job and self._jobs_left > 0:
+            return None
+        self.stdout.close()
+        code = self.process.wait()
+        if code == 0 and self._has_finished_job:
+            if self._output is not None:
+                self._output.unlink(missing_ok=True)
+            return None
+        if self._error or code == -signal.SIGINT:
+            return self._error or INTERRUPTED
+        how = f"was killed by {signal.Signals(-code).name}" if code < 0 else f"ended with exit code {code}"
+        if self._output is None:
+            return f"its process {how}"
+        last = self._output.read_text(errors="replace").splitlines()[-_OUTPUT_LINES:]
+        return f"its process {how}: {' / '.join(last) or 'no output'}"

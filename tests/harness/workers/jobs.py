@@ -1,0 +1,47 @@
+"""Jobs for the tests of pools. Workers import them by name."""
+
+import os
+import signal
+import sys
+import time
+from pathlib import Path
+
+from splitbrain.harness.workers.pool import Job
+
+
+class Unreadable:
+    def __reduce__(self):
+        return int, ("no number",)
+
+
+class ReportPid(Job):
+    then: str = "return"
+
+    def run(self, send_update):
+        send_update(os.getpid())
+        if self.then == "kill":
+            os.kill(os.getpid(), signal.SIGKILL)
+        elif self.then == "raise":
+            raise ValueError("planted")
+        elif self.then == "exit":
+            sys.exit(0)
+        elif self.then == "garble":
+            send_update(Unreadable())
+        elif self.then == "hang":
+            time.sleep(3600)
+
+
+class CleanUp(Job):
+    path: Path
+
+    def run(self, send_update):
+        try:
+            send_update(os.getpid())
+            time.sleep(3600)
+        finally:
+            signal.signal(signal.SIGINT, signal.SIG_IGN)
+            self.path.touch()
+
+
+def preload_nothing(job):
+    pass
