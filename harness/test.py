@@ -508,7 +508,7 @@ class Test:
         On an adopted cluster, the client keeps its keys under a prefix that is unique to the run.
         """
         if self.options.client:
-            from splitbrain.harness.systems import client_program  # imported late: few runs need it
+            from splitbrain.harness.systems.support import client_program  # imported late: few runs need it
 
             client = await client_program.open_client(self.options.client, cluster, node)
         else:

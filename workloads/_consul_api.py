@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.systems.consul_api.client import check_response
+from splitbrain.harness.systems.consul_api.client import ServesConsulApi, check_response
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -17,13 +17,12 @@ class ConsulApi:
     """A connection to one agent. A request is written as its method and its path below /v1/: "GET kv/a"."""
 
     def __init__(self, test: Test, cluster: Cluster, node: str) -> None:
-        open_client = getattr(test.system, "open_http_client", None)
-        if open_client is None:
+        if not isinstance(test.system, ServesConsulApi):
             raise SetupError(
                 f"the workload {test.workload.name} needs Consul's API, which {test.system.name} lacks: "
                 "use --system=proconsul"
             )
-        self.http: HttpClient = open_client(cluster, test.options, node)
+        self.http: HttpClient = test.system.open_http_client(cluster, test.options, node)
 
     async def close(self) -> None:
         await self.http.close()

@@ -16,11 +16,11 @@ from splitbrain.harness.hunt.obstacles import HuntAborted
 from splitbrain.harness.hunt.space import build_placeholder_trials, build_trial_space
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.night.plan import Plan, PlanError
-from splitbrain.harness.night.process import WorkerPool
-from splitbrain.harness.options import WrongOption, get_option_value, parse_options
+from splitbrain.harness.options import WrongOption, parse_run_options
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.store import Outcome, night
 from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
+from splitbrain.harness.workers.pool import WorkerPool
 from splitbrain.harness.worlds import SetupError
 
 
@@ -101,10 +101,12 @@ def _run_hunt(
     except (HuntAborted, PlanError, WrongOption, UnknownName, SetupError) as error:
         print_line(f"The hunt of {format_hunt_options(record)} cannot go on: {error}")
         if not record.entries:  # as for a run, a system that is not installed does not fail the night
-            given = parse_options(hunt.options, "hunt")
+            given = parse_run_options(hunt.options, "hunt")
             names: dict[str, Any] = {
-                name: get_option_value(given, name) or "all"
-                for name in ("system", "world", "workload", "nemesis")
+                "system": given.system,
+                "world": given.world or "all",
+                "workload": given.workload or "all",
+                "nemesis": given.nemesis if "nemesis" in given.given else "all",
             }
             record.entries.append(EntryRecord(**names, seed=hunt.seed, state="skipped", reason=str(error)))
         if not _has_started_any_trial(record):

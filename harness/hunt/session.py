@@ -15,10 +15,12 @@ from splitbrain.harness.hunt import trials
 from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
-from splitbrain.harness.night.admission import AdaptiveLocalPool
-from splitbrain.harness.night.process import FixedLocalPool, WorkerPool
 from splitbrain.harness.night.scheduler import Scheduler
+from splitbrain.harness.night.work import create_trial_pool
+from splitbrain.harness.options import stored
 from splitbrain.harness.store.night import OUT_OF_TIME, HuntRecord, NightRecord, NightRecordWriter, PlanRecord
+from splitbrain.harness.workers.local import LocalPool
+from splitbrain.harness.workers.pool import WorkerPool
 
 _INDEX_SECONDS = 30.0
 """How old the index page may get while no trial has a new symptom."""
@@ -58,8 +60,8 @@ def run_hunt(
         dict(space.left_out),
     )
     with ExitStack() as stack:
-        if isinstance(machines, FixedLocalPool):
-            machines = stack.enter_context(closing(AdaptiveLocalPool(space.workloads, machines.jobs)))
+        if isinstance(machines, LocalPool):
+            machines = stack.enter_context(closing(create_trial_pool(space.workloads, machines.jobs)))
             stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
         drawn, progress = trials.draw_trials(space, record), _ProgressPrinter(record, print_line)
         scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
@@ -78,7 +80,8 @@ def run_hunt(
 
 def format_hunt_summary(record: NightRecord, root: Path) -> Sequence[str]:
     """Return the lines that summarize a hunt, with a blank line before and after them."""
-    return ["", *result.format_summary(result.summarize(record), root), ""]
+    flags = stored.suggest_trust_flag(root, record.hunt.options if record.hunt else [])
+    return ["", *result.format_summary(result.summarize(record), root, flags), ""]
 
 
 class _ProgressPrinter:

@@ -6,32 +6,34 @@ world cannot do.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from typing import get_args
 
 from splitbrain import workloads
 from splitbrain.harness import assembly, registry
 from splitbrain.harness.execution import find_missing_run_dependency
-from splitbrain.harness.faults.kinds import DISK, KINDS, MAINTENANCE, NETWORK
+from splitbrain.harness.faults.kinds import DISK, KINDS, MAINTENANCE, NETWORK, POWER
 from splitbrain.harness.hunt import speed
+from splitbrain.harness.hunt.experience import TrialStatistics
+from splitbrain.harness.index.hunt import read_plan
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
     REAL_WORLD,
     SIMULATED_WORLD,
-    Options,
-    get_option_value,
-    parse_options,
+    RunOptions,
+    parse_run_options,
     resolve,
     validate,
 )
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.systems import Operated, Promise, System, get_unknown_setting_error
-from splitbrain.harness.systems.search import SearchSpace, Setting
-from splitbrain.harness.test import Test
+from splitbrain.harness.systems.search import SearchSpace
+from splitbrain.harness.test import Anomaly, Test, get_traits
 from splitbrain.nemesis import NemesisError, list_unsurvivable_fault_factories
-
-_READ_MODES = ("default", "stale")
+from splitbrain.nemesis.named_plans import HOLDING_PLANS, STALLING_PLANS
+from splitbrain.nemesis.sampler import FaultSpace
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,12 +67,39 @@ class TrialSpace:
     """The `Setting.crash_values` of those `settings` that have any."""
     read_modes: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """For each workload, the other values of `--reads` that may be drawn."""
+    rates: Sequence[float] = ()
+
+    def build_fault_space(
+        self,
+        nodes: int | None,
+        given: RunOptions,
+        experience: TrialStatistics,
+        models: Mapping[str, EntryRecord],
+    ) -> FaultSpace:
+        """Return what a trial on `nodes` nodes can draw. `models` has trials by a text that they logged."""
+        can_swarm = (
+            given.world == SIMULATED_WORLD and POWER.name in self.kinds[nodes] and not given.upgrade_to
+        )
+        return FaultSpace(
+            kinds={kind: experience.compute_fault_weight(kind) for kind in self.kinds[nodes]},
+            failover_seconds=self.fault_seconds,
+            nodes=nodes or given.nodes or 5,
+            has_leader=self.has_leader,
+            excluded=HOLDING_PLANS * (not self.can_hold_messages)
+            + STALLING_PLANS * (not self.can_stall_disks)
+            + ("swarm",) * (not can_swarm)
+            + ("none",) * bool(given.interval or given.fault_duration or given.upgrade_to),
+            operations=self.operations,
+            moments={one: x for one, x in self.moments.items() if not experience.is_log_trigger_unseen(x)},
+            interruptions=experience.interruptions,
+            causes={text: read_plan(entry) for text, entry in models.items()},
+        )
 
     @property
     def choices_by_category(self) -> dict[str, list[str]]:
         """The names of all workloads, faults, settings and read modes that can be drawn, for the summary."""
         kinds = {kind for some in self.kinds.values() for kind in some}
-        if get_option_value(parse_options(self.fixed, "hunt"), "nemesis") is not None:
+        if "nemesis" in parse_run_options(self.fixed, "hunt").given:
             kinds = set()
         elif MAINTENANCE.name in kinds:
             kinds = kinds - {MAINTENANCE.name} | {f"{MAINTENANCE.name}:{one}" for one in self.operations}
@@ -93,17 +122,15 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     `is_local` says that the trials run on this machine, so that the installed system can be examined. Raises
     PlanError, WrongOption and UnknownName.
     """
-    given = parse_options(fixed, "hunt")
-    system = registry.create_system(get_option_value(given, "system"))
+    given = parse_run_options(fixed, "hunt")
+    system = registry.create_system(given.system)
     declared = _get_search_space(system)
     nodes = _list_node_counts(given, declared)
     widest = {count: _parse_options_with_all_faults(fixed, count) for count in dict.fromkeys(nodes)}
     largest = widest[max(widest, key=lambda count: count or 0)]
     validate.validate_options(largest)
-    names = workloads.named(get_option_value(given, "workload") or "all")
-    promises = _find_promises_by_workload(
-        largest, names, is_named=get_option_value(given, "workload") not in (None, "all")
-    )
+    names = workloads.named(given.workload or "all")
+    promises = _find_promises_by_workload(largest, names, is_named=given.workload not in (None, "all"))
     promised, guarantees = [*promises], [*promises.values()]
     test, world = _build_test(largest, promised[0]), resolve.build_world(largest)
     tests = {}
@@ -113,21 +140,21 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     if is_local and (missing := find_missing_run_dependency(test, world)) is not None:
         raise PlanError(missing)
     # A system file's settings are variables of its Compose file, which starts anew for each trial.
-    is_set_up = test.options.adopted and not (
-        get_option_value(largest, "compose") and resolve.read_system_file(largest)
-    )
+    is_set_up = test.options.adopted and not (largest.compose and resolve.read_system_file(largest))
     settings, left_out = _select_settings_to_vary(
         test, declared, can_ask=is_local and not world.foreign, is_set_up=is_set_up
     )
-    if get_option_value(given, "nemesis") is None:
+    if "nemesis" not in given.given:
         left_out |= dict.fromkeys(list_unsurvivable_fault_factories(), "only --nemesis selects these")
+        if world.name == SIMULATED_WORLD:
+            del left_out["broken-disk"]  # `swarm` has it
     highest_speed = 1
     # Only in `netns` is this machine known to be the one that has to afford the speed.
     if (
         is_local
         and declared.faster_time
         and world.name == REAL_WORLD
-        and get_option_value(given, "speed") is None
+        and "speed" not in given.given
         and not test.options.client
     ):
         highest_speed = speed.compute_max_speed_factor(system.get_fault_duration_seconds(test.options))
@@ -136,7 +163,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
     return TrialSpace(
         fixed=fixed,
         workloads=promised,
-        shares={name: 1 / guarantees.count(promise) for name, promise in promises.items()},
+        shares={name: _get_hunt_weight(name) / guarantees.count(one) for name, one in promises.items()},
         kinds={count: sorted(frozenset[str]().union(*one.nemesis.asked)) for count, one in tests.items()},
         nodes=[count for count in nodes if count in tests],
         settings=settings,
@@ -157,6 +184,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
             if setting.crash_values and name in settings
         },
         read_modes=_find_read_modes(fixed, declared.reads, promises),
+        rates=declared.rates,
     )
 
 
@@ -175,8 +203,18 @@ def build_placeholder_trials(fixed: Sequence[str]) -> list[EntryRecord]:
             options=[*fixed, f"--workload={name}"],
             seed=0,
         )
-        for name in workloads.named(get_option_value(parse_options(fixed, "hunt"), "workload") or "register")
+        for name in workloads.named(parse_run_options(fixed, "hunt").workload or "register")
     ]
+
+
+def _get_hunt_weight(workload: str) -> float:
+    """Return a workload's `hunt_weight`. Raises PlanError if what it declares for hunts is invalid."""
+    traits, known = get_traits(assembly.find_workload(workload)), get_args(Anomaly)
+    if not isinstance(traits.detects, Collection) or any(one not in known for one in traits.detects):
+        raise PlanError(f"`detects` of {workload} must list some of {known}, not {traits.detects!r}")
+    if not (isinstance(traits.hunt_weight, int | float) and traits.hunt_weight > 0):
+        raise PlanError(f"`hunt_weight` of {workload} must be a number above 0, not {traits.hunt_weight!r}")
+    return traits.hunt_weight
 
 
 def _get_search_space(system: System) -> SearchSpace:
@@ -184,7 +222,7 @@ def _get_search_space(system: System) -> SearchSpace:
 
     Raises PlanError if the declaration is invalid.
     """
-    declared = getattr(system, "search_space", None) or SearchSpace()
+    declared = (system.search_space if hasattr(system, "search_space") else None) or SearchSpace()
     if (mistake := _find_search_space_error(system, declared)) is not None:
         raise PlanError(f"the search space of {system.name}: {mistake}")
     return declared
@@ -193,20 +231,11 @@ def _get_search_space(system: System) -> SearchSpace:
 def _find_search_space_error(system: System, declared: object) -> str | None:
     if not isinstance(declared, SearchSpace):
         return f"`search_space` must be a SearchSpace, not {type(declared).__name__}"
+    if why := declared.find_mistake():
+        return why
     for setting in declared.settings:
-        if not isinstance(setting, Setting):
-            return f"`settings` must be a list of Setting, but has {setting!r}"
-        if not isinstance(setting.values, list | tuple) or not setting.values:
-            return f"{setting.name} needs a list of values, not {setting.values!r}"
-        preferred = setting.crash_values
-        if not isinstance(preferred, list | tuple) or any(one not in setting.values for one in preferred):
-            return f"the `crash_values` of {setting.name} must list some of its values, not {preferred!r}"
         if not setting.optional and (why := get_unknown_setting_error(system, setting.name)):
             return why
-    if not declared.nodes or not all(type(count) is int and count > 0 for count in declared.nodes):
-        return f"`nodes` must list whole numbers of at least 1, not {declared.nodes!r}"
-    if not isinstance(declared.reads, list | tuple) or any(one not in _READ_MODES for one in declared.reads):
-        return f"`reads` must list some of {', '.join(_READ_MODES)}, not {declared.reads!r}"
     operations = system.operations if isinstance(system, Operated) else ()
     for operation in declared.moments:
         if operation not in operations:
@@ -214,32 +243,27 @@ def _find_search_space_error(system: System, declared: object) -> str | None:
     return None
 
 
-def _list_node_counts(options: Options, declared: SearchSpace) -> Sequence[int | None]:
-    if (
-        get_option_value(options, "nodes") is not None
-        or resolve.list_user_specified_hosts(options) is not None
-    ):
+def _list_node_counts(options: RunOptions, declared: SearchSpace) -> Sequence[int | None]:
+    if options.nodes is not None or resolve.list_user_specified_hosts(options) is not None:
         return [None]
-    servers = get_option_value(options, "servers") or 1
+    servers = options.servers or 1
     return [count for count in declared.nodes if count >= servers] or [servers]
 
 
-def _parse_options_with_all_faults(fixed: Sequence[str], nodes: int | None) -> Options:
+def _parse_options_with_all_faults(fixed: Sequence[str], nodes: int | None) -> RunOptions:
     """Parse the user's options `fixed`, with `--nemesis=all` and `--nodes=<nodes>` as the defaults."""
-    return parse_options(["--nemesis=all", *([f"--nodes={nodes}"] if nodes else []), *fixed])
+    return parse_run_options(["--nemesis=all", *([f"--nodes={nodes}"] if nodes else []), *fixed])
 
 
-def _build_test(options: Options, workload: str) -> Test:
+def _build_test(options: RunOptions, workload: str) -> Test:
     try:
-        return assembly.build_test(
-            resolve.build_test_record(options, workload, get_option_value(options, "nemesis"))
-        )
+        return assembly.build_test(resolve.build_test_record(options, workload, options.nemesis))
     except NemesisError as error:
         raise PlanError(str(error)) from error
 
 
 def _find_promises_by_workload(
-    options: Options, names: Sequence[str], *, is_named: bool
+    options: RunOptions, names: Sequence[str], *, is_named: bool
 ) -> dict[str, Promise]:
     """Return the system's promise for each workload in `names` that the hunt can usefully test.
 
@@ -262,7 +286,7 @@ def _find_read_modes(
     """Return for each workload the `modes` under which the system promises something else than `promises`."""
     found: dict[str, list[str]] = {}
     for mode in modes:
-        options = parse_options([f"--reads={mode}", *fixed])  # the user's `--reads` overrides the mode
+        options = parse_run_options([f"--reads={mode}", *fixed])  # the user's `--reads` overrides the mode
         for name, usual in promises.items():
             promise = assembly.build_test(resolve.build_test_record(options, name, "none")).promise
             if promise is not None and promise.given and _strip_wording(promise) != _strip_wording(usual):

@@ -6,33 +6,37 @@ Rules
 2. The user's options are never drawn.
 3. A trial has a few kinds of fault and a subset of the settings, because some features hide the bugs of
    others (Groce et al., "Swarm Testing", ISSTA 2012).
-4. Faults that no system promises to survive (`nemesis.list_unsurvivable_fault_factories`) are not drawn.
+4. Faults that no system promises to survive (`nemesis.list_unsurvivable_fault_factories`) are not drawn,
+   except by `swarm` in the simulator.
 5. The first trial has no drawn setting, and the second has all. So a system that does not start and a
    search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
 6. A trial that could break no promise is drawn again, unless the user's options leave no other.
 7. Later draws depend on the outcomes of earlier trials (`harness.hunt.experience`).
-8. The styles of faults follow a low-discrepancy sequence, so that even a short hunt gives each its share.
+8. The named plans follow a low-discrepancy sequence, so that even a short hunt gives each its share.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Literal
 
+from msgspec.structs import replace
+
 from splitbrain.harness import assembly
-from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.plan import FaultPlan, PlannedFault
+from splitbrain.harness.faults.plan_text import format_place, format_plan, parse_plan
 from splitbrain.harness.hunt import speed
-from splitbrain.harness.hunt.experience import TrialStatistics
-from splitbrain.harness.hunt.fault_choices import CONSTANT_SKEW, Anomaly, TrialFaults
-from splitbrain.harness.hunt.faults import draw_faults
+from splitbrain.harness.hunt.experience import TrialStatistics, list_fault_labels
 from splitbrain.harness.hunt.space import TrialSpace
-from splitbrain.harness.night import plan
-from splitbrain.harness.options import Options, get_option_value, parse_options, resolve
+from splitbrain.harness.index.hunt import read_plan
+from splitbrain.harness.night.plan import PlanError, build_entry
+from splitbrain.harness.options import RunOptions, parse_run_options, resolve
 from splitbrain.harness.store.night import EntryRecord, NightRecord
-from splitbrain.harness.systems import Promise
-from splitbrain.harness.test import Test, Workload
+from splitbrain.harness.test import Test, Workload, get_traits
+from splitbrain.nemesis.sampler import TURNS_MIN, DrawnPlan, PlanSampler
+from splitbrain.nemesis.schedule import CONSTANT
 
 Settings = Literal["none", "all", "some"]
 
@@ -42,11 +46,9 @@ HIGH_LOAD_SECONDS = 8.0
 """The shortest main phase of a trial with a high load, which takes the processor time of several others."""
 
 _EXTENDED_SECONDS_MAX = 50.0
-"""The longest main phase to which `TrialFaults.turns` extends a trial."""
+"""The longest main phase to which `NamedPlan.turns` extends a trial."""
 _LENGTHS = (2.0, 3.0, 3.0)
 """The main phase of a trial with faults, in units of `System.get_fault_duration_seconds`."""
-_TURNS_MIN = 2.25
-"""The fewest intervals in a trial: a lead-in and two faults."""
 _TURNS_ENOUGH = 8
 """A trial with so many faults is not extended to one of `_LENGTHS`."""
 _RATES = (0.25, 0.25, 0.5, 0.5, 0.5, 1.0, 1.0, 2.0)
@@ -69,28 +71,12 @@ _EXPERIENCE_TRIALS = 1000
 _ATTEMPTS = 50
 """How often a seed draws again after a combination that cannot run."""
 _ATTEMPTS_IN_STYLE = 5
-"""How many of those attempts keep the style of faults whose turn it is."""
+"""How many of those attempts keep the named plan whose turn it is."""
 _UNPROMISED_MAX = 3
 """How often a seed draws a trial whose violations would all be `allowed`, before it takes the first."""
-_DETECTORS: Mapping[Anomaly, frozenset[str]] = {
-    "lost write": frozenset({"append", "ids", "kafka", "queue", "revisions", "set", "stream"}),
-    "stale read": frozenset({"register"}),
-    "early expiry": frozenset({"leases"}),
-}
-"""The workloads that show a single occurrence of an anomaly. For a lost write, they must keep a record of
-every acknowledged write. For a stale read, they must read often, also on a node where writes hang, and check
-the reads in real-time order."""
-_LIGHT_WRITERS = frozenset({"revisions"})
-"""The detectors of lost writes that mostly watch or pause, and so build up no backlog at any rate."""
-_NEED_TRUE_CLOCKS = frozenset({"agent", "leases", "model", "tokens"})
-"""The workloads that check expiry times, which they cannot do under a clock fault."""
-_PROMISES_TESTED = {"revisions": 3}
-"""The workloads that test several promises at once, and get a share for each. `revisions` tests reads and
-writes, the history of revisions, and watches."""
 _STYLE_STEP = (5**0.5 - 1) / 2
 """The multiples of the golden ratio, modulo 1, spread evenly however many there are."""
-_OF_TIMING = ("--interval=", "--fault-duration=", "--time-limit=")
-_OF_MODEL = ("--concurrency=", "--rate=", "--setting=")
+_OF_MODEL = ("--nodes=", "--concurrency=", "--rate=", "--setting=")
 
 
 def draw_trials(space: TrialSpace, record: NightRecord) -> Iterator[EntryRecord]:
@@ -115,213 +101,227 @@ def draw_trial(
     settings: Settings = "some",
     experience: TrialStatistics | None = None,
     style_quantile: float | None = None,
+    plan_name: str | None = None,
 ) -> EntryRecord:
     """Choose a random workload, faults and settings for one trial of a hunt, based on `seed`.
 
-    `style_quantile` selects the fault pattern to try first; see `draw_faults`. Raises PlanError if no
-    runnable trial fits the user's options.
+    `style_quantile` selects the named plan to try first (`PlanSampler.draw`), and `plan_name` the only one.
+    Raises PlanError if no runnable trial fits the user's options.
     """
-    random, given = Random(f"{seed}/hunt"), parse_options(space.fixed, "hunt")
+    random, given = Random(f"{seed}/hunt"), parse_run_options(space.fixed, "hunt")
     experience = experience or TrialStatistics()
     unpromised: list[EntryRecord] = []
     for attempt in range(_ATTEMPTS):
-        nodes = random.choice(space.nodes)
-        style = style_quantile if attempt < _ATTEMPTS_IN_STYLE else None
-        faults = draw_faults(space, given, nodes, experience, random, style)
-        if faults.needs_spare_nodes:
-            nodes = max(space.nodes, key=lambda count: count or 0)
-        is_high = _draw_is_high_load(space, faults, random)
-        model = faults.model
-        name = _draw_workload(space, faults, experience, random) if model is None else model.workload
-        workload = assembly.find_workload(name)
-        if name in _NEED_TRUE_CLOCKS and not get_option_value(given, "nemesis"):
-            faults = replace(faults, names=[one for one in faults.names if one != CONSTANT_SKEW])
-        words = [*_draw_timing_options(space, given, workload, faults, is_high, random)]
-        if model is None:
-            seconds = get_option_value(parse_options(words), "time-limit")
-            words += _draw_load_options(given, nodes, workload, faults, is_high, seconds, random)
-            words += _draw_settings(space, settings, name, faults, experience, random)
-        else:
-            nodes = get_option_value(parse_options(model.options), "nodes")
-            words += [
-                word for word in model.options if word.startswith(_OF_MODEL) and word not in space.fixed
-            ]
-        words += [f"--nodes={nodes}"] if nodes else []
-        words += _draw_speed_option(space, words, settings, experience, seed)
-        words += _draw_read_option(space, name, faults, seed) if settings == "some" else []
+        quantile = style_quantile if attempt < _ATTEMPTS_IN_STYLE else None
+        draw = _TrialDraw(space, given, experience, random, quantile, plan_name)
+        words = draw.draw_options(settings)
         # The user's options come last, so they override the drawn ones.
-        options = parse_options([*words, *space.fixed])
-        entry = plan.build_entry(options, name, seed)
+        options = parse_run_options([*words, *space.fixed])
+        entry = build_entry(options, draw.workload_name, seed)
         if entry.state != "planned":
             continue
-        test = assembly.build_test(resolve.build_test_record(options, name, entry.nemesis))
-        promise = test.promise
-        if (longer := _make_room_for_long_fault(words, given, test, faults, seed)) is not None:
-            entry = plan.build_entry(parse_options([*longer, *space.fixed]), name, seed)
-        if not get_option_value(given, "nemesis") and _has_unsupported_power_cuts(entry, promise):
+        test = assembly.build_test(resolve.build_test_record(options, entry.workload, entry.nemesis))
+        if (longer := draw.make_room_for_long_fault(words, test)) is not None:
+            entry = build_entry(parse_run_options([*longer, *space.fixed]), entry.workload, seed)
+        entry.plan_names = [*draw.drawn.names]
+        if entry.plan_names and _has_unsupported_power_cuts(read_plan(entry), test):
             # A kill must take the power cut's place, or the system would get far fewer crashes than others.
             space = space.copy_without_power_cuts()
             continue
-        if promise is None or promise.given or settings != "some":
+        if test.promise is None or test.promise.given or settings != "some":
             return entry
         unpromised.append(entry)
         if len(unpromised) == _UNPROMISED_MAX:
             break
     if unpromised:
         return unpromised[0]
-    raise plan.PlanError(entry.reason)
+    raise PlanError(entry.reason)
 
 
-def _make_room_for_long_fault(
-    words: Sequence[str], given: Options, test: Test, faults: TrialFaults, seed: int
-) -> list[str] | None:
-    """Return the drawn options `words` with a timing under which a fault outlasts the workload's bound.
+class _TrialDraw:
+    """One attempt at a trial. Its faults come first, and the other choices suit them."""
 
-    Return None if the drawn timing stays. A workload that needs more than the usual time tests little without
-    such a fault, and always gets one. Any other also finds bugs under brief faults.
-    """
-    workload = test.workload
-    bound = workload.long_fault_seconds(test.system, test.options)
-    is_fixed = get_option_value(given, "interval") or get_option_value(given, "fault-duration")
-    if not bound or is_fixed or faults.nemesis == "none":
-        return None
-    is_brief = faults.anomaly is not None or Random(f"{seed}/long").random() >= _LONG_FAULT_CHANCE
-    if is_brief and workload.time_limit <= Workload.time_limit:
-        return None
-    # Without an interval and a duration, the nemesis makes every second fault long enough.
-    seconds = max(assembly.compute_default_time_limit(workload, test.system, test.options), test.time_limit)
-    return [*(word for word in words if not word.startswith(_OF_TIMING)), f"--time-limit={seconds:g}"]
+    def __init__(
+        self,
+        space: TrialSpace,
+        given: RunOptions,
+        experience: TrialStatistics,
+        random: Random,
+        quantile: float | None,
+        plan_name: str | None,
+    ) -> None:
+        self._space, self._given, self._experience, self._random = space, given, experience, random
+        self._nodes = random.choice(space.nodes)
+        models = experience.choose_trials_with_events(space.events, random)
+        self._sampler = PlanSampler(space.build_fault_space(self._nodes, given, experience, models), random)
+        self.drawn = self._draw_plan(quantile, plan_name)
+        self._plan, row = self.drawn.plan, self.drawn.row
+        is_repeat = self._plan.places and any(pick.at == "log" for pick in row.picks)
+        self._model = models.get(self._plan.places[0].text) if is_repeat else None
+        """An earlier trial that reached the trigger. Its workload, size, load and settings are reused."""
+        if row.needs_spare_nodes:
+            self._nodes = max(space.nodes, key=lambda count: count or 0)
+        turn = sum(experience.trials_by_plan[name] for name in self.drawn.names[:1])
+        self._aim, self._load = row.aims[turn % len(row.aims)], random.choice(row.loads)
+        # A trial without faults can find only races. A high load must not last through long faults.
+        is_short = 0 < max(TURNS_MIN, row.turns) * max(self.drawn.intervals) <= TIME_LIMIT_SECONDS
+        self._is_high = self._plan.is_empty or (is_short and random.random() < _HIGH_LOAD_CHANCE)
+        self.workload_name = self._model.workload if self._model else self._draw_workload()
+        self._workload = assembly.find_workload(self.workload_name)
+
+    def draw_options(self, settings: Settings) -> list[str]:
+        """Return the trial's options, except its workload and its seed."""
+        space, given, plan = self._space, self._given, self._plan
+        wants_skew = space.allows_constant_skew and not get_traits(self._workload).needs_true_clocks
+        if self.drawn.names and wants_skew and not plan.moment:
+            plan = self._plan = self._sampler.add_skew_by_chance(plan)
+        words = _list_plan_options(plan)
+        # The default time limit has room for a plan that the user has timed.
+        seconds = self._draw_time_limit() if self.drawn.names or plan.is_pooled else None
+        words += [f"--time-limit={seconds:g}"] if seconds else []
+        if self._model is None:
+            words += [f"--nodes={self._nodes}"] if self._nodes else []
+            words += [*self._draw_load(seconds or TIME_LIMIT_SECONDS), *self._draw_settings(settings)]
+        else:
+            words += [
+                one for one in self._model.options if one.startswith(_OF_MODEL) and one not in space.fixed
+            ]
+        if settings != "some":  # the first two trials show whether the system starts at all
+            return words
+        if space.highest_speed > 1 and self._experience.may_speed_up:
+            rate = given.rate or parse_run_options(words).rate or Workload.rate
+            factor = speed.draw_speed(space.highest_speed, self._experience.slowdowns, rate, self._random)
+            words.append(f"--speed={factor}")
+        # An anomaly could pass for an allowed stale read.
+        modes = [
+            one for one in space.read_modes.get(self.workload_name, ()) if one != "stale" or not self._aim
+        ]
+        if modes and self._random.random() < _READ_MODE_CHANCE:
+            words.append(f"--reads={self._random.choice(modes)}")
+        return words
+
+    def make_room_for_long_fault(self, words: Sequence[str], test: Test) -> list[str] | None:
+        """Return `words` with a timing under which a fault outlasts the workload's bound, or else None.
+
+        A workload that needs more than the usual time tests little without such a fault, and always gets one.
+        Any other also finds bugs under brief faults.
+        """
+        workload, given, plan = self._workload, self._given, self._plan
+        is_fixed = given.interval or given.fault_duration or not (self.drawn.names or plan.is_pooled)
+        if is_fixed or plan.is_empty or not workload.long_fault_seconds(test.system, test.options):
+            return None
+        is_brief = not plan.mixture and (self._aim or self._random.random() >= _LONG_FAULT_CHANCE)
+        if is_brief and workload.time_limit <= Workload.time_limit:
+            return None
+        # Without an interval and a duration, the nemesis makes every second fault long enough.
+        seconds = max(
+            assembly.compute_default_time_limit(workload, test.system, test.options), test.time_limit
+        )
+        others = [word for word in words if word not in _list_plan_options(plan)]
+        return [*others, *_list_plan_options(pool_faults(plan)), f"--time-limit={seconds:g}"]
+
+    def _draw_plan(self, quantile: float | None, name: str | None) -> DrawnPlan:
+        given, sampler = self._given, self._sampler
+        drawn = DrawnPlan(parse_plan(given.nemesis, given.moment))
+        if "nemesis" not in given.given:
+            moment = drawn.plan.moment
+            if "moment" in given.given:
+                name = "crash-at-action" if moment and moment.event == "action" else "mixture"
+            drawn = sampler.draw_named(name) if name else sampler.draw(quantile)
+            if not (moment or given.interval or given.fault_duration):
+                return drawn
+            drawn = replace(drawn, plan=pool_faults(replace(drawn.plan, moment=moment)))
+        if drawn.plan.is_empty or not drawn.plan.is_pooled:
+            return drawn
+        # These faults share one timing, of which the user may have given a part.
+        every, duration = sampler.draw_timing(drawn.plan.kinds, drawn.row)
+        interval = given.interval or every - duration + (given.fault_duration or duration)
+        return replace(
+            drawn, plan=replace(drawn.plan, interval=interval, duration=interval * duration / every)
+        )
+
+    def _draw_workload(self) -> str:
+        """Draw a workload. A long one is drawn less often, so that it gets only its share of the time."""
+        known = {name: assembly.find_workload(name) for name in self._space.workloads}
+        suitable = [name for name in known if self._aim in get_traits(known[name]).detects]
+        if self._load == "backlog":
+            suitable = [name for name in suitable if get_traits(known[name]).writes_steadily] or suitable
+        labels, weigh = list_fault_labels(self._plan), self._experience.compute_workload_weight
+        weights = {
+            name: self._space.shares[name] * weigh(name, labels) / known[name].time_limit
+            for name in suitable or known
+        }
+        has_moment = bool(self._plan.places)
+        return self._experience.draw_underused_choice(weights, self._random, has_moment=has_moment)
+
+    def _draw_time_limit(self) -> float:
+        own, intervals = self._workload.time_limit, self.drawn.intervals
+        least = HIGH_LOAD_SECONDS if self._is_high else TIME_LIMIT_SECONDS
+        length = min(_LENGTHS) if self._is_high else self._random.choice(_LENGTHS)
+        return max(
+            own if own > Workload.time_limit else least,  # such a workload measures something slow
+            TURNS_MIN * max(intervals),
+            min(self._space.fault_seconds * length, _TURNS_ENOUGH * intervals[0]),
+            0 if self._is_high else min(self.drawn.row.turns * intervals[0], _EXTENDED_SECONDS_MAX),
+        )
+
+    def _draw_load(self, seconds: float) -> Iterator[str]:
+        workload, random = self._workload, self._random
+        size = (self._nodes or self._given.nodes or 5) * self._given.datacenters
+        clients = size * random.choice(_HIGH_CLIENTS_PER_NODE if self._is_high else _CLIENTS_PER_NODE)
+        factor = random.choice(_HIGH_RATES if self._is_high else _RATES)
+        if workload.time_limit <= Workload.time_limit:
+            # A trial that is long because of its faults needs no more operations than a short one.
+            factor = max(_LOWEST_RATE, round(factor * min(1, TIME_LIMIT_SECONDS / seconds), 2))
+        if self._load == "busy":
+            clients, factor = max(clients, size * max(_CLIENTS_PER_NODE)), max(factor, *_RATES)
+        if self._load == "backlog":
+            clients, factor = size * max(_HIGH_CLIENTS_PER_NODE), max(_HIGH_RATES)
+        if self._aim == "stale read":  # every node needs a reader and a writer, with requests in flight
+            clients, factor = max(clients, 2 * size), max(factor, 1)
+        rate = min(workload.rate * factor, max(_RATE_MAX, workload.rate))
+        if declared := self._space.rates:
+            rate = max(declared) if factor > 1 else random.choice(declared)
+        yield f"--concurrency={max(2, clients)}"
+        yield f"--rate={rate:g}"
+
+    def _draw_settings(self, settings: Settings) -> Iterator[str]:
+        random, nemesis = self._random, format_plan(self._plan)
+        chance = {"none": 0.0, "all": 1.0, "some": random.choice(_SETTING_CHANCES)}[settings]
+        is_aimed = (
+            settings == "some" and self._aim == "lost write" and random.random() < _CRASH_SETTINGS_CHANCE
+        )
+        preferred = self._space.crash_settings if is_aimed else {}
+        for name, values in self._space.settings.items():
+            if name in preferred or random.random() < (min(_SETTING_CHANCES) if preferred else chance):
+                words = [f"--setting={name}={value}" for value in preferred.get(name, values)]
+                yield self._experience.draw_untried_setting(words, self.workload_name, nemesis, random)
 
 
-def _has_unsupported_power_cuts(entry: EntryRecord, promise: Promise | None) -> bool:
-    """Return whether the trial has power cuts although the system promises nothing after a power cut.
+def pool_faults(plan: FaultPlan) -> FaultPlan:
+    """Return the plan's faults without their own timing, and with its first trigger as the moment of all."""
+    faults = [
+        PlannedFault(fault.kind, variants=words, is_pooled=True)
+        for fault in plan.faults
+        if not (plan.places and CONSTANT in fault.words)  # it would wait for the moment
+        for words in [(word,) for word in fault.words] or [()]
+    ]
+    return FaultPlan(tuple(faults), plan.mixture, *plan.places[:1])
 
-    Such a trial could show neither a safety violation nor a failure to recover.
-    """
-    kinds = (KINDS.get(name.partition(":")[0]) for name in entry.nemesis.split(","))
-    if promise is None or not any(kind is not None and kind.loses_unsynced for kind in kinds):
-        return False
-    return any(
-        one.after == "power cut" and one.count == 1 and not one.nodes and not one.recovers
-        for one in promise.unless
+
+def _list_plan_options(plan: FaultPlan) -> list[str]:
+    words = [f"--nemesis={format_plan(plan)}"]
+    words += [f"--moment={format_place(plan.moment)}"] if plan.moment else []
+    words += (
+        [f"--interval={plan.interval:g}", f"--fault-duration={plan.duration:.3g}"] if plan.interval else []
     )
+    return words
 
 
-def _draw_workload(
-    space: TrialSpace, faults: TrialFaults, experience: TrialStatistics, random: Random
-) -> str:
-    """Draw the workload for a trial with these `faults`.
-
-    A workload with a long time limit is drawn less often, so that it gets only its share of the hunt's time.
-    """
-    suitable = [name for name in space.workloads if faults.anomaly and name in _DETECTORS[faults.anomaly]]
-    if faults.needs_backlog:
-        suitable = [name for name in suitable if name not in _LIGHT_WRITERS] or suitable
-    weights = {
-        name: space.shares[name]
-        * _PROMISES_TESTED.get(name, 1)
-        * experience.compute_workload_weight(name, faults.nemesis.split(","))
-        / assembly.find_workload(name).time_limit
-        for name in suitable or space.workloads
-    }
-    return experience.draw_underused_choice(weights, random, has_moment=bool(faults.moment))
-
-
-def _draw_is_high_load(space: TrialSpace, faults: TrialFaults, random: Random) -> bool:
-    if faults.nemesis == "none":  # such a trial can find only races
-        return True
-    # A high load occupies the machine, so it must not last through long faults.
-    seconds = max(_TURNS_MIN, faults.turns) * (faults.duration + faults.quiet) * space.fault_seconds
-    return seconds <= TIME_LIMIT_SECONDS and random.random() < _HIGH_LOAD_CHANCE
-
-
-def _draw_load_options(
-    given: Options,
-    nodes: int | None,
-    workload: Workload,
-    faults: TrialFaults,
-    is_high: bool,
-    seconds: float,
-    random: Random,
-) -> Iterator[str]:
-    size = (nodes or get_option_value(given, "nodes") or 5) * get_option_value(given, "datacenters")
-    clients = size * random.choice(_HIGH_CLIENTS_PER_NODE if is_high else _CLIENTS_PER_NODE)
-    factor = random.choice(_HIGH_RATES if is_high else _RATES)
-    if workload.time_limit <= Workload.time_limit:
-        # A trial that is long because of its faults needs no more operations than a short one.
-        factor = max(_LOWEST_RATE, round(factor * min(1, TIME_LIMIT_SECONDS / seconds), 2))
-    rate = workload.rate * factor
-    if faults.needs_load:
-        clients, rate = max(clients, size * max(_CLIENTS_PER_NODE)), max(rate, workload.rate * max(_RATES))
-    if faults.needs_backlog:
-        clients, rate = size * max(_HIGH_CLIENTS_PER_NODE), workload.rate * max(_HIGH_RATES)
-    if faults.anomaly == "stale read":  # every node needs a reader and a writer, with requests in flight
-        clients, rate = max(clients, 2 * size), max(rate, workload.rate)
-    yield f"--concurrency={max(2, clients)}"
-    yield f"--rate={min(rate, max(_RATE_MAX, workload.rate)):g}"
-
-
-def _draw_timing_options(
-    space: TrialSpace, given: Options, workload: Workload, faults: TrialFaults, is_high: bool, random: Random
-) -> Iterator[str]:
-    """Yield the command-line options for a trial's nemesis, the timing of its faults, and its time limit."""
-    yield f"--nemesis={faults.nemesis}"
-    yield f"--moment={faults.moment}"
-    least = HIGH_LOAD_SECONDS if is_high else TIME_LIMIT_SECONDS
-    # A workload that asks for more than the default time measures something slow.
-    seconds = workload.time_limit if workload.time_limit > Workload.time_limit else least
-    if faults.nemesis != "none":
-        unit = space.fault_seconds or 1.0
-        duration = get_option_value(given, "fault-duration") or faults.duration * unit
-        interval = get_option_value(given, "interval") or float(f"{duration + faults.quiet * unit:.3g}")
-        share = faults.duration / (faults.duration + faults.quiet)
-        yield f"--interval={interval}"
-        yield f"--fault-duration={interval * share:.3g}"
-        length = min(_LENGTHS) if is_high else random.choice(_LENGTHS)
-        seconds = max(seconds, min(unit * length, _TURNS_ENOUGH * interval), _TURNS_MIN * interval)
-        if not is_high:
-            seconds = max(seconds, min(faults.turns * interval, _EXTENDED_SECONDS_MAX))
-    yield f"--time-limit={seconds:g}"
-
-
-def _draw_speed_option(
-    space: TrialSpace, words: Sequence[str], settings: Settings, experience: TrialStatistics, seed: int
-) -> list[str]:
-    """Draw a random speed for a trial, and return it as `["--speed=N"]`, or as `[]` for normal speed.
-
-    `words` has the trial's other command-line options, whose request rate limits the speed. The hunt's first
-    two trials, whose `settings` are "none" and "all", run at normal speed, to show whether the system starts.
-    """
-    if space.highest_speed == 1 or settings != "some" or not experience.may_speed_up:
-        return []
-    rate = get_option_value(parse_options([*words, *space.fixed]), "rate") or Workload.rate
-    factor = speed.draw_speed(space.highest_speed, experience.slowdowns, rate, Random(f"{seed}/speed"))
-    return [f"--speed={factor}"] if factor > 1 else []
-
-
-def _draw_read_option(space: TrialSpace, workload: str, faults: TrialFaults, seed: int) -> list[str]:
-    """Return `["--reads=MODE"]`, or `[]` for consistent reads."""
-    modes, random = space.read_modes.get(workload, ()), Random(f"{seed}/reads")
-    if faults.anomaly is not None:  # the anomaly could pass for an allowed stale read
-        modes = [mode for mode in modes if mode != "stale"]
-    return [f"--reads={random.choice(modes)}"] if modes and random.random() < _READ_MODE_CHANCE else []
-
-
-def _draw_settings(
-    space: TrialSpace,
-    settings: Settings,
-    workload: str,
-    faults: TrialFaults,
-    experience: TrialStatistics,
-    random: Random,
-) -> Iterator[str]:
-    chance = {"none": 0.0, "all": 1.0, "some": random.choice(_SETTING_CHANCES)}[settings]
-    preferred = space.crash_settings if settings == "some" and faults.anomaly == "lost write" else {}
-    if preferred and random.random() < _CRASH_SETTINGS_CHANCE:
-        chance = min(_SETTING_CHANCES)
-    else:
-        preferred = {}
-    for name, values in space.settings.items():
-        if name in preferred or random.random() < chance:
-            words = [f"--setting={name}={value}" for value in preferred.get(name, values)]
-            yield experience.draw_untried_setting(words, workload, faults.nemesis, random)
+def _has_unsupported_power_cuts(plan: FaultPlan, test: Test) -> bool:
+    """Return whether the trial may have power cuts although the system promises nothing after one."""
+    has_cuts = bool(plan.mixture) or any(get_fault_kind(kind).loses_unsynced for kind in plan.kinds)
+    return has_cuts and any(
+        one.after == "power cut" and one.count == 1 and not one.nodes and not one.recovers
+        for one in (test.promise.unless if test.promise else ())
+    )

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
+from splitbrain.harness.faults.plan import FaultPlan, NemesisError
+from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.options import SIMULATED_WORLD
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
+from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.night import OUT_OF_TIME, RERUNS, STOPPED, EntryRecord, NightRecord, TrialRecord
 
 _NAMES_SHOWN = 4
@@ -201,7 +204,7 @@ def summarize(record: NightRecord) -> HuntSummary:
         if outcome in KEPT | FAILED:
             judged_workloads.add(entry.workload)
             judged_faults |= effective
-        happened.update(_list_fault_triggers(entry) if trial.aimed else ())
+        happened.update(place.label for place in read_plan(entry).places if trial.aimed)
     drawn = {name for counts in tried.values() for name in counts}
     expected = [name for name in tried["fault"] if name.partition(":")[0] in KINDS and name != "broken-disk"]
     workloads = dict.fromkeys([*hunt.features.get("workloads", ()), *tried["workload"]])
@@ -229,14 +232,15 @@ def summarize(record: NightRecord) -> HuntSummary:
     )
 
 
-def format_summary(summary: HuntSummary, root: Path) -> Iterator[str]:
-    """Yield the lines of a hunt's summary for a terminal."""
+def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) -> Iterator[str]:
+    """Yield the lines of a hunt's summary for a terminal. `flags` go into the commands that repeat it."""
     yield summary.headline
     for cause in summary.failures:
         yield from ("", f"FAILED: {cause.name}", f"  {cause.description}")
         yield f"  {cause.example.summary.strip().splitlines()[0]}"
-        yield f"  report: {root / str(cause.example_run_directory) / 'report.html'}"
-        yield f"  again:  {cause.command}"
+        directory = root / str(cause.example_run_directory)
+        yield f"  report: {directory / 'report.html'}"
+        yield f"  again:  {format_short_command(cause.example.command, directory, flags)}"
         for symptom, runs in cause.others.items():
             yield f"  also, in {_pluralize(len(runs), 'run')}: {symptom} ({root / runs[0] / 'report.html'})"
     for cause in summary.doubts:
@@ -270,7 +274,7 @@ def format_progress_line(record: NightRecord, trial_index: int, run_index: int) 
     cause = "" if run.outcome in KEPT else f": {'; '.join(run.trial.symptoms)}"
     return (
         f"[{format_duration(record.spent_seconds)}/{format_duration(record.budget_seconds)}] {name}: "
-        f"{entry.workload}, {entry.nemesis}, {faults}: {run.outcome}{cause}"
+        f"{entry.workload}, {_describe_faults(entry)}, {faults}: {run.outcome}{cause}"
     )
 
 
@@ -280,28 +284,39 @@ def format_duration(seconds: float) -> str:
     return f"{minutes // 60}:{minutes % 60:02}:{rest:02}" if minutes >= 60 else f"{minutes}:{rest:02}"
 
 
-_GROUPS = ("workload", "node count", "read mode", "fault", "target", "moment", "setting")
+_parse_cached = lru_cache(maxsize=2048)(parse_plan)
+_GROUPS = ("workload", "node count", "read mode", "plan", "fault", "target", "moment", "setting")
 
 
 def _list_drawn_parameters(entry: EntryRecord) -> Iterator[tuple[str, str]]:
     yield "workload", entry.workload
     yield from (("node count", count) for count in _list_option_values(entry, "nodes"))
     yield "read mode", "reads=" + next(iter(_list_option_values(entry, "reads")), "consistent")
-    for name in entry.nemesis.split(","):
-        kind, _, target = name.partition(":")
-        is_work = kind == MAINTENANCE.name and target not in ("", "leader", "one", "all")
-        yield "fault", kind if kind in KINDS and not is_work else name
-        if kind in KINDS and target and not is_work:
-            yield "target", name
-    yield from (("moment", moment) for moment in _list_fault_triggers(entry))
+    yield from (("plan", name) for name in entry.plan_names)
+    plan = read_plan(entry)
+    if not plan.faults:
+        yield "fault", entry.nemesis
+    for fault in plan.faults:
+        works = fault.variants if fault.kind == MAINTENANCE.name else ()
+        if not works:
+            yield "fault", fault.kind
+        yield from (("fault" if word in works else "target", f"{fault.kind}:{word}") for word in fault.words)
+    yield from (("moment", place.label) for place in plan.places)
     yield from (("setting", text) for text in _list_option_values(entry, "setting"))
 
 
-def _list_fault_triggers(entry: EntryRecord) -> list[str]:
-    """Return the trial's `--moment` values, which name the events that trigger faults, without any "+seconds"
-    delay.
-    """
-    return [re.sub(r"^(\w+)\+[\d.]+", r"\1", moment) for moment in _list_option_values(entry, "moment")]
+def read_plan(entry: EntryRecord) -> FaultPlan:
+    """Return an entry's faults and moment, or an empty plan if they are invalid."""
+    moments = (word.removeprefix("--moment=") for word in entry.options if word.startswith("--moment="))
+    try:
+        return _parse_cached(entry.nemesis, next(moments, ""))
+    except NemesisError:
+        return FaultPlan()
+
+
+def _describe_faults(entry: EntryRecord) -> str:
+    kinds = ", ".join(read_plan(entry).kinds)
+    return f"{' + '.join(entry.plan_names)} ({kinds})" if entry.plan_names and kinds else entry.nemesis
 
 
 def _list_option_values(entry: EntryRecord, option: str) -> list[str]:

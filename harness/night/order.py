@@ -13,10 +13,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from splitbrain.harness.index.hunt import read_plan
 from splitbrain.harness.store import KEPT
 from splitbrain.harness.store.night import FAILED_BEFORE, NOT_VALID_BEFORE, EntryRecord, NightRecord
-
-_HARDEST = ("all", "swarm")
 
 
 class _PreviousEntryResult(NamedTuple):
@@ -58,7 +57,8 @@ def order_entries(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]
             entry.because = "never done before"
         elif known is not None and known.nights_ago > 1:
             entry.because = f"not done for {known.nights_ago - 1} night{'s' * (known.nights_ago > 2)}"
-        arranged.append((_compute_entry_priority(known), -_count_fault_kinds(entry.nemesis), entry))
+        plan = read_plan(entry)
+        arranged.append((_compute_entry_priority(known), (not plan.mixture, -len(plan.kinds)), entry))
     return [entry for *_, entry in sorted(arranged, key=lambda one: one[:2])]
 
 
@@ -66,10 +66,3 @@ def _compute_entry_priority(previous: _PreviousEntryResult | None) -> tuple[int,
     if previous is None:
         return 1, 0
     return (0, 0) if previous.failed else (2, -previous.nights_ago)
-
-
-def _count_fault_kinds(nemesis: str) -> int:
-    """Return how many kinds of fault a `--nemesis` value names. `all` and `swarm` count as 99."""
-    if nemesis == "none":
-        return 0
-    return 99 if nemesis in _HARDEST else len(nemesis.split(","))

@@ -13,19 +13,25 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.harness import registry
-from splitbrain.harness.assembly import find_default_time_limit, new_test_record
+from splitbrain.harness.assembly import build_test, find_default_time_limit, new_test_record
 from splitbrain.harness.assembly import find_workload as workload_of
+from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.faults.timeline import hits, is_fault_start
-from splitbrain.harness.options import SIMULATED_WORLD, Options, list_command_options, resolve
+from splitbrain.harness.options import SIMULATED_WORLD, Options, RunOptions, list_command_options, resolve
 from splitbrain.harness.scenarios.scenario import Scenario, SimulatedRun, simulate_seed
-from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS, Topology, draw_candidates
+from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS, READ_MODES, Topology, draw_candidates
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
 from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
+from splitbrain.harness.systems import System
+from splitbrain.harness.systems.declared import get_search_space, get_topologies, list_maintenance_operations
+from splitbrain.harness.test import get_traits
 from splitbrain.harness.worlds.sim.coverage import LineCoverage, measure_coverage
+from splitbrain.nemesis.named_plans import HOLDING_PLANS, STALLING_PLANS
+from splitbrain.nemesis.sampler import TURNS_MIN, FaultSpace, PlanSampler
 
 RATES = (10.0, 20.0, 20.0, 60.0, 200.0)
 """The rates that a seed chooses from, in operations per second. Low rates are cheap to simulate, and high
-rates make operations overlap. A workload may have its own, as `sweep_rates`."""
+rates make operations overlap. A workload or a search space may have its own."""
 
 
 class SweepPlan(BaseSpec, frozen=True, kw_only=True):
@@ -47,9 +53,11 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
     """The cluster shapes that each seed draws from."""
     drawn_fields: tuple[str, ...] = DRAWABLE_FIELDS
     """The fields whose values here are replaced by that draw, if there are `topologies`."""
+    draws_plans: bool = False
+    """Whether some seeds get a named plan in place of `nemesis`, as in a sweep without `--nemesis`."""
 
     @classmethod
-    def from_options(cls, options: Options, workloads: Iterable[str]) -> SweepPlan:
+    def from_options(cls, options: RunOptions | Options, workloads: Iterable[str]) -> SweepPlan:
         """Build a sweep's plan from validated command-line options and the names of the workloads to run."""
         given = resolve.build_spec_fields(options)
         swept = {option.field for option in list_command_options("sweep")} - {"workload"}
@@ -62,11 +70,54 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
         If the plan does not specify the request rate or a system setting, a random value is derived from the
         seed. So are `drawn_fields`, among the values for which the system promises the workload.
         """
+        record = self._build_record_with_own_nemesis(workload, seed)
+        return self._draw_faults(record) if self.draws_plans else record
+
+    def simulate(self, workload: str, seed: int) -> SimulatedRun:
+        """Run one seed. If a drawn plan tested nothing, the seed runs again under `nemesis`."""
+        return self._simulate_and_count(workload, seed)[0]
+
+    def _simulate_and_count(self, workload: str, seed: int) -> tuple[SimulatedRun, dict[str, int]]:
+        record = self.build_test_record(workload, seed)
+        played = simulate_seed(record)
+        results = played.results
+        doubts = {one.checker for one in results.verdicts if one.valid == "unknown"}
+        is_vain = results.outcome == "unknown" and doubts and doubts <= {"faults", "evidence"}
+        if record.nemesis != self.nemesis and is_vain and not results.problems:
+            played = simulate_seed(self._build_record_with_own_nemesis(workload, seed))
+            return played, {"named plan that tested nothing": 1}
+        return played, {} if record.nemesis == self.nemesis else {"named plan": 1}
+
+    def _draw_faults(self, record: TestRecord) -> TestRecord:
+        """Return `record` with a drawn plan, unless the options or the workload need another timing."""
+        test = build_test(msgspec.structs.replace(record, nemesis="all"))
+        system, options = test.system, test.options
+        is_timed = self.moment or self.interval or self.fault_duration
+        if is_timed or test.workload.long_fault_seconds(system, options):
+            return record
+        space = FaultSpace(
+            kinds={kind: 1 for kinds in test.nemesis.asked for kind in kinds},
+            failover_seconds=system.get_fault_duration_seconds(options),
+            nodes=min(options.servers, len(test.nodes)),
+            has_leader=type(system).fetch_leader_node is not System.fetch_leader_node,
+            excluded=(*HOLDING_PLANS, *STALLING_PLANS, "none"),
+            operations=list_maintenance_operations(system, options),
+            moments=get_search_space(system).moments,
+        )
+        drawn = PlanSampler(space, Random(f"{record.seed}/plan")).draw()
+        if drawn.plan.mixture or TURNS_MIN * max(drawn.intervals) > record.time_limit:
+            return record
+        name = "-".join((test.workload.name, *drawn.names))
+        return msgspec.structs.replace(record, nemesis=format_plan(drawn.plan), name=name)
+
+    def _build_record_with_own_nemesis(self, workload: str, seed: int) -> TestRecord:
         record = self._build_record_with_fixed_topology(workload, seed)
         if not self.topologies:
             return record
         system, name = registry.create_system(self.system), workload_of(workload).name
-        for fields in draw_candidates(self.topologies, Random(f"{seed}/topology/{workload}")):
+        modes = READ_MODES if get_topologies(system) else ("consistent", *get_search_space(system).reads)
+        candidates = draw_candidates(self.topologies, Random(f"{seed}/topology/{workload}"))
+        for fields in (one for one in candidates if one["reads"] in modes):
             drawn = msgspec.structs.replace(record, **{field: fields[field] for field in self.drawn_fields})
             if drawn.datacenters == fields["datacenters"] and name in system.promises(
                 drawn.build_system_options(drawn.nodes)
@@ -76,17 +127,20 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
 
     def _build_record_with_fixed_topology(self, workload: str, seed: int) -> TestRecord:
         random = Random(f"{seed}/knobs")
-        knobs = registry.create_system(self.system).draw_random_settings(random)
+        system = registry.create_system(self.system)
+        knobs = system.draw_random_settings(random)
+        rates = get_traits(workload_of(workload)).sweep_rates or get_search_space(system).rates or RATES
         fields = msgspec.structs.asdict(self) | {
             "seed": seed,
             "world": SIMULATED_WORLD,
             "workload": workload,
             "nodes": generate_node_names(self.nodes, self.datacenters),
-            "rate": self.rate or random.choice(getattr(workload_of(workload), "sweep_rates", RATES)),
+            "rate": self.rate or random.choice(rates),
             "time_limit": self.time_limit or workload_of(workload).time_limit,
             "extra": {**knobs, **self.extra},
         }
-        del fields["workloads"], fields["coverage"], fields["topologies"], fields["drawn_fields"]
+        for name in ("workloads", "coverage", "topologies", "drawn_fields", "draws_plans"):
+            del fields[name]
         drawn = [name for name in knobs if name not in self.extra]
         record = new_test_record(Spec(**fields))
         return self._set_time_limit(msgspec.structs.replace(record, drawn=drawn))
@@ -113,6 +167,8 @@ class SeedResult(msgspec.Struct, frozen=True):
     seconds: float
     coverage: LineCoverage = {}
     """Empty unless the plan asks for coverage."""
+    symptom: str | None = None
+    """The name under which sweeps and hunts group the failure (`harness.store.signatures`)."""
 
     @property
     def failure(self) -> str | None:
@@ -141,7 +197,7 @@ def run_seed_with_history(plan: SweepPlan, workload: str, seed: int) -> SeedResu
     began = time.monotonic()
     try:
         with measure_coverage() if plan.coverage else nullcontext(LineCoverage()) as coverage:
-            played = simulate_seed(plan.build_test_record(workload, seed))
+            played, plans = plan._simulate_and_count(workload, seed)
     except Exception as error:
         summary = "".join(traceback.format_exception(error)[-3:])
         failure = f"simulator: {type(error).__name__}"
@@ -156,10 +212,11 @@ def run_seed_with_history(plan: SweepPlan, workload: str, seed: int) -> SeedResu
         played.results.summary,
         played.scenario if played.shown else None,
         played.results.operations,
-        count_faults(played),
+        count_faults(played) | plans,
         played.seconds,
         time.monotonic() - began,
         coverage,
+        played.symptom,
     )
     return SeedResultWithHistory(result, played)
 

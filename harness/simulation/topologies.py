@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from random import Random
 from typing import Any, NamedTuple
 
@@ -10,6 +10,8 @@ import msgspec
 
 from splitbrain.harness import registry
 from splitbrain.harness.store.spec import generate_node_names
+from splitbrain.harness.systems.declared import get_search_space, get_topologies
+from splitbrain.harness.systems.search import SearchSpace
 
 DRAWABLE_FIELDS = ("datacenters", "nodes", "servers", "wan_latency", "reads")
 
@@ -27,31 +29,22 @@ class Topology(NamedTuple):
         return {"datacenters": self.datacenters, "servers": self.servers, "nodes": nodes}
 
 
-_BUILT_IN: Mapping[str, Sequence[Topology]] = {
-    "proconsul": (
-        # Three servers are cheap to simulate, and each of them matters for the quorum.
-        *2 * (Topology(1, 3, 0), Topology(1, 3, 1), Topology(1, 3, 2), Topology(1, 5, 0)),
-        # Autopilot removes dead servers only from an even number of voters. Six survive two failures.
-        *(Topology(1, 4, 1), Topology(1, 6, 0), Topology(1, 6, 0)),
-        *(Topology(2, 3, 0), Topology(2, 3, 1), Topology(3, 3, 0)),
-    )
-}
-"""By the name of the system, so that a user's subclass for another program does not inherit them."""
-
 READ_MODES = ("consistent", "consistent", "consistent", "default", "stale")
 """Consistent reads are the most frequent, because their promises are the strongest."""
 WAN_LATENCIES_MS = (5.0, 20.0, 40.0)
 
 
 def list_topologies(system: str) -> list[Topology]:
-    """Return the shapes that sweeps try: the adapter's `topologies`, as (datacenters, servers, clients)."""
-    declared = getattr(registry.create_system(system), "topologies", _BUILT_IN.get(system, ()))
-    if not isinstance(declared, list | tuple | set | frozenset) or any(
-        isinstance(one, str) for one in declared
-    ):
-        return []  # an older adapter's own data
+    """Return the shapes that sweeps try, from the search space or the adapter's own `topologies`."""
+    adapter = registry.create_system(system)
+    space, declared = get_search_space(adapter), get_topologies(adapter)
+    # A user's subclass of a built-in adapter may run another program, so it does not inherit the shapes.
+    built_in = (base for base in type(adapter).__mro__ if base.__module__.startswith("splitbrain."))
+    if declared is None and not (":" in system and any(get_search_space(base) is space for base in built_in)):
+        sizes = () if space.nodes is SearchSpace().nodes else space.nodes
+        declared = tuple(space.topologies or [(1, count, 0) for count in sizes])
     try:
-        return msgspec.convert(declared, list[Topology])
+        return msgspec.convert(declared or (), list[Topology])
     except msgspec.ValidationError as error:
         raise ValueError(
             f"the `topologies` of {system} must be a list of (datacenters, servers, clients): {error}"

@@ -1,4 +1,4 @@
-"""The search space that an adapter may declare for `splitbrain hunt`.
+"""The search space that an adapter may declare for hunts and sweeps.
 
 It comes from the system's documentation, and holds only configurations under which the system keeps its
 promises. It has no fault schedules. `Maintainable` and `Reconfigurable` declare the operators' actions.
@@ -6,8 +6,11 @@ promises. It has no fault schedules. `Maintainable` and `Reconfigurable` declare
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from random import Random
+
+_READ_MODES = ("default", "stale")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +38,7 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class SearchSpace:
-    """The choices that a hunt may vary in one system. An adapter declares it as its attribute `search_space`.
+    """The choices that hunts and sweeps may vary in one system. An adapter declares it as `search_space`.
 
     For example:
 
@@ -58,3 +61,36 @@ class SearchSpace:
     """Whether trials may add `clock:constant`. Turn it off if timers stall when the clock is set back."""
     reads: Sequence[str] = ()
     """The values of `--reads` that some trials use in place of "consistent", if that changes the promise."""
+    topologies: Sequence[tuple[int, int, int]] = ()
+    """The shapes that sweeps draw in place of `nodes`: datacenters, and the servers and clients of each."""
+    rates: Sequence[float] = ()
+    """The operations per second to draw from, in place of the usual ones."""
+
+    def draw_settings(self, random: Random) -> dict[str, str]:
+        """Draw some of the settings that every version has. Raises ValueError if the space is invalid."""
+        if why := self.find_mistake():
+            raise ValueError(f"the adapter's search space: {why}")
+        drawn = [one for one in self.settings if not one.optional and random.random() < 1 / 2]
+        return {one.name: str(random.choice(one.values)) for one in drawn}
+
+    def find_mistake(self) -> str | None:
+        """Describe the first invalid value, if there is one."""
+        for setting in self.settings:
+            if not isinstance(setting, Setting):
+                return f"`settings` must be a list of Setting, but has {setting!r}"
+            if not isinstance(setting.values, list | tuple) or not setting.values:
+                return f"{setting.name} needs a list of values, not {setting.values!r}"
+            preferred = setting.crash_values
+            if not isinstance(preferred, list | tuple) or any(one not in setting.values for one in preferred):
+                return f"the `crash_values` of {setting.name} must list some of its values, not {preferred!r}"
+        if not self.nodes or not _has_only_positive(self.nodes, int):
+            return f"`nodes` must list whole numbers of at least 1, not {self.nodes!r}"
+        if not _has_only_positive(self.rates, int, float):
+            return f"`rates` must list numbers above 0, not {self.rates!r}"
+        if not isinstance(self.reads, list | tuple) or any(one not in _READ_MODES for one in self.reads):
+            return f"`reads` must list some of {', '.join(_READ_MODES)}, not {self.reads!r}"
+        return None
+
+
+def _has_only_positive(numbers: object, *types: type) -> bool:
+    return isinstance(numbers, Collection) and all(type(one) in types and one > 0 for one in numbers)

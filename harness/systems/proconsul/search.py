@@ -28,6 +28,13 @@ SEARCH_SPACE = SearchSpace(
         Setting("limits", _LIMITS),
     ),
     reads=("default", "stale"),
+    topologies=(
+        # Three servers are cheap to simulate, and each of them matters for the quorum.
+        *2 * ((1, 3, 0), (1, 3, 1), (1, 3, 2), (1, 5, 0)),
+        # Autopilot removes dead servers only from an even number of voters. Six survive two failures.
+        *((1, 4, 1), (1, 6, 0), (1, 6, 0)),
+        *((2, 3, 0), (2, 3, 1), (3, 3, 0)),
+    ),
     events={
         "a server saved a snapshot": "raft: snapshot at index",
         "a server installed the leader's snapshot": "restoring a snapshot at index",

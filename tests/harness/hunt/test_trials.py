@@ -13,20 +13,23 @@ from msgspec.structs import replace
 
 from splitbrain.harness.assembly import build_test
 from splitbrain.harness.hunt.experience import TrialStatistics
-from splitbrain.harness.hunt.faults import draw_faults
 from splitbrain.harness.hunt.obstacles import IN_A_ROW_MAX, HuntAborted, StartFailureDetector
 from splitbrain.harness.hunt.session import create_hunt_record
 from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.hunt.trials import draw_trial, draw_trials
+from splitbrain.harness.index.hunt import read_plan
 from splitbrain.harness.night.plan import PlanError, build_entry, parse_entry_options
-from splitbrain.harness.options import get_option_value, parse_options, resolve, validate
+from splitbrain.harness.options import parse_run_options, resolve, validate
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.systems import Exemption, Promise, System
 from splitbrain.harness.systems.memory.adapter import Memory
 from splitbrain.harness.systems.proconsul.adapter import Proconsul
 from splitbrain.harness.systems.search import SearchSpace, Setting
+from splitbrain.harness.test import WorkloadTraits
 from splitbrain.nemesis import list_unsurvivable_fault_factories
+from splitbrain.nemesis.named_plans import NAMED_PLANS
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
+from splitbrain.workloads.lock import Lock
 from tests.support.privileges import require_fuse, require_syscall_faults
 
 SIMULATED = ["--world=sim"]
@@ -47,17 +50,28 @@ def declare(monkeypatch):
 
 @pytest.fixture(scope="module")
 def trials():
-    space = build_trial_space(SIMULATED)
-    return [draw_trial(space, seed) for seed in range(60)]
+    """One trial of each named plan that the simulator supports."""
+    space = build_trial_space([*SIMULATED, "--workload=set,register,lock"])
+    names = [name for name in NAMED_PLANS if name not in ("stall", "held-pause", "held-messages")]
+    return [draw_trial(space, seed, plan_name=name) for seed, name in enumerate(names)]
 
 
-def test_a_seed_describes_its_trial(trials):
-    assert draw_trial(build_trial_space(SIMULATED), 7) == trials[7]
+def draw_named(space, name, count, entries=()):
+    """Return consecutive trials of one named plan."""
+    drawn = []
+    for seed in range(count):
+        drawn.append(draw_trial(space, seed, experience=TrialStatistics([*entries, *drawn]), plan_name=name))
+    return drawn
+
+
+def test_a_seed_describes_its_trial(declare):
+    declare()
+    assert draw_trial(build_trial_space(OWN), 7) == draw_trial(build_trial_space(OWN), 7)
 
 
 def test_the_command_of_a_trial_is_an_ordinary_run(trials, tmp_path):
     for trial in trials:
-        typed = parse_options(shlex.split(shlex.join(trial.command))[2:])
+        typed = parse_run_options(shlex.split(shlex.join(trial.command))[2:])
         validate.validate_options(typed)
         assert validate.explain_ignored_timing_option(typed) is None
         planned = parse_entry_options(trial, tmp_path)
@@ -69,19 +83,10 @@ def test_the_command_of_a_trial_is_an_ordinary_run(trials, tmp_path):
 
 def test_seeds_vary_every_feature_and_stay_within_the_promises(trials, tmp_path):
     options = [parse_entry_options(trial, tmp_path) for trial in trials]
-    for name in (
-        "workload",
-        "nemesis",
-        "nodes",
-        "concurrency",
-        "rate",
-        "interval",
-        "fault-duration",
-        "moment",
-    ):
-        assert len({get_option_value(one, name) for one in options}) > 1, name
-    assert len({tuple(get_option_value(one, "setting")) for one in options}) > 20
-    kinds = [{name.partition(":")[0] for name in trial.nemesis.split(",")} for trial in trials]
+    for name in ("workload", "nemesis", "nodes", "concurrency", "rate", "time-limit"):
+        assert len({getattr(one, name.replace("-", "_")) for one in options}) > 1, name
+    assert len({tuple(one.setting) for one in options}) > len(trials) / 2
+    kinds = [{*read_plan(trial).kinds} for trial in trials]
     assert {"kill", "partition", "pause", "membership", "maintenance"} <= set().union(*kinds)
     assert not set().union(*kinds) & list_unsurvivable_fault_factories().keys()
     assert max(map(len, kinds)) <= 5
@@ -93,10 +98,8 @@ def test_given_options_are_fixed_even_at_their_usual_defaults(tmp_path):
     space = build_trial_space([*SIMULATED, *words, "--setting=raft_trailing_logs=7"])
     for seed in range(5):
         options = parse_entry_options(draw_trial(space, seed, "all"), tmp_path)
-        assert {name: get_option_value(options, name) for name in fixed} == fixed
-        assert [one for one in get_option_value(options, "setting") if "trailing" in one] == [
-            "raft_trailing_logs=7"
-        ]
+        assert {name: getattr(options, name.replace("-", "_")) for name in fixed} == fixed
+        assert [one for one in options.setting if "trailing" in one] == ["raft_trailing_logs=7"]
 
 
 def test_an_adapter_without_a_search_space_gets_workloads_and_faults(declare):
@@ -117,18 +120,16 @@ def test_faults_aim_at_the_line_that_an_operation_logs(declare):
     space = SearchSpace(moments={"vacuum": "vacuum begins"})
     declare(search_space=space, operations=("vacuum", "backup"), operate=lambda *_: None)
     explored = build_trial_space(OWN)
-    drawn = [draw_trial(explored, seed) for seed in range(100)]
-    aimed = [trial.nemesis.split(",") for trial in drawn if moment_of(trial).endswith(":vacuum begins")]
-    assert aimed
-    assert all(len(names) == 2 and "maintenance:vacuum" in names for names in aimed)
-    assert any("backup" in trial.nemesis and moment_of(trial).startswith("action") for trial in drawn)
-    in_vain = TrialStatistics([judged(next(one for one in drawn if "vacuum begins" in moment_of(one)))])
-    later = [draw_trial(explored, seed, experience=in_vain) for seed in range(100)]
-    assert not any("vacuum begins" in moment_of(trial) for trial in later)
+    drawn = draw_named(explored, "crash-at-action", 8)
+    aimed = [trial for trial in drawn if moment_of(trial) == "log:vacuum begins"]
+    assert {read_plan(trial).list_words("maintenance") for trial in aimed} == {("vacuum",)}
+    assert any("backup" in trial.nemesis and moment_of(trial) == "action" for trial in drawn)
+    later = draw_named(explored, "crash-at-action", 8, [judged(aimed[0])])
+    assert {*map(moment_of, later)} == {"action"}
 
 
 def moment_of(trial):
-    return get_option_value(parse_options(trial.options), "moment")
+    return next((place.label for place in read_plan(trial).places), "")
 
 
 def judged(trial, *symptoms, events=()):
@@ -143,55 +144,89 @@ def draw_hunt(space, seed, count):
     return record.entries
 
 
-def test_a_hundred_trials_have_every_shape_of_fault():
-    space = build_trial_space([*SIMULATED, "--workload=set"])
-    drawn = draw_hunt(space, 0, 100)
-    targets = {name.partition(":")[2] for trial in drawn for name in trial.nemesis.split(",")}
-    assert {"rolling", "relapse", "successive", "leader", "all", "replace", "hand-over"} <= targets
-    options = [parse_options(trial.options) for trial in drawn if trial.nemesis != "none"]
-    durations = [get_option_value(one, "fault-duration") / space.fault_seconds for one in options]
-    assert min(durations) < 0.05 and max(durations) > 1
-    assert max(get_option_value(one, "rate") for one in options) >= 400
+def test_a_trial_without_faults_has_a_high_load(trials):
+    [trial] = [trial for trial in trials if trial.plan_names == ["none"]]
+    assert parse_run_options(trial.options).concurrency >= 12
+
+
+def test_a_users_plan_keeps_its_timing_and_gets_enough_time(tmp_path):
+    text = "partition:leader[name=cut start=100 duration=10],kill:successor[during=cut]"
+    space = build_trial_space([*SIMULATED, "--workload=set,leases", f"--nemesis={text}"])
+    for trial in draw_hunt(space, 0, 4):
+        spec = resolve.build_spec(parse_entry_options(trial, tmp_path), trial.workload, trial.nemesis)
+        assert (spec.nemesis, spec.interval, spec.fault_duration, trial.plan_names) == (text, None, None, [])
+        assert spec.time_limit > 110
+
+
+@pytest.mark.parametrize(
+    "word", ["--interval=3", "--fault-duration=2", "--moment=election", "--moment=action"]
+)
+def test_the_users_timing_applies_to_every_drawn_fault(word):
+    space = build_trial_space([*SIMULATED, "--workload=set", word]).copy_without_power_cuts()
+    for trial in draw_hunt(space, 0, 8):
+        assert read_plan(trial).is_pooled and word in trial.options
+        validate.validate_options(parse_run_options(trial.command[2:]))
+
+
+def test_a_users_workload_declares_what_it_detects(declare):
+    declare()
+    own = sys.modules["own_store"].Own = type("Own", (Lock,), {"detects": ["lost write"]})
+    words = [*SIMULATED, "--workload=register,own_store:Own"]
+    assert {one.workload for one in draw_named(build_trial_space(words), "durability", 4)} == {
+        "own_store:Own"
+    }
+    own.detects = ["lost writes"]
+    with pytest.raises(PlanError, match=r"`detects` of own_store:Own must list some of .*'lost write'"):
+        build_trial_space(words)
+
+
+def test_a_workload_need_not_inherit_its_traits(declare):
+    declare()
+    members = {name: getattr(Lock, name) for name in dir(Lock) if not hasattr(WorkloadTraits, name)}
+    sys.modules["own_store"].Old = type("Old", (), members | {"detects": lambda self: True})
+    assert draw_named(build_trial_space([*SIMULATED, "--workload=own_store:Old"]), "durability", 1)
+
+
+def test_declared_rates_replace_the_usual_ones(declare):
+    declare(search_space=SearchSpace(rates=[3, 7]))
+    assert {parse_run_options(trial.options).rate for trial in draw_hunt(build_trial_space(OWN), 0, 10)} == {
+        3,
+        7,
+    }
 
 
 def test_a_straggler_gets_the_largest_cluster_and_a_second_fault(trials):
-    drawn = [trial for trial in trials if "partition:straggler" in trial.nemesis]
+    drawn = [trial for trial in trials if trial.plan_names == ["straggler"]]
     assert drawn
     for trial in drawn:
-        assert get_option_value(parse_options(trial.options), "nodes") == 5
+        assert parse_run_options(trial.options).nodes == 5
         assert ":leader" in trial.nemesis
 
 
 def test_constant_skew_joins_other_faults_but_never_waits_for_a_moment(trials):
-    skewed = [trial for trial in trials if "clock:constant" in trial.nemesis]
-    assert 5 < len(skewed) < len(trials) / 2
-    assert all("," in trial.nemesis and not moment_of(trial) for trial in skewed)
+    skewed = [read_plan(trial) for trial in trials if "clock:constant[]" in trial.nemesis]
+    assert 0 < len(skewed) < len(trials) / 2
+    assert all(len(plan.faults) > 1 and plan.moment is None for plan in skewed)
 
 
 def test_leases_get_no_constant_skew_because_it_would_allow_every_expiry():
     space = build_trial_space([*SIMULATED, "--workload=leases"])
-    assert not any("clock:constant" in draw_trial(space, seed).nemesis for seed in range(20))
+    assert not any("clock:constant" in trial.nemesis for trial in draw_named(space, "outage", 12))
 
 
 def test_an_adapter_can_turn_constant_skew_off(monkeypatch):
     monkeypatch.setattr(Proconsul, "search_space", SearchSpace(constant_skew=False))
     space = build_trial_space([*SIMULATED, "--workload=set"])
-    assert not any("clock:constant" in draw_trial(space, seed).nemesis for seed in range(20))
-
-
-def test_a_hunt_with_slow_failovers_begins_with_partitions():
-    space = replace_field(build_trial_space([*SIMULATED, "--workload=leases"]), fault_seconds=15.0)
-    drawn = [trial.nemesis in ("partition", "partition:one") for trial in draw_hunt(space, 0, 8)]
-    assert all(drawn[:4]) and not all(drawn[4:])
+    assert not any("clock:constant" in trial.nemesis for trial in draw_named(space, "outage", 12))
 
 
 def test_long_faults_do_not_multiply_the_operations(declare):
     declare(get_fault_duration_seconds=lambda self, options: 30.0)
     space = build_trial_space([*OWN, "--workload=register", "--nemesis=kill"])
-    options = [parse_options(draw_trial(space, seed).options) for seed in range(30)]
-    long = [one for one in options if get_option_value(one, "interval") > 10]
+    options = [parse_run_options(draw_trial(space, seed).options) for seed in range(30)]
+    long = [one for one in options if one.interval > 10]
     assert long
-    assert max(get_option_value(one, "rate") * get_option_value(one, "time-limit") for one in long) < 3700
+    assert max(one.rate * one.time_limit for one in long) < 3700
 
 
 def test_a_setting_gets_a_value_that_has_not_met_the_workload_and_the_fault(trials):
@@ -205,26 +240,15 @@ def test_a_setting_gets_a_value_that_has_not_met_the_workload_and_the_fault(tria
     assert draw("set", "pause") == draw("lock", "kill") == set(words)
 
 
-def test_only_faults_that_need_no_recovery_follow_each_other_at_once():
-    space = build_trial_space([*SIMULATED, "--workload=set"])
-    options = parse_options([], "hunt")
-    drawn = [draw_faults(space, options, 3, TrialStatistics(), Random(seed)) for seed in range(300)]
-    dense = [faults for faults in drawn if faults.duration + faults.quiet < 0.11]
-    kinds = {name.partition(":")[0] for faults in dense for name in faults.names}
-    assert {"partition", "pause", "network"} <= kinds
-    assert not kinds & {"kill", "power", "membership", "crash-point"}
-
-
-def test_every_short_hunt_gives_a_style_its_share():
+def test_every_short_hunt_gives_a_plan_its_share():
     """Independent draws would often leave 20 trials with fewer than two faults at an operator's action."""
-    space = build_trial_space([*SIMULATED, "--workload=set", "--nodes=3"])
-    for seed in range(8):
-        moments = [moment_of(trial) for trial in draw_hunt(space, seed, 20)]
-        assert sum(moment.startswith(("action", "log")) for moment in moments) >= 2
+    space = build_trial_space([*SIMULATED, "--workload=set", "--nodes=3"]).copy_without_power_cuts()
+    for seed in range(3):
+        assert sum(trial.plan_names[0].endswith("at-action") for trial in draw_hunt(space, seed, 20)) >= 2
 
 
-def test_trials_that_do_not_start_at_a_drawn_speed_do_not_stop_the_hunt():
-    first = replace(draw_trial(build_trial_space(SIMULATED), 0), state="done", outcome="valid")
+def test_trials_that_do_not_start_at_a_drawn_speed_do_not_stop_the_hunt(trials):
+    first = replace(trials[0], state="done", outcome="valid")
     dead = replace(first, outcome="setup failed", summary="no leader")
     detector = StartFailureDetector(SimpleNamespace(entries=[first, replace(first)]))
     for _ in range(IN_A_ROW_MAX):
@@ -234,12 +258,10 @@ def test_trials_that_do_not_start_at_a_drawn_speed_do_not_stop_the_hunt():
             detector.record_trial_or_abort(dead)
 
 
-def test_a_single_node_often_loses_power_while_its_disk_is_slow():
+def test_power_cuts_on_a_single_node_get_a_workload_that_notices_a_lost_write():
     space = build_trial_space([*SIMULATED, "--workload=set,lock", "--nodes=1"])
-    drawn = [draw_trial(space, seed) for seed in range(40)]
-    workloads = [trial.workload for trial in drawn if trial.nemesis == "disk:constant,power"]
-    assert len(workloads) >= 8 and set(workloads) == {"set"}
-    assert "lock" in {trial.workload for trial in drawn}
+    drawn = {(trial.workload, read_plan(trial).kinds) for trial in draw_named(space, "durability", 6)}
+    assert drawn == {("set", ("power", "disk"))}
 
 
 def test_a_single_node_is_not_drawn_for_faults_that_need_links(declare):
@@ -254,7 +276,7 @@ def test_a_single_node_is_not_drawn_for_faults_that_need_links(declare):
 
 def test_a_draw_that_a_single_node_cannot_have_is_drawn_again():
     words = [*SIMULATED, "--nodes=1", "--nemesis=maintenance:reload,membership:replace"]
-    assert build_entry(parse_options(words), "set", 1).state == "skipped"
+    assert build_entry(parse_run_options(words), "set", 1).state == "skipped"
 
 
 def test_a_workload_that_keeps_failing_in_a_known_way_is_drawn_less():
@@ -280,7 +302,7 @@ def test_power_cuts_are_drawn_only_with_settings_that_promise_to_survive_them(de
     declare()
     monkeypatch.setattr(sys.modules["own_store"], "Store", store)
     space = build_trial_space([*SIMULATED, "--system=own_store:Store"])
-    cuts = [trial for seed in range(60) if "power" in (trial := draw_trial(space, seed)).nemesis]
+    cuts = [trial for trial in draw_named(space, "durability", 10) if "power" in trial.nemesis]
     assert cuts and all("--setting=sync=always" in trial.options for trial in cuts)
 
 
@@ -292,9 +314,8 @@ def test_kills_replace_the_power_cuts_that_a_system_does_not_promise_to_survive(
     store = type("Store", (Proconsul,), {"promises": promises})
     monkeypatch.setattr(sys.modules["own_store"], "Store", store)
     space = build_trial_space([*SIMULATED, "--system=own_store:Store", "--nodes=3"])
-    outage = 0.545  # the position of the style that stops all nodes at once
-    drawn = {draw_trial(space, seed, style_quantile=outage).nemesis for seed in range(20)}
-    assert drawn == {"kill:all", "clock:constant,kill:all"}
+    assert {read_plan(trial).kinds[0] for trial in draw_named(space, "outage", 10)} == {"kill"}
+    assert "swarm" not in {trial.nemesis for trial in draw_hunt(space, 0, 4)}
 
 
 def test_trials_with_many_crashes_prefer_the_crash_values(declare, monkeypatch):
@@ -305,49 +326,31 @@ def test_trials_with_many_crashes_prefer_the_crash_values(declare, monkeypatch):
     fixed = [*SIMULATED, "--system=own_store:Store", "--workload=set"]
     space = build_trial_space(fixed)
 
-    def count(style):
-        drawn = (draw_trial(space, seed, style_quantile=style) for seed in range(20))
+    def count(name):
+        drawn = (draw_trial(space, seed, plan_name=name) for seed in range(20))
         return sum("--setting=batch=1" in trial.options for trial in drawn)
 
-    straggler, long_partitions = 0.3, 0.22
-    assert count(straggler) > 12 and count(long_partitions) < 7
+    assert count("straggler") > 12 and count("long-partitions") < 7
     assert not build_trial_space([*fixed, "--setting=batch=2"]).crash_settings
 
 
-def test_the_first_stalls_aim_at_leases_and_later_ones_do_not():
+def test_a_plans_trials_take_its_aims_in_turn():
     require_fuse()
     space = build_trial_space(["--world=netns", "--system=etcd", "--nodes=3"], is_local=False)
-    stall, entries = 0.6, []
-    for seed in range(6):
-        entries.append(draw_trial(space, seed, "some", TrialStatistics(entries), stall))
-    assert all("disk:stalled" in entry.nemesis for entry in entries)
+    entries = draw_named(space, "stall", 4)
+    assert all("stalled" in entry.nemesis for entry in entries)
     assert [entry.workload for entry in entries[:2]] == ["leases", "leases"]
     assert len({entry.workload for entry in entries}) > 2
 
 
 def test_most_crash_loops_have_many_steady_writers():
     require_syscall_faults()
-    space, loop = build_trial_space(["--world=netns", "--system=etcd", "--nodes=3"], is_local=False), 0.88
+    space = build_trial_space(["--world=netns", "--system=etcd", "--nodes=3"], is_local=False)
     space = replace_field(space, kinds={None: ["syscall"]})
-    drawn = [draw_trial(space, seed, style_quantile=loop) for seed in range(15)]
-    assert all("syscall:kill" in trial.nemesis for trial in drawn)
+    drawn = [draw_trial(space, seed, plan_name="crash-loop") for seed in range(15)]
+    assert all("kill" in read_plan(trial).list_words("syscall") for trial in drawn)
     heavy = [trial.workload for trial in drawn if "--concurrency=24" in trial.options]
     assert 7 < len(heavy) < 15 and set(heavy) == {"append", "set"}
-
-
-def test_fast_systems_get_crash_loops_and_slow_ones_overlapping_pauses():
-    space = build_trial_space([*SIMULATED, "--workload=set"])
-    space = replace_field(space, kinds={3: ["pause", "syscall"]}, allows_constant_skew=False)
-
-    def count(fault_seconds):
-        timed, given = replace_field(space, fault_seconds=fault_seconds), parse_options([], "hunt")
-        drawn = [draw_faults(timed, given, 3, TrialStatistics(), Random(seed)) for seed in range(300)]
-        loops = sum("syscall:kill" in one.names and one.needs_load and one.turns >= 20 for one in drawn)
-        return loops, sum(one.nemesis == "pause:successive" and one.duration >= 1 for one in drawn)
-
-    (fast_loops, fast_pauses), (slow_loops, slow_pauses) = count(5.0), count(30.0)
-    assert fast_loops > 15 and slow_loops == 0
-    assert slow_pauses > 2 * fast_pauses > 0
 
 
 def test_settings_with_which_the_system_promises_nothing_are_seldom_drawn(declare):
@@ -362,59 +365,26 @@ def test_settings_with_which_the_system_promises_nothing_are_seldom_drawn(declar
 
 
 def test_a_short_hunt_leaves_no_common_fault_out():
-    space = build_trial_space([*SIMULATED, "--workload=set"])
-    for hunt in range(10):
-        entries = []
-        for number in range(12):
-            entries.append(draw_trial(space, 100 * hunt + number, experience=TrialStatistics(entries)))
-        kinds = {name.partition(":")[0] for entry in entries for name in entry.nemesis.split(",")}
+    space = build_trial_space([*SIMULATED, "--workload=set"]).copy_without_power_cuts()
+    for seed in range(4):
+        kinds = {kind for entry in draw_hunt(space, seed, 12) for kind in read_plan(entry).kinds}
         assert {"kill", "partition", "pause"} <= kinds
 
 
-def test_a_workload_is_preferred_for_a_fault_that_it_has_not_met():
-    trial = replace(draw_trial(build_trial_space(SIMULATED), 0), workload="set", nemesis="kill,pause:one")
+def test_a_workload_is_preferred_for_a_fault_that_it_has_not_met(trials):
+    trial = replace(trials[0], workload="set", nemesis="kill,pause:one")
     weigh = TrialStatistics([trial]).compute_workload_weight
     assert weigh("set", ["kill"]) < weigh("set", ["kill", "clock"]) < weigh("lock", ["kill"])
 
 
-def test_disks_stall_only_where_the_world_can_stall_them():
-    space = build_trial_space([*SIMULATED, "--workload=set"])
-    assert not space.can_stall_disks
-    able = replace_field(space, can_stall_disks=True)
-    draws = [
-        draw_faults(able, parse_options([], "hunt"), 3, TrialStatistics(), Random(seed))
-        for seed in range(100)
-    ]
-    stalls = [one for one in draws if "disk:stalled" in one.names]
-    assert stalls and all(one.duration >= 0.7 for one in stalls)
-
-
-def test_messages_are_held_only_where_the_world_can_hold_them():
-    def draw_holds(space):
-        options = parse_options([], "hunt")
-        draws = [draw_faults(space, options, 3, TrialStatistics(), Random(seed)) for seed in range(100)]
-        return {name.partition("+")[0] for one in draws for name in one.names if "held" in name}
+def test_stalls_holds_and_swarms_are_drawn_only_where_the_world_allows():
+    def list_excluded(space, world):
+        return {*space.build_fault_space(3, parse_run_options([world]), TrialStatistics(), {}).excluded}
 
     space = build_trial_space([*SIMULATED, "--workload=set"])
-    assert draw_holds(space) == set()
-    assert draw_holds(replace_field(space, can_hold_messages=True)) == {
-        "pause:held-leader",
-        "network:held=true",
-    }
-
-
-def test_faults_at_system_calls_aim_at_every_phase_and_at_maintenance():
-    def draw_syscall_faults(space):
-        options = parse_options([], "hunt")
-        draws = [draw_faults(space, options, 3, TrialStatistics(), Random(seed)) for seed in range(200)]
-        return [one for one in draws if "syscall" in one.nemesis]
-
-    space = build_trial_space([*SIMULATED, "--workload=set"])
-    assert not draw_syscall_faults(space)
-    drawn = draw_syscall_faults(replace_field(space, kinds={3: [*space.kinds[3], "syscall"]}))
-    names = {name for one in drawn for name in one.names}
-    assert names >= {"syscall:running", "syscall:recovery", "syscall:catch-up", "syscall:write"}
-    assert any(one.moment and "maintenance" in one.nemesis for one in drawn)
+    assert list_excluded(space, "--world=sim") == {"stall", "held-pause", "held-messages"}
+    able = replace_field(space, can_stall_disks=True, can_hold_messages=True)
+    assert list_excluded(able, "--world=netns") == {"swarm"}
 
 
 def test_no_fault_aims_at_the_leader_of_a_system_that_names_none(declare):
@@ -423,17 +393,6 @@ def test_no_fault_aims_at_the_leader_of_a_system_that_names_none(declare):
     drawn = " ".join(word for seed in range(60) for word in draw_trial(space, seed).command)
     assert "rolling" in drawn
     assert not any(word in drawn for word in (":leader", ":successive", "election"))
-
-
-def test_an_event_is_provoked_by_the_faults_that_preceded_it(declare):
-    declare(search_space=SearchSpace(events={"replay": "replayed"}))
-    space = build_trial_space([*OWN, "--workload=set"])
-    model = judged(replace(draw_trial(space, 0), nemesis="kill:one"), events=["replay"])
-    drawn = [draw_trial(space, seed, "some", TrialStatistics([model])) for seed in range(100)]
-    aimed = [trial for trial in drawn if moment_of(trial).endswith(":replayed")]
-    assert {trial.nemesis for trial in aimed} == {"kill:rolling"}
-    in_vain = TrialStatistics([model, judged(aimed[0])])
-    assert not any("replayed" in moment_of(draw_trial(space, seed, "some", in_vain)) for seed in range(100))
 
 
 def test_a_short_hunt_leaves_no_workload_out():
@@ -446,14 +405,14 @@ def test_a_short_hunt_leaves_no_workload_out():
         assert min(sum(entry.workload == name for entry in entries) for name in names) >= 2
 
 
-def test_faults_aim_at_an_event_with_the_settings_that_made_it_happen(declare):
+def test_faults_aim_at_an_event_with_the_faults_and_settings_that_made_it_happen(declare):
     declare(settings=None, search_space=SearchSpace([Setting("batch", ["1"])], events={"sync": "synced"}))
     space = build_trial_space([*OWN, "--workload=set"])
-    experience = TrialStatistics([judged(draw_trial(space, 0, "all"), events=["sync"])])
-    drawn = [draw_trial(space, seed, "some", experience) for seed in range(150)]
-    aimed = [trial for trial in drawn if moment_of(trial).endswith(":synced")]
-    assert aimed
-    assert all("--setting=batch=1" in trial.options for trial in aimed)
+    model = judged(draw_trial(space, 0, "all", plan_name="outage"), events=["sync"])
+    for trial in (aimed := draw_named(space, "event", 4, [model])):
+        assert moment_of(trial) == "log:synced" and "--setting=batch=1" in trial.options
+        assert read_plan(trial).faults[0] == read_plan(model).faults[0]
+    assert not any(map(moment_of, draw_named(space, "event", 2, [model, judged(aimed[0])])))
 
 
 def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):
@@ -475,6 +434,7 @@ def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):
         (SearchSpace([Setting("fault", "crash")]), "fault needs a list of values"),
         (SearchSpace([Setting("fault", ["crash"], crash_values=["x"])]), "must list some of its values"),
         (SearchSpace({"fault": ["crash"]}), "must be a list of Setting"),
+        (SearchSpace(rates=5), "`rates` must list numbers"),
         (SearchSpace(nodes=[0]), "whole numbers of at least 1"),
         (SearchSpace(moments={"vacuum": "x"}), "not among the adapter's `operations`"),
         ({"fault": ["crash"]}, "must be a SearchSpace"),
@@ -493,7 +453,7 @@ def test_a_workload_that_is_not_promised_is_refused():
 
 def list_drawn_speeds(space, experience=None):
     drawn = (draw_trial(space, seed, experience=experience) for seed in range(20))
-    return {get_option_value(parse_options(trial.options), "speed") for trial in drawn}
+    return {parse_run_options(trial.options).speed for trial in drawn}
 
 
 def test_only_a_system_with_long_timeouts_is_sped_up_and_less_if_that_wastes_trials(monkeypatch):
@@ -525,15 +485,9 @@ def test_only_a_system_with_long_timeouts_is_sped_up_and_less_if_that_wastes_tri
     assert (space.highest_speed, space.left_out["speed"]) == (1, "no ptrace")
 
 
-@pytest.mark.nightly
 def test_most_crashes_during_maintenance_get_a_workload_that_notices_a_lost_write():
     space = build_trial_space([*SIMULATED, "--workload=set,register"])
-    drawn = [draw_trial(space, seed) for seed in range(400)]
-    aimed = [
-        trial.workload
-        for trial in drawn
-        if any(word.startswith("--moment=action") for word in trial.options) and "kill:" in trial.nemesis
-    ]
+    aimed = [trial.workload for trial in draw_named(space, "crash-at-action", 11)]
     assert 0 < aimed.count("register") < len(aimed) / 4
 
 
@@ -552,15 +506,11 @@ def test_trials_with_a_moment_do_not_use_up_a_workloads_share_of_the_others():
 @pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
 def test_a_trial_with_held_pauses_has_time_for_many_of_them():
     space = build_trial_space(["--system=etcd", "--world=netns", "--workload=register"])
-    drawn = (draw_trial(space, seed) for seed in range(100))
-    held = [parse_options(trial.options) for trial in drawn if trial.nemesis == "pause:held-leader"]
-    turns = [get_option_value(one, "time-limit") / get_option_value(one, "interval") for one in held]
+    drawn = draw_named(space, "held-pause", 3)
+    held = [parse_run_options(trial.options) for trial in drawn]
+    turns = [parse_run_options(one.options).time_limit / read_plan(one).faults[0].every for one in drawn]
     assert median(turns) > 9
-    has_readers_everywhere = [
-        get_option_value(one, "concurrency") >= 2 * get_option_value(one, "nodes")
-        and get_option_value(one, "rate") >= 100
-        for one in held
-    ]
+    has_readers_everywhere = [one.concurrency >= 2 * one.nodes and one.rate >= 100 for one in held]
     assert all(has_readers_everywhere)
 
 
@@ -574,8 +524,8 @@ def test_a_trial_with_held_pauses_has_time_for_many_of_them():
 )
 def test_read_modes_are_drawn_where_they_change_the_promise(words, modes):
     space = build_trial_space([*SIMULATED, *words])
-    drawn = (parse_options(draw_trial(space, seed).options) for seed in range(30))
-    assert {get_option_value(options, "reads") for options in drawn} == modes
+    drawn = (parse_run_options(draw_trial(space, seed).options) for seed in range(30))
+    assert {options.reads for options in drawn} == modes
 
 
 def test_an_unknown_read_mode_in_a_search_space_is_refused(declare):
@@ -586,14 +536,6 @@ def test_an_unknown_read_mode_in_a_search_space_is_refused(declare):
 
 def test_faults_that_hunts_do_not_draw_are_reported():
     assert "syscall-error" in build_trial_space(SIMULATED).left_out
-
-
-def test_the_removal_of_a_failed_server_is_never_the_only_maintenance():
-    space, given = build_trial_space(SIMULATED), parse_options(SIMULATED, "hunt")
-    removals = {"maintenance:remove-peer", "maintenance:force-leave"}
-    drawn = (draw_faults(space, given, 3, TrialStatistics(), Random(seed)).names for seed in range(300))
-    others = [set(names) - removals for names in drawn if removals & set(names)]
-    assert others and all(any(name.startswith("maintenance:") for name in names) for names in others)
 
 
 @pytest.mark.parametrize("nodes", [3, 7])
