@@ -60,6 +60,8 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/cli/doctor.py": ("harness", "nemesis"),
     "harness/scripted": ("harness", "nemesis", "workloads"),
     "harness/hunt": ("harness", "nemesis", "workloads"),
+    "harness/shrinking": ("harness", "nemesis"),
+    "harness/simulation/seeds.py": ("harness", "nemesis"),
     "harness/cli/simulation.py": OURS,
     "harness": ("harness",),
 }

@@ -154,7 +154,7 @@ def _warm_up_workload_checkers(workload: str) -> None:
     from splitbrain.harness import registry, store
     from splitbrain.harness.assembly import build_checkers, build_test
     from splitbrain.harness.history import History
-    from splitbrain.harness.run.checking import check_and_write_results
+    from splitbrain.harness.results import check_and_write_results
     from splitbrain.harness.run.loop import run_synchronously
     from splitbrain.harness.run.progress import PhaseRecorder
     from splitbrain.harness.simulation.sweep import SweepPlan
