@@ -49,11 +49,6 @@ SYSTEMS: Mapping[str, str] = {
     "memory": "splitbrain.harness.systems.memory:Memory",
 }
 
-DEFAULT_NODES: Mapping[str, int] = {"redis-cluster": 6}
-"""The default of `--nodes` for the built-in systems that cannot run with the general one."""
-DEFAULT_WORKLOADS: Mapping[str, Sequence[str]] = {"rabbitmq": ("queue",)}
-"""The default of `--workload` for the built-in systems that promise none of the general ones."""
-
 _WITH_COMMON_LOGS = ("proconsul", "etcd")
 """The systems whose log patterns are tried on every system, because many use the same Raft libraries."""
 

@@ -19,8 +19,9 @@ LAYERS = {
         suite
         cli
         scripted
-        hunt shrinking
+        hunt
         night
+        shrinking
         execution
         simulation
         scenarios

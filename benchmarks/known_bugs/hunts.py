@@ -111,8 +111,8 @@ class Hunt:
 
     def _rename_settings(self, options: Sequence[str]) -> Sequence[str]:
         """Give each setting in `options` the name, among its aliases, that this release accepts."""
-        declared = getattr(registry.create_system(self._release.system), "search_space", None)
-        renamed = [one for one in declared.settings if one.aliases] if declared else []
+        declared = registry.create_system(self._release.system).search_space
+        renamed = [one for one in declared.settings if one.aliases]
         if not renamed or not any(word.startswith("--setting=") for word in options):
             return options
         accepted = build_trial_space([*self._release.options, "--world=netns"]).settings

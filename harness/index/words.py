@@ -13,20 +13,11 @@ from splitbrain.harness.index.grid import OutcomeCell
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.index.nights import NightRuns, UncheckedRun
 from splitbrain.harness.index.view import NightView, shorten_path
+from splitbrain.harness.report.formatting import TONES as TONES
 from splitbrain.harness.report.formatting import Tone
+from splitbrain.harness.report.formatting import pluralize as pluralize
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store.night import NightRecord, State
-
-TONES: Mapping[Outcome, Tone] = {
-    "valid": "good",
-    "allowed": "kept",
-    "invalid": "bad",
-    "crashed": "bad",
-    "no liveness": "bad",
-    "unknown": "doubt",
-    "injection failed": "doubt",
-    "setup failed": "doubt",
-}
 
 BADGES: Mapping[Status, str] = {
     "new": "new",
@@ -352,8 +343,3 @@ def describe_latest_change(line: MetricSeries) -> str:
     bound = "at most" if most == max(line.earlier_values) else "at least"
     latest = format_metric(line.figure, line.last_value)
     return f"{latest}, {format_metric(line.figure, most)} {bound} in the {before}"
-
-
-def pluralize(number: int, thing: str) -> str:
-    """Return a number with its noun, such as "1 run" or "2 runs"."""
-    return f"{number:,} {thing}{'s' * (number != 1)}"

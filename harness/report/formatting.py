@@ -31,6 +31,7 @@ _HEADLINES: Mapping[Outcome, tuple[str, Tone]] = {
     "injection failed": ("A fault could not be injected", "doubt"),
     "setup failed": ("The run could not start", "doubt"),
 }
+TONES: Mapping[Outcome, Tone] = {outcome: tone for outcome, (_, tone) in _HEADLINES.items()}
 _ALLOWED = {"linearizable": "Stale reads, as allowed"}
 """The headline for a checker's `allowed` verdict. It overrides the one made from the promised model's
 name."""
@@ -459,3 +460,8 @@ def _find_connected_components(all_nodes: list[str], cut: set[tuple[str, str]]) 
 def format_nodes(nodes: Sequence[str]) -> str:
     """Join the names of nodes, and abbreviate a long list."""
     return " ".join(nodes) if len(nodes) <= 6 else f"{' '.join(nodes[:2])} … {nodes[-1]} ({len(nodes)} nodes)"
+
+
+def pluralize(number: int, thing: str) -> str:
+    """Return a number with its noun, such as "1 run" or "2 runs"."""
+    return f"{number:,} {thing}{'s' * (number != 1)}"

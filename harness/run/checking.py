@@ -17,7 +17,6 @@ import threading
 import time
 import traceback
 from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, get_args
 
 from splitbrain.harness import store
@@ -28,6 +27,7 @@ from splitbrain.harness.run import lateness
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.problems import Problem, to_problem_record
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
+from splitbrain.harness.store.anomalies import classify_anomalies
 from splitbrain.harness.verdict import SAFETY_ONLY_FROM, TESTED, UNTESTED, Validity, Verdict
 
 if TYPE_CHECKING:
@@ -205,43 +205,7 @@ def _rank_violation(verdict: Verdict) -> int:
     """
     if verdict.valid != "invalid":
         return 0
-    from splitbrain.harness.store.anomalies import classify_anomalies
-
     return classify_anomalies(verdict)[0].rank
-
-
-def check_and_write_results(
-    directory: Path,
-    history: History,
-    checkers: Iterable[Checker],
-    problems: Sequence[Problem | ProblemRecord],
-    safety_only: bool = False,
-) -> Results:
-    """Check the history, write verdicts.json and the report, and return the results.
-
-    An error while writing is added to the run's problems. A run that has already failed keeps its outcome. A
-    run that passed becomes `unknown`.
-    """
-    return write_results_and_report(
-        directory, check_history_and_decide_outcome(history, checkers, problems, safety_only)
-    )
-
-
-def write_results_and_report(directory: Path, results: Results) -> Results:
-    """Write verdicts.json and report.html, and return the results. A write error is added to their
-    problems."""
-    try:
-        store.write_results(directory, results)
-        try:
-            from splitbrain.harness import report
-
-            report.write(directory)
-        except Exception as error:  # no error may hide the verdict
-            _add_problem_after_checking(results, f"no report: {type(error).__name__}: {error}")
-            store.write_results(directory, results)
-    except store.StoreError as error:
-        _add_problem_after_checking(results, str(error))
-    return results
 
 
 def is_unknown_due_to_unresponsive_nodes(results: Results) -> bool:
@@ -251,15 +215,6 @@ def is_unknown_due_to_unresponsive_nodes(results: Results) -> bool:
         and all(problem.kind in _EXCUSED for problem in results.problems)
         and not any(one.valid == "unknown" and one.outcome == "test" for one in results.verdicts)
     )
-
-
-def _add_problem_after_checking(results: Results, message: str) -> None:
-    """Add a problem of the harness that occurred after the checkers had finished."""
-    problem = ProblemRecord(kind="harness", message=message)
-    results.problems.append(problem)
-    outcome = pick_most_severe_outcome([results.outcome, _BY_PROBLEM[problem.kind]])
-    if outcome != results.outcome:
-        results.outcome, results.summary = outcome, message
 
 
 def pick_most_severe_outcome(outcomes: Iterable[Outcome]) -> Outcome:

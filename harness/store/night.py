@@ -115,7 +115,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     is run again for a report."""
     known: KnownResult | None = None
     """The row of the survey that it runs."""
-    plan_name: str = ""
+    plan_names: list[str] = []
     """The named plans from which a hunt drew the trial's faults."""
     state: State = "planned"
     reason: str = ""

@@ -210,7 +210,9 @@ def forward_names(module: str) -> Callable[[str], object]:
 
     def find_moved_name(name: str) -> object:
         if name == "__all__" and path in MOVED:  # for `from package import *`
-            return [one for one in vars(import_module(_PREFIX + MOVED[path])) if not one.startswith("_")]
+            moved = (one.removeprefix(f"{path}.") for one in MOVED_NAMES)
+            names = (*vars(import_module(_PREFIX + MOVED[path])), *moved)
+            return [one for one in names if one.isidentifier() and not one.startswith("_")]
         new = MOVED_NAMES.get(f"{path}.{name}") or _find_in_replaced_module(path, name)
         if new is None:
             raise AttributeError(f"module {module!r} has no attribute {name!r}")

@@ -6,14 +6,17 @@ module or name to splitbrain/_compat/moved.py.
 
 import ast
 import re
+import subprocess
+import sys
 import warnings
 from importlib import import_module
+from inspect import ismodule
 from pathlib import Path
 
 import pytest
 
 from splitbrain import ROOT
-from splitbrain._compat.moved import MOVED, MOVED_NAMES, TOP_LEVEL
+from splitbrain._compat.moved import MOVED, MOVED_NAMES, STABLE, TOP_LEVEL
 from tests.support.imports import sources
 
 pytestmark = pytest.mark.filterwarnings(r"ignore:splitbrain\.:DeprecationWarning")
@@ -32,6 +35,7 @@ UNRELATED = {
     "harness.worlds.docker.faults.text",
     "impl.server.queries.Queries",
     "impl.features.query.execution.Found",
+    "impl.features.near.Place",
     "impl.features.txn.Found",
     "impl.raft.membership.changed",
     "impl.server.probes.Finding",
@@ -42,8 +46,8 @@ UNRELATED = {
 """Removed names that newer code happens to use for something else."""
 
 
-def released():
-    lines = Path(__file__).with_name("d0c180e.txt").read_text().replace("\n    ", " ").splitlines()
+def released(file="d0c180e.txt"):
+    lines = Path(__file__).with_name(file).read_text().replace("\n    ", " ").splitlines()
     return {module: names.split() for module, _, names in (line.partition(":") for line in lines)}
 
 
@@ -63,6 +67,32 @@ def test_every_module_imports_and_has_the_names_that_still_exist():
         if re.search(rf"^(?:(?:class|def|async def) {name}\b|{name}(?::| =))", text, re.M)
     ]
     assert not lost, "add these to MOVED_NAMES, or to UNRELATED:\n" + "\n".join(lost)
+
+
+def test_the_harness_and_the_nemeses_keep_every_name_of_2eba0c2():
+    names = released("2eba0c2-names.txt")
+    # All are imported first, because a submodule replaces its package's attribute of the same name.
+    modules = {path: import_module(f"splitbrain.{path}") for path in names}
+    lost = [
+        f"{path}.{name}"
+        for path, module in modules.items()
+        for name in names[path]
+        if not hasattr(module, name) or ismodule(getattr(module, name))
+    ]
+    assert not lost, " ".join(lost)
+
+
+def test_generated_tests_and_adapters_import_without_a_warning():
+    lines = [f"import splitbrain.{path}" for path in STABLE]
+    lines.append("from splitbrain.harness.systems.etcd import Etcd")
+    subprocess.run([sys.executable, "-Werror::DeprecationWarning", "-c", "\n".join(lines)], check=True)
+
+
+def test_a_system_that_became_a_package_is_imported_in_every_way():
+    names = {}
+    exec("from splitbrain.harness.systems import etcd, etcd_client", names)
+    exec("from splitbrain.harness.systems.etcd import *", names)
+    assert names["EtcdKV"] is names["etcd"].EtcdKV is names["etcd_client"].EtcdKV
 
 
 def test_every_moved_module_is_an_alias_of_its_new_path():

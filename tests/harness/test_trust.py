@@ -472,3 +472,20 @@ def test_an_index_mentions_trust_but_leaves_it_out_of_the_command():
     step = suggest_command(Path("store"), SimpleNamespace(runs=[digest], last=digest))
     assert step.command == f"splitbrain shrink {RUN}/scenario.json"
     assert "if you made this run" in step.title
+
+
+@pytest.mark.parametrize("nemesis", ["plan.toml", "PLAN.TOML", "kill,theirs:Store", "theirs:Store[times=1]"])
+def test_a_stored_plan_names_no_file_and_no_foreign_class(nemesis, ran):
+    adapter("theirs.py", ran)
+    with pytest.raises(trust.TrustRequired):
+        trust.check_nemeses_are_allowed(Path("test.json"), nemesis)
+    assert not ran.exists()
+
+
+def test_a_log_text_in_a_stored_plan_is_not_a_class():
+    trust.check_nemeses_are_allowed(Path("test.json"), 'kill[at="log:saved, os:system"]')
+
+
+def test_a_stored_plan_that_does_not_parse_is_refused():
+    with pytest.raises(registry.UnknownName, match=r"test\.json"):
+        trust.check_nemeses_are_allowed(Path("test.json"), "none,os:system")

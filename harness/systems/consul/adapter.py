@@ -8,11 +8,9 @@ It runs `consul` from PATH, or `--agent=/path/to/consul`. A setting is a key of 
 
 from __future__ import annotations
 
-import re
-import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -29,8 +27,8 @@ from splitbrain.harness.systems.consul_api.timing import (
 )
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.proconsul.adapter import HTTP_PORT, Proconsul
-from splitbrain.harness.systems.support.http import HttpClient
-from splitbrain.harness.systems.support.settings import find_setting_value_error
+from splitbrain.harness.systems.support.http import request_once
+from splitbrain.harness.systems.support.settings import find_setting_value_error, read_program_version
 from splitbrain.harness.worlds import Cluster
 
 _GOSSIP_KEYS = ("probe_interval", "probe_timeout", "gossip_interval", "suspicion_mult")
@@ -113,8 +111,8 @@ class Consul(Proconsul):
     def find_setup_problem(self, options: Options) -> str | None:
         if wrong := super().find_setup_problem(options) or find_setting_value_error(options, _CHOICES):
             return wrong
-        program = tuple(options.agent or ["consul"])
-        if "raft_logstore" in (options.extra or {}) and () < _read_consul_version(program) < (1, 15):
+        version = partial(read_program_version, *options.agent or ["consul"], "version", prefix="Consul v")
+        if "raft_logstore" in (options.extra or {}) and () < version() < (1, 15):
             return "--setting=raft_logstore needs Consul 1.15"
         return (
             None
@@ -144,13 +142,8 @@ class Consul(Proconsul):
         await super().start(cluster, options, node)
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
-        client = HttpClient(cluster, options.nodes[0], HTTP_PORT)
-        try:
-            answer = await client.request("GET", "/v1/agent/self")
-        finally:
-            await client.close()
-        version: str = msgspec.json.decode(answer.body)["Config"]["Version"]
-        return version
+        response = await request_once(cluster, options.nodes[0], HTTP_PORT, "/v1/agent/self")
+        return str(msgspec.json.decode(response.body)["Config"]["Version"])
 
     def _build_config(self, cluster: Cluster, global_options: Options, node: str) -> dict[str, Any]:
         config = {"disable_update_check": True, **super()._build_config(cluster, global_options, node)}
@@ -191,14 +184,3 @@ class Consul(Proconsul):
         """
         after_move = self.membership_bounds(options).detect + DEAD_NODE_RECLAIM_TIME + PUSH_PULL_INTERVAL
         return max(compute_max_leaderless_seconds(options) + RECONNECT_INTERVAL, after_move)
-
-
-@cache
-def _read_consul_version(program: tuple[str, ...]) -> tuple[int, ...]:
-    """Return Consul's major and minor version, or () if the program does not print one."""
-    try:
-        output = subprocess.run([*program, "version"], capture_output=True, text=True, check=False).stdout
-    except OSError:
-        return ()
-    found = re.search(r"Consul v(\d+)\.(\d+)", output)
-    return tuple(map(int, found.groups())) if found else ()

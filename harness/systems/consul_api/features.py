@@ -3,7 +3,7 @@
     acl       ACLs with the default policy deny. An agent's own token and its default token have all rights.
     dns       the DNS interface, on `DNS_PORT`
     encrypt   gossip encryption
-    overlay   two more configuration files, which a workload may change (`consul_files`)
+    overlay   two more configuration files, which a workload may change (`consul_api.files`)
     tls       mutual TLS between agents, and HTTPS on `HTTPS_PORT` beside HTTP
 
 The tokens and keys are constants, so that simulated runs replay. They protect nothing.
@@ -51,7 +51,7 @@ def get_features(options: Options) -> frozenset[str]:
 
 
 def get_config_style(options: Options) -> int:
-    """Return the seed of the way in which the configuration is written (`consul_syntax`)."""
+    """Return the seed of the way in which the configuration is written (`consul_api.syntax`)."""
     return int((options.extra or {}).get("config_style", "0"))
 
 

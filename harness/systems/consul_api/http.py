@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from typing import Any
 
@@ -18,6 +17,7 @@ from splitbrain.harness.systems.consul_api.features import (
     get_features,
 )
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
+from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.worlds import Cluster
 
 TOKEN_HEADER = "X-Consul-Token"
@@ -74,13 +74,7 @@ async def call_agent(
 
     Raises `Refused` or `Indeterminate` unless its status is 200, and TimeoutError.
     """
-    client = HttpClient(
-        cluster, node, HTTP_PORT, {TOKEN_HEADER: token} if "acl" in get_features(options) else {}
-    )
-    try:
-        async with asyncio.timeout(timeout):
-            return check_response(
-                await client.request(method, path, b"" if body is None else msgspec.json.encode(body))
-            )
-    finally:
-        await client.close()
+    headers = {TOKEN_HEADER: token} if "acl" in get_features(options) else {}
+    encoded = b"" if body is None else msgspec.json.encode(body)
+    async with use_client(HttpClient(cluster, node, HTTP_PORT, headers), timeout) as client:
+        return check_response(await client.request(method, path, encoded))

@@ -79,7 +79,7 @@ def build_proconsul_promises(
 
 
 def _build_agent_promises(options: Options) -> dict[str, Promise]:
-    """Return the promises that rest on `consul_fixtures`, unless the user's settings override those."""
+    """Return the promises that rest on `consul_api.fixtures`, unless the user's settings override those."""
     settings, promised = options.apply_upgrade().extra or {}, {}
     if options.datacenters == 1 and DISCOVERY_KEYS.isdisjoint(settings):
         promised["agent"] = Promise(

@@ -18,6 +18,7 @@ from splitbrain.harness.systems import Options, System, format_log_tail
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.http import UnexpectedResponse, format_json
 from splitbrain.harness.systems.support import client_program
+from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.worlds import Cluster, SetupError
 
 _VALUE, _OTHER = 12, 13
@@ -39,11 +40,9 @@ async def verify_client(system: System, cluster: Cluster, options: Options, time
             client = await client_program.open_client(options.client, cluster, node)
         else:
             client = await system.open_key_value_client(cluster, options, node)
-        try:
+        async with use_client(client):
             if all(hasattr(client, name) for name in methods):
                 await step(client)
-        finally:
-            await client.close()
 
     steps = _Steps("the client" if options.client else system.name, has_table=not options.client)
     first, *others = options.nodes

@@ -9,6 +9,7 @@ import shutil
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from splitbrain.harness.systems import Options, Promise, System, await_nodes
@@ -29,6 +30,7 @@ from splitbrain.harness.systems.described.http import (
 )
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.support import client_program
+from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.worlds import Cluster, SetupError
 
@@ -149,21 +151,13 @@ class _WithLeader(DescribedSystem):
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the leader that most nodes name, or None if there is a tie."""
         assert self.description.leader is not None
-        named = await asyncio.gather(
-            *(self._fetch_leader_from(cluster, node, self.description.leader) for node in options.nodes)
-        )
-        votes = Counter(filter(None, named)).most_common(2)
+        fetch = partial(self._fetch_leader_from, cluster, request=self.description.leader)
+        votes = Counter(filter(None, (await query_nodes(options.nodes, fetch)).values())).most_common(2)
         return votes[0][0] if votes and (len(votes) == 1 or votes[0][1] > votes[1][1]) else None
 
     async def _fetch_leader_from(self, cluster: Cluster, node: str, request: Request) -> str | None:
-        client = self._open_table_client(cluster, node)
-        try:
-            async with asyncio.timeout(_LOOKUP_SECONDS):
-                value = await client.fetch_value(request)
-        except (Refused, Indeterminate, TimeoutError):
-            return None
-        finally:
-            await client.close()
+        async with use_client(self._open_table_client(cluster, node), _LOOKUP_SECONDS) as client:
+            value = await client.fetch_value(request)
         if request.equals is not None:
             return node if value == request.equals else None
         return node if value is True else find_named_node(cluster, format_value(value))
@@ -199,9 +193,5 @@ class _WithMaintenance(DescribedSystem):
     async def perform_maintenance_operation(
         self, cluster: Cluster, options: Options, node: str, operation: str
     ) -> None:
-        client = self._open_table_client(cluster, node)
-        try:
-            async with asyncio.timeout(_MAINTENANCE_SECONDS):
-                await client.send(self.description.maintenance[operation])
-        finally:
-            await client.close()
+        async with use_client(self._open_table_client(cluster, node), _MAINTENANCE_SECONDS) as client:
+            await client.send(self.description.maintenance[operation])

@@ -22,16 +22,16 @@ import msgspec
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
-from splitbrain.harness.systems.etcd.client import LOCK_SECONDS as LOCK_SECONDS
-from splitbrain.harness.systems.etcd.client import EtcdKV as EtcdKV
-from splitbrain.harness.systems.etcd.gateway import GatewayConnection, LeaseExpired, NotFound
+from splitbrain.harness.systems.etcd.client import EtcdKV
+from splitbrain.harness.systems.etcd.gateway import GatewayConnection, NotFound
 from splitbrain.harness.systems.etcd.search import SEARCH_SPACE
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.log_patterns import LogPatterns
-from splitbrain.harness.systems.support.http import HttpClient
+from splitbrain.harness.systems.support.http import HttpClient, request_once
+from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import (
     CONVERGENCE_SECONDS,
-    list_options_before_and_after_upgrade,
+    find_in_any_version,
 )
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
@@ -176,19 +176,13 @@ class Etcd(System):
             "permissions": PERMISSIONS,
             **({} if options.reads == "stale" else {"leases": LEASES}),
         }
-        unless = (
-            (UNSYNCED,)
-            if any(map(_is_fsync_disabled, list_options_before_and_after_upgrade(options)))
-            else ()
-        )
+        unless = (UNSYNCED,) if find_in_any_version(options, _is_fsync_disabled) else ()
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
     def find_setup_problem(self, options: Options) -> str | None:
         if options.agent is None and shutil.which("etcd") is None:
             return "etcd is not installed: apt-get install etcd-server"
-        return _find_flag_error(options) or (
-            _find_flag_error(options.apply_upgrade()) if options.upgrade_to else None
-        )
+        return find_in_any_version(options, _find_flag_error)
 
     def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("member/wal/*.wal",) if record == "log" else ("**",)
@@ -197,18 +191,10 @@ class Etcd(System):
         await cluster.write(node, STATE, b"new")
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        peers = ",".join(f"{name}=http://{cluster.address(name)}:{PEER_PORT}" for name in options.nodes)
-        address = cluster.address(node)
         arguments = {
-            "--name": node,
+            **build_member_flags(cluster, options.nodes, node),
             "--data-dir": f"{cluster.get_home_directory(node)}/data",
-            "--listen-client-urls": f"http://0.0.0.0:{CLIENT_PORT}",
-            "--advertise-client-urls": f"http://{address}:{CLIENT_PORT}",
-            "--listen-peer-urls": f"http://{address}:{PEER_PORT}",
-            "--initial-advertise-peer-urls": f"http://{address}:{PEER_PORT}",
-            "--initial-cluster": peers,
             "--initial-cluster-state": (await cluster.read(node, STATE)).decode(),
-            "--logger": "zap",
             "--bcrypt-cost": "4",  # the minimum: at the default, each login takes 64 times as long
             **_convert_settings_to_flags(options),
         }
@@ -223,11 +209,8 @@ class Etcd(System):
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         async def explain_not_ready(node: str) -> str:
-            kv = self._open_client(cluster, node, serializable=False)
-            try:
+            async with use_client(self._open_client(cluster, node, serializable=False)) as kv:
                 await kv.read("ready")
-            finally:
-                await kv.close()
             return ""
 
         await await_nodes(cluster, timeout, explain_not_ready)
@@ -251,29 +234,22 @@ class Etcd(System):
         return await find_unsettled_node(options.nodes if options.reads == "stale" else (), read_linearizably)
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
-        client = HttpClient(cluster, options.nodes[0], CLIENT_PORT)
-        try:
-            result = msgspec.json.decode((await client.request("GET", "/version")).body)
-            return str(result["etcdserver"])
-        finally:
-            await client.close()
+        response = await request_once(cluster, options.nodes[0], CLIENT_PORT, "/version")
+        return str(msgspec.json.decode(response.body)["etcdserver"])
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         """Return the member that most members report as their leader."""
 
-        async def fetch_status(node: str) -> tuple[str, str, str] | None:
-            try:
-                async with asyncio.timeout(1):
-                    status = await self._request_as_admin(cluster, node, "maintenance/status", {})
-                return node, status["header"]["member_id"], status.get("leader", "0")
-            except (*_FAILURES, msgspec.DecodeError, KeyError):
-                return None
+        async def fetch_ids(node: str) -> tuple[str, str]:
+            async with asyncio.timeout(1):
+                status = await self._request_as_admin(cluster, node, "maintenance/status", {})
+            return status["header"]["member_id"], status.get("leader", "0")
 
-        nodes = [node for node in options.nodes if cluster.is_process_running(node)]
-        answers = [answer for answer in await asyncio.gather(*map(fetch_status, nodes)) if answer is not None]
-        node_of = {member: node for node, member, _ in answers}
-        called = [leader for _, _, leader in answers if leader in node_of]
-        return node_of[max(called, key=called.count)] if called else None
+        running = filter(cluster.is_process_running, options.nodes)
+        ids = await query_nodes(running, fetch_ids, msgspec.DecodeError, KeyError)
+        node_of = {member: node for node, (member, _) in ids.items()}
+        named = [node_of[leader] for _, leader in ids.values() if leader in node_of]
+        return max(named, key=named.count, default=None)
 
     # --- Maintainable
 
@@ -447,14 +423,9 @@ class Etcd(System):
 
         Pass `decoded=False` to get the raw body instead, which is necessary for a streamed response.
         """
-        gateway = GatewayConnection(
-            HttpClient(cluster, node, CLIENT_PORT), self._get_auth_tokens(cluster, node)
-        )
-        try:
-            async with asyncio.timeout(2):
-                return await (gateway.call if decoded else gateway.call_without_decoding)(what, request)
-        finally:
-            await gateway.close()
+        http = HttpClient(cluster, node, CLIENT_PORT)
+        async with use_client(GatewayConnection(http, self._get_auth_tokens(cluster, node)), 2) as gateway:
+            return await (gateway.call if decoded else gateway.call_without_decoding)(what, request)
 
     def _get_auth_tokens(self, cluster: Cluster, node: str) -> dict[str, str] | None:
         """Return the node's cached authentication tokens, by user.
@@ -488,11 +459,8 @@ class Etcd(System):
         `(leases)` and `(hash)`. A pseudo-key is omitted if it could differ between healthy members in this
         run.
         """
-        kv = self._open_client(cluster, node, serializable=True)
-        try:
+        async with use_client(self._open_client(cluster, node, serializable=True)) as kv:
             keys = await kv.read_all_keys()
-        finally:
-            await kv.close()
         if options.adopted:  # its other clients keep changing the revision
             return keys
         status = await self._request_as_admin(cluster, node, "kv/range", _ANY_KEY | {"serializable": True})
@@ -511,6 +479,20 @@ class Etcd(System):
     def get_max_recovery_seconds(self, options: Options) -> float:
         # An election (1 to 2 s, several if votes split), and TCP's backoff on streams that outlived a cut.
         return 15.0
+
+
+def build_member_flags(cluster: Cluster, members: Sequence[str], node: str) -> dict[str, str]:
+    """Return the flags that make the node one of `members`."""
+    urls = {name: f"http://{cluster.address(name)}:{PEER_PORT}" for name in members}
+    return {
+        "--name": node,
+        "--listen-client-urls": f"http://0.0.0.0:{CLIENT_PORT}",
+        "--advertise-client-urls": f"http://{cluster.address(node)}:{CLIENT_PORT}",
+        "--listen-peer-urls": urls[node],
+        "--initial-advertise-peer-urls": urls[node],
+        "--initial-cluster": ",".join(map("=".join, urls.items())),
+        "--logger": "zap",
+    }
 
 
 def _find_member_node_name(cluster: Cluster, member: Mapping[str, Any]) -> str:
@@ -555,7 +537,3 @@ def _find_flag_error(options: Options) -> str | None:
     )
     why = (result.stderr or result.stdout).strip().partition("\n")[0]
     return f"etcd refuses {' '.join(flags)}: {why}" if result.returncode else None
-
-
-# The name in earlier releases.
-Expired = LeaseExpired

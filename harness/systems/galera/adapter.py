@@ -16,6 +16,7 @@ from splitbrain.harness.systems import Exemption, Options, Promise, System, awai
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.support.logins import read_login
+from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.settings import (
     CONVERGENCE_SECONDS,
     collect_setting_values,
@@ -212,11 +213,9 @@ async def _run_query(cluster: Cluster, node: str, query: str) -> list[str]:
     async with asyncio.timeout(4):
         login = await _find_login(cluster, node)
         session = await cluster.create_client_in_network(MariaAdminSession, *login, at=node)
-        try:
+        async with use_client(session):
             rows: list[str] = await session.query(query)
             return rows
-        finally:
-            await session.close()
 
 
 KNOWN = (

@@ -25,6 +25,7 @@ from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.mongodb import settings as mongodb_settings
 from splitbrain.harness.systems.mongodb.login import build_uri
 from splitbrain.harness.systems.mongodb.settings import get_setting
+from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import (
     CONVERGENCE_SECONDS,
     list_options_before_and_after_upgrade,
@@ -80,7 +81,7 @@ class MongoDB(System):
     name = "mongodb"
     leadership = Leadership("primary", has_routing_clients=True)
     settings = None
-    """`mongodb_settings` lists them."""
+    """`mongodb.settings` lists them."""
     choices = mongodb_settings.OWN
     ports: Sequence[int] = (PORT,)
     operations = ("step-down", "reconfiguration", "compaction", "fsync")
@@ -417,10 +418,8 @@ async def _call_admin_method(
     )
     async with asyncio.timeout(timeout):
         administrator = await cluster.create_client_in_network(MongoAdminClient, uri, at=node)
-        try:
+        async with use_client(administrator):
             return await getattr(administrator, method)(*arguments)
-        finally:
-            await administrator.close()
 
 
 async def _run_command(
@@ -459,16 +458,8 @@ async def _fetch_member_statuses(
 
     Members that fail, or do not respond within a second, are left out.
     """
-    statuses = {}
-
-    async def fetch_status(node: str) -> None:
-        with suppress(*_FAILURES):
-            statuses[node] = await _run_command(
-                cluster, node, replica_set.port, {"replSetGetStatus": 1}, timeout=1
-            )
-
-    await asyncio.gather(*map(fetch_status, filter(cluster.is_process_running, options.nodes)))
-    return statuses
+    fetch = partial(_run_command, cluster, port=replica_set.port, command={"replSetGetStatus": 1}, timeout=1)
+    return await query_nodes(filter(cluster.is_process_running, options.nodes), fetch)
 
 
 async def _find_primary(cluster: Cluster, options: Options, replica_set: ReplicaSet) -> str:

@@ -19,6 +19,7 @@ from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.nats import settings as nats_settings
 from splitbrain.harness.systems.nats.admin import MOVES, OPERATIONS, NatsAdmin, fetch_monitoring_data
 from splitbrain.harness.systems.nats.client import connect
+from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, SetupError
 
@@ -76,7 +77,7 @@ KNOWN = (
 class Nats(System):
     """The adapter for a NATS JetStream cluster with a work queue, a log stream and a key-value bucket.
 
-    The module `nats_settings` lists its settings.
+    The module `nats.settings` lists its settings.
     """
 
     name = "nats"
@@ -149,8 +150,7 @@ class Nats(System):
         not know its peers' capacity yet. Raises SetupError if they keep failing.
         """
         deadline = time.monotonic() + _CREATION_SECONDS
-        client = await self.open_key_value_client(cluster, options, options.nodes[0])
-        try:
+        async with use_client(await self.open_key_value_client(cluster, options, options.nodes[0])) as client:
             while True:
                 try:
                     return await client.create_streams(
@@ -160,8 +160,6 @@ class Nats(System):
                     if time.monotonic() > deadline:
                         raise SetupError(f"there is no stream: {error}") from error
                 await asyncio.sleep(0.2)
-        finally:
-            await client.close()
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         """Return whether each server has caught up with all of its streams."""

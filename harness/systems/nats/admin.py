@@ -24,7 +24,8 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.nats.client import QUEUES, STREAM, connect
 from splitbrain.harness.systems.nats.settings import MONITOR_PORT, get_replica_count
-from splitbrain.harness.systems.support.http import HttpClient
+from splitbrain.harness.systems.support.http import request_once
+from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.worlds import Cluster
 
 MOVES = ("peer-removal", "scaling")
@@ -43,14 +44,10 @@ _FAILURES = (Refused, Indeterminate, OSError)
 
 async def fetch_monitoring_data(cluster: Cluster, node: str, path: str) -> Any:
     """Request `path` from the node's HTTP monitoring endpoint, and return the decoded JSON response."""
-    client = HttpClient(cluster, node, MONITOR_PORT)
     try:
-        async with asyncio.timeout(1):
-            return msgspec.json.decode((await client.request("GET", path)).body)
+        return msgspec.json.decode((await request_once(cluster, node, MONITOR_PORT, path, timeout=1)).body)
     except msgspec.DecodeError as error:
         raise Refused(f"{node} does not serve {path} yet") from error
-    finally:
-        await client.close()
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,23 +126,15 @@ class NatsAdmin:
 
         The result is {node: {stream: replica}}. Servers that do not respond are left out.
         """
-        views: dict[str, dict[str, StreamReplica]] = {}
 
-        async def fetch_node_replicas(node: str) -> None:
-            with suppress(*_FAILURES):
-                response = await fetch_monitoring_data(self.cluster, node, "/jsz?streams=true&config=true")
-                accounts = response.get("account_details", ())
-                details = [one for account in accounts for one in account.get("stream_detail", ())]
-                views[node] = {one["name"]: _parse_replica(one, self.options) for one in details}
+        async def fetch_node_replicas(node: str) -> dict[str, StreamReplica]:
+            response = await fetch_monitoring_data(self.cluster, node, "/jsz?streams=true&config=true")
+            accounts = response.get("account_details", ())
+            details = [one for account in accounts for one in account.get("stream_detail", ())]
+            return {one["name"]: _parse_replica(one, self.options) for one in details}
 
-        await asyncio.gather(
-            *(
-                fetch_node_replicas(node)
-                for node in self.options.nodes
-                if self.cluster.is_process_running(node)
-            )
-        )
-        return views
+        running = filter(self.cluster.is_process_running, self.options.nodes)
+        return await query_nodes(running, fetch_node_replicas, OSError)
 
     # --- Operations
 
@@ -293,10 +282,8 @@ class NatsAdmin:
     @asynccontextmanager
     async def _connect(self, node: str, *, is_admin: bool = False) -> AsyncIterator[Any]:
         client = await self.cluster.create_client_in_network(connect, self.cluster.address(node), 0, is_admin)
-        try:
+        async with use_client(client):
             yield client
-        finally:
-            await client.close()
 
 
 async def _retry_until_true(attempt: Callable[[], Awaitable[bool]], seconds: float) -> None:

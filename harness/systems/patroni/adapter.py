@@ -1,33 +1,30 @@
 """PostgreSQL under Patroni, which promotes a standby when the primary fails.
 
 Each node runs PostgreSQL, Patroni and an etcd member. Clients find the primary through libpq, which tries one
-server after another until one accepts writes. `patroni_settings` describes the settings.
+server after another until one accepts writes. `patroni.settings` describes the settings.
 """
 
 from __future__ import annotations
 
-import asyncio
 import json
 import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, await_nodes
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import Refused
+from splitbrain.harness.systems.etcd.adapter import build_member_flags
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.patroni import settings as patroni_settings
-from splitbrain.harness.systems.patroni.settings import PERIOD as PERIOD
-from splitbrain.harness.systems.patroni.settings import RETRY as RETRY
-from splitbrain.harness.systems.patroni.settings import TTL as TTL
-from splitbrain.harness.systems.patroni.settings import list_database_nodes
+from splitbrain.harness.systems.patroni.settings import TTL, list_database_nodes
 from splitbrain.harness.systems.postgres import adapter as postgres
 from splitbrain.harness.systems.postgres import login as postgres_login
 from splitbrain.harness.systems.postgres import settings as postgres_settings
 from splitbrain.harness.systems.support.http import HttpClient
+from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import CONVERGENCE_SECONDS
 from splitbrain.harness.systems.unsettled import Unsettled
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -164,17 +161,10 @@ class Patroni(postgres.Postgres):
         """
         if options.adopted:
             return await _find_primary_by_role(cluster)
-        votes: list[str | None] = []
-
-        async def record_reported_leader(node: str) -> None:
-            with suppress(Refused, Indeterminate, TimeoutError, ValueError):
-                response = await _call_rest_api(cluster, node, "GET", "cluster", timeout=1.5)
-                members = json.loads(response)["members"]
-                votes.append(next((one["name"] for one in members if one["role"] == "leader"), None))
-
-        await asyncio.gather(
-            *map(record_reported_leader, filter(cluster.is_process_running, list_database_nodes(options)))
-        )
+        votes = [
+            next((one["name"] for one in view["members"] if one["role"] == "leader"), None)
+            for view in (await _fetch_from_each(cluster, list_database_nodes(options), "cluster")).values()
+        ]
         return next((name for name, count in Counter(votes).items() if 2 * count > len(votes)), None)
 
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
@@ -234,16 +224,19 @@ async def _find_primary_by_role(cluster: Cluster) -> str | None:
 
     This works even if Patroni's members do not have the nodes' names.
     """
-    timelines: dict[str, int] = {}
-
-    async def record_timeline(node: str) -> None:
-        with suppress(Refused, Indeterminate, TimeoutError, ValueError):
-            status = json.loads(await _call_rest_api(cluster, node, "GET", "patroni", timeout=1.5))
-            if status.get("role") in ("master", "primary") and status.get("state") == "running":
-                timelines[node] = status.get("timeline", 0)
-
-    await asyncio.gather(*map(record_timeline, filter(cluster.is_process_running, cluster.nodes)))
+    timelines = {
+        node: status.get("timeline", 0)
+        for node, status in (await _fetch_from_each(cluster, cluster.nodes, "patroni")).items()
+        if status.get("role") in ("master", "primary") and status.get("state") == "running"
+    }
     return max(timelines, key=timelines.__getitem__, default=None)
+
+
+async def _fetch_from_each(cluster: Cluster, nodes: Sequence[str], path: str) -> dict[str, Any]:
+    async def fetch(node: str) -> Any:
+        return json.loads(await _call_rest_api(cluster, node, "GET", path, timeout=1.5))
+
+    return await query_nodes(filter(cluster.is_process_running, nodes), fetch, ValueError)
 
 
 async def _verify_existing_configuration(cluster: Cluster, options: Options, node: str) -> str:
@@ -279,31 +272,17 @@ def _get_patroni_command(options: Options) -> Sequence[str]:
 
 
 def _build_etcd_command(cluster: Cluster, options: Options, node: str) -> list[str]:
-    address, members = cluster.address(node), patroni_settings.list_etcd_nodes(options)
-    flags = {
-        "name": node,
-        "data-dir": "data/etcd",
-        "listen-client-urls": "http://0.0.0.0:2379",
-        "advertise-client-urls": f"http://{address}:2379",
-        "listen-peer-urls": f"http://{address}:2380",
-        "initial-advertise-peer-urls": f"http://{address}:2380",
-        "initial-cluster": ",".join(f"{one}=http://{cluster.address(one)}:2380" for one in members),
-        "logger": "zap",
-        "pre-vote": "true",  # the default since 3.5: a member that rejoins forces no election
-    }
-    return ["etcd", *(f"--{name}={value}" for name, value in flags.items())]
+    flags = build_member_flags(cluster, patroni_settings.list_etcd_nodes(options), node)
+    # Pre-vote is the default since 3.5: a member that rejoins forces no election.
+    return ["etcd", "--data-dir=data/etcd", "--pre-vote=true", *map("=".join, flags.items())]
 
 
 async def _call_rest_api(
     cluster: Cluster, node: str, method: str, path: str, body: bytes = b"", timeout: float = _REQUEST_SECONDS
 ) -> str:
     """Call Patroni's REST API and return the body. Raises Refused, Indeterminate or TimeoutError."""
-    client = HttpClient(cluster, node, PORT)
-    try:
-        async with asyncio.timeout(timeout):
-            response = await client.request(method, f"/{path}", body)
-    finally:
-        await client.close()
+    async with use_client(HttpClient(cluster, node, PORT), timeout) as client:
+        response = await client.request(method, f"/{path}", body)
     if response.status >= 300:
         raise Refused(response.text())
     return response.text()

@@ -1,7 +1,7 @@
 """The settings of Patroni's adapter, and its search space.
 
 A setting is a dotted path in Patroni's dynamic configuration, such as `postgresql.parameters.work_mem`, with
-a JSON value or a string. The settings of `postgres_settings.OWN` apply too, and these:
+a JSON value or a string. The settings of `postgres.settings.OWN` apply too, and these:
 
 synchronous_mode=strict   short for synchronous_mode=true and synchronous_mode_strict=true
 etcd=dedicated            the last node runs a single etcd member and no database, so that the other nodes
@@ -12,10 +12,7 @@ setup_files=exposed       power cuts can drop the lines that Patroni appends to 
 from __future__ import annotations
 
 import json
-import re
-import subprocess
 from collections.abc import Sequence
-from functools import cache
 from typing import Any
 
 from splitbrain.harness.systems import Options
@@ -25,6 +22,7 @@ from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.support.settings import (
     find_forbidden_upgrade_change,
     find_setting_value_error,
+    read_program_version,
 )
 
 DEFAULT_TTL = 30
@@ -176,9 +174,9 @@ def find_setting_error(options: Options, program: Sequence[str]) -> str | None:
         return "--setting=etcd=dedicated needs at least two nodes"
     if not given.get("ttl", "0").isdecimal():
         return f"--setting=ttl={given['ttl']}: expected a whole number of seconds"
-    if get_ttl_seconds(options) < TTL and _read_patroni_version(tuple(program)) >= (3, 2):
+    if get_ttl_seconds(options) < TTL and read_program_version(*program, "--version") >= (3, 2):
         return f"--setting=ttl={given['ttl']}: since 3.2 Patroni raises a ttl below {TTL} to {TTL}"
-    if mode == "quorum" and () < _read_patroni_version(tuple(program)) < (4, 0):
+    if mode == "quorum" and () < read_program_version(*program, "--version") < (4, 0):
         return "--setting=synchronous_mode=quorum needs Patroni 4.0"
     return None
 
@@ -204,14 +202,3 @@ def _parse_json_or_text(text: str) -> Any:
         return json.loads(text)
     except ValueError:
         return text
-
-
-@cache
-def _read_patroni_version(program: tuple[str, ...]) -> tuple[int, ...]:
-    """Return Patroni's major and minor version, or () if the program does not print one."""
-    try:
-        output = subprocess.run([*program, "--version"], capture_output=True, text=True, check=False).stdout
-    except OSError:
-        return ()
-    found = re.search(r"(\d+)\.(\d+)", output)
-    return tuple(map(int, found.groups())) if found else ()

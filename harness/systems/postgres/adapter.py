@@ -27,6 +27,7 @@ from splitbrain.harness.systems.postgres import settings as postgres_settings
 from splitbrain.harness.systems.postgres.settings import SCHEMA as SCHEMA
 from splitbrain.harness.systems.postgres.settings import SETTINGS as SETTINGS
 from splitbrain.harness.systems.postgres.settings import get_setting
+from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.settings import (
     CONVERGENCE_SECONDS,
     list_options_before_and_after_upgrade,
@@ -113,7 +114,7 @@ class Postgres(System):
         "primary", re.compile("database system is ready to accept connections"), has_routing_clients=True
     )
     settings: Sequence[str] | None = None
-    """`postgres_settings` lists the adapter's own. The server checks the others."""
+    """`postgres.settings` lists the adapter's own. The server checks the others."""
     choices: Mapping[str, Sequence[str]] = SETTINGS
     operations: Sequence[str] = (*STATEMENTS, "backup")
     search_space = postgres_search.SEARCH_SPACE
@@ -355,11 +356,9 @@ async def run_query(
             await postgres_login.build_login(cluster),
             at=node,
         )
-        try:
+        async with use_client(session):
             rows: list[tuple[Any, ...]] = await session.query(statement)
             return rows
-        finally:
-            await session.close()
 
 
 async def query_first_row(cluster: Cluster, node: str, statement: str) -> str:
@@ -423,9 +422,3 @@ KNOWN = (
         ISOLATION,
     ),
 )
-
-
-# The names in earlier releases.
-client = open_client
-followed = have_standbys_caught_up
-ask = query_first_row

@@ -28,7 +28,7 @@ class PostgresClient(metaclass=KeepsOldNames):
     statements go to the same server as the first one.
 
     `commit` is the value for `synchronous_commit`, or None for the server's default. `write` selects the SQL
-    that writes a row, and `think_ms` is the longest pause inside a transaction (see `postgres_settings`).
+    that writes a row, and `think_ms` is the longest pause inside a transaction (see `postgres.settings`).
     """
 
     def __init__(

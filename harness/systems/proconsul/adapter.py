@@ -1,7 +1,7 @@
 """The adapter for proconsul, the reference system, over Consul's HTTP API.
 
-It uses only the API and the command line, so Consul's adapter (`consul.py`) inherits from it. The promises of
-both are in `consul_promises.py`.
+It uses only the API and the command line, so Consul's adapter inherits from it. The promises of
+both are in `consul_api.promises`.
 """
 
 from __future__ import annotations
@@ -46,8 +46,9 @@ from splitbrain.harness.systems.consul_api.operator import Operator
 from splitbrain.harness.systems.consul_api.syntax import draw_address_template, format_interfaces
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.proconsul.search import SEARCH_SPACE, draw_settings
-from splitbrain.harness.systems.support.http import HttpClient, HttpResponse
+from splitbrain.harness.systems.support.http import HttpClient, HttpResponse, request_once
 from splitbrain.harness.systems.support.keys import decode_base64_value
+from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster
 
@@ -80,8 +81,8 @@ class Proconsul(System):
     log_patterns: LogPatterns | None = LOG_PATTERNS
     ports: Sequence[int] = (HTTP_PORT,)
     settings = None
-    _new_bug_names = NEW_BUG_NAMES  # lets `get_unknown_bug_error` accept the earlier names
     """Any key of the agent's configuration file."""
+    _new_bug_names = NEW_BUG_NAMES  # lets `get_unknown_bug_error` accept the earlier names
     choices: Mapping[str, Sequence[str]] = {"features": FEATURE_SETS}
     datacenters_max = DATACENTERS_MAX
     search_space = SEARCH_SPACE
@@ -162,7 +163,7 @@ class Proconsul(System):
         await cluster.start(node, [*program, "agent", *arguments], environment)
 
     def has_address_templates(self, cluster: Cluster, options: Options, node: str) -> bool:
-        """Return whether the node's configuration may use `consul_syntax.draw_address_template`."""
+        """Return whether the node's configuration may use `consul_api.syntax.draw_address_template`."""
         is_wanted = get_config_style(options) > 0 or "overlay" in get_features(options)
         return (
             is_wanted
@@ -319,31 +320,21 @@ class Proconsul(System):
                 return Unsettled(f"cannot finish the rotation of the gossip key ({why})", options.nodes[0])
 
         async def explain(node: str) -> str:
-            client = HttpClient(cluster, node, HTTP_PORT)
-            try:
+            async with use_client(HttpClient(cluster, node, HTTP_PORT)) as client:
                 why = await self._explain_unreachable_datacenter(client, options)
-            finally:
-                await client.close()
             return why and f"cannot read from {why}"
 
         return await find_unsettled_node(options.nodes if options.datacenters > 1 else (), explain)
 
     async def fetch_leader_node(self, cluster: Cluster, options: Options) -> str | None:
         async def fetch_leader(node: str) -> str | None:
-            client = HttpClient(cluster, node, HTTP_PORT)
-            try:
-                async with asyncio.timeout(1):
-                    answer = await client.request("GET", "/v1/status/leader")
-                address = msgspec.json.decode(answer.body, type=str).rpartition(":")[0]
-                return next((n for n in options.nodes if cluster.address(n) == address), None)
-            except (Refused, Indeterminate, TimeoutError, msgspec.DecodeError):
-                return None
-            finally:
-                await client.close()
+            response = await request_once(cluster, node, HTTP_PORT, "/v1/status/leader", timeout=1)
+            address = msgspec.json.decode(response.body, type=str).rpartition(":")[0]
+            return next((n for n in options.nodes if cluster.address(n) == address), None)
 
-        servers = [node for node in options.nodes[: options.servers] if cluster.is_process_running(node)]
-        answers = [node for node in await asyncio.gather(*map(fetch_leader, servers)) if node is not None]
-        return max(answers, key=answers.count) if answers else None
+        servers = filter(cluster.is_process_running, options.nodes[: options.servers])
+        named = [*filter(None, (await query_nodes(servers, fetch_leader, msgspec.DecodeError)).values())]
+        return max(named, key=named.count, default=None)
 
     # --- Maintainable
 
@@ -363,7 +354,7 @@ class Proconsul(System):
     async def perform_maintenance_operation(
         self, cluster: Cluster, options: Options, node: str, operation: str
     ) -> None:
-        """Perform an operation of `consul_operator`, or a reload.
+        """Perform an operation of `consul_api.operator`, or a reload.
 
         A reload changes a test service in the node's configuration, and its certificate. Services that were
         registered through the API must survive it.
@@ -475,11 +466,8 @@ class Proconsul(System):
     async def read_local_replica(
         self, cluster: Cluster, options: Options, node: str
     ) -> Mapping[str, VersionedValue]:
-        client = self.open_http_client(cluster, options, node)
-        try:
+        async with use_client(self.open_http_client(cluster, options, node)) as client:
             answer = await client.request("GET", "/v1/kv/?recurse&stale")
-        finally:
-            await client.close()
         if answer.status == 404:
             return {}
         entries = msgspec.json.decode(check_response(answer).body, type=list[dict[str, Any]])
@@ -516,7 +504,7 @@ class Proconsul(System):
 
 
 def __getattr__(name: str) -> Any:
-    """Find the constants and functions that earlier releases had here, and that `consul_timing` has now."""
+    """Find the names that earlier releases had here, and that `consul_api.timing` has now."""
     name = "compute_failure_detection_bounds" if name == "detection" else name
     if name.startswith("_") or not hasattr(timing, name):
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

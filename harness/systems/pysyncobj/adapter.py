@@ -25,8 +25,10 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.support.http import HttpClient
+from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import (
     CONVERGENCE_SECONDS,
+    find_in_any_version,
     list_options_before_and_after_upgrade,
 )
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
@@ -92,9 +94,7 @@ class PySyncObj(System):
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
     def find_setup_problem(self, options: Options) -> str | None:
-        return next(
-            filter(None, map(_find_setup_error, list_options_before_and_after_upgrade(options))), None
-        )
+        return find_in_any_version(options, _find_setup_error)
 
     def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return ("journal",) if record == "log" else ("**",)
@@ -243,12 +243,8 @@ async def _call_node(cluster: Cluster, node: str, name: str, *arguments: Any, ti
 
     Raises Refused, Indeterminate or TimeoutError.
     """
-    http = HttpClient(cluster, node, PORT)
-    try:
-        async with asyncio.timeout(timeout):
-            return await _post_request(http, name, arguments)
-    finally:
-        await http.close()
+    async with use_client(HttpClient(cluster, node, PORT), timeout) as http:
+        return await _post_request(http, name, arguments)
 
 
 async def _call_all_nodes(cluster: Cluster, options: Options, name: str, timeout: float = 1.5) -> list[Any]:
@@ -256,18 +252,8 @@ async def _call_all_nodes(cluster: Cluster, options: Options, name: str, timeout
 
     Calls that fail are left out.
     """
-
-    async def call_node_ignoring_errors(node: str) -> list[Any]:
-        try:
-            return [await _call_node(cluster, node, name, timeout=timeout)]
-        except (Refused, Indeterminate, TimeoutError):
-            return []
-
-    return [
-        result
-        for results in await asyncio.gather(*map(call_node_ignoring_errors, options.nodes))
-        for result in results
-    ]
+    results = await query_nodes(options.nodes, lambda node: _call_node(cluster, node, name, timeout=timeout))
+    return list(results.values())
 
 
 def _build_syncobj_conf(options: Options) -> dict[str, Any]:
@@ -302,7 +288,7 @@ def _find_setup_error(options: Options) -> str | None:
         if conf[name] not in (path, None):
             return f"--setting={name}: the adapter chooses the path; null keeps the data in memory"
     python = options.agent or [sys.executable]
-    # Standard input, because Python would find this adapter as `pysyncobj` next to the program's file.
+    # Standard input, because Python would put the directory of the program's file on its path.
     command = [*python, "-", "check", json.dumps(conf)]
     env = os.environ | _build_environment(options)
     try:

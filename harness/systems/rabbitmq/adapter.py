@@ -136,7 +136,7 @@ KNOWN = (
 
 
 class RabbitMQ(System):
-    """The adapter for a cluster of RabbitMQ brokers. The module `rabbitmq_settings` lists its settings."""
+    """The adapter for a cluster of RabbitMQ brokers. The module `rabbitmq.settings` lists its settings."""
 
     name = "rabbitmq"
     default_workloads: Sequence[str] = ("queue",)

@@ -24,13 +24,9 @@ from splitbrain.harness.systems.redis.admin import (
     TIMEOUT_SECONDS,
     send_command,
 )
-from splitbrain.harness.systems.redis.client import ANSWER_SECONDS as ANSWER_SECONDS
-from splitbrain.harness.systems.redis.client import CAS as CAS
-from splitbrain.harness.systems.redis.client import SCAN as SCAN
-from splitbrain.harness.systems.redis.client import WAIT_MS as WAIT_MS
-from splitbrain.harness.systems.redis.client import DirectRedisKV
-from splitbrain.harness.systems.redis.client import RedisKV as RedisKV
+from splitbrain.harness.systems.redis.client import DirectRedisKV, RedisKV
 from splitbrain.harness.systems.redis.search import SENTINEL_SEARCH_SPACE
+from splitbrain.harness.systems.support.queries import query_nodes
 from splitbrain.harness.systems.support.settings import (
     collect_setting_values,
     find_forbidden_upgrade_change,
@@ -255,14 +251,11 @@ async def _fetch_master_address(cluster: Cluster, node: str, timeout: float = LO
 
 
 async def _fetch_master_with_most_replicas(cluster: Cluster, options: Options) -> str | None:
-    async def count_replicas(node: str) -> int:
-        with suppress(Refused, Indeterminate):
-            role = await send_command(cluster, node, "ROLE", timeout=LOOKUP_SECONDS)
-            return len(role[2]) if role[0] == "master" else -1
-        return -1
-
-    counts = await asyncio.gather(*map(count_replicas, options.nodes))
-    return options.nodes[counts.index(max(counts))] if max(counts) >= 0 else None
+    roles = await query_nodes(
+        options.nodes, lambda one: send_command(cluster, one, "ROLE", timeout=LOOKUP_SECONDS)
+    )
+    replicas = {node: len(role[2]) for node, role in roles.items() if role[0] == "master"}
+    return max(replicas, key=replicas.__getitem__, default=None)
 
 
 def _list_faults_that_lose_writes(options: Options) -> tuple[Exemption, ...]:
@@ -405,10 +398,3 @@ KNOWN = (
         "https://redis.io/docs/latest/develop/data-types/lists/",
     ),
 )
-
-
-# The names in earlier releases.
-serve = build_start_script
-ask = run_redis_cli
-waits = get_required_replica_acks
-wrong_settings = find_setting_error

@@ -4,7 +4,7 @@ It needs redis-server, redis-cli and the library `redis`. All keys of a workload
 master: a scan can read them at one moment, and that master is the leader that faults aim at.
 
 As with Sentinel, a failover may lose acknowledged writes. What Redis does promise is that replicas end with
-their master's data, and that all nodes agree on an owner for every slot (`redis_topology`).
+their master's data, and that all nodes agree on an owner for every slot (`topology`).
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.systems import Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
-from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.redis import admin as redis_admin
 from splitbrain.harness.systems.redis.adapter import (
     Redis,
@@ -87,7 +86,6 @@ class RedisCluster(Redis):
 
     name = "redis-cluster"
     default_nodes: int | None = 6
-    leadership = Leadership("primary", has_routing_clients=True)
     ports = (PORT,)
     search_space = CLUSTER_SEARCH_SPACE
     settings = ("min-replicas-to-write", "wait", *(one.name for one in search_space.settings))

@@ -17,7 +17,6 @@ from __future__ import annotations
 import asyncio
 import binascii
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count, groupby
 from random import Random
@@ -30,6 +29,7 @@ from splitbrain.harness.systems.redis.admin import (
     send_command,
     send_commands,
 )
+from splitbrain.harness.systems.support.queries import query_nodes
 from splitbrain.harness.worlds import Cluster
 
 SLOTS = 16384
@@ -85,14 +85,7 @@ async def fetch_cluster_views(
     cluster: Cluster, nodes: Sequence[str], timeout: float = TIMEOUT_SECONDS
 ) -> dict[str, ClusterView]:
     """Return the views of the nodes that respond."""
-
-    async def try_fetch_view(node: str) -> ClusterView | None:
-        with suppress(Refused, Indeterminate):
-            return await fetch_cluster_view(cluster, node, timeout)
-        return None
-
-    views = await asyncio.gather(*map(try_fetch_view, nodes))
-    return {node: view for node, view in zip(nodes, views, strict=True) if view is not None}
+    return await query_nodes(nodes, lambda node: fetch_cluster_view(cluster, node, timeout))
 
 
 def find_member_node_name(cluster: Cluster, member: RedisClusterNode | None) -> str | None:
@@ -229,12 +222,7 @@ class SlotMigrator:
 
 async def _send_ignoring_errors(cluster: Cluster, nodes: Sequence[str], *command: object) -> None:
     """Send the command to each of the nodes, and ignore any errors."""
-
-    async def send_to_node(node: str) -> None:
-        with suppress(Refused, Indeterminate):
-            await send_command(cluster, node, *command, timeout=LOOKUP_SECONDS)
-
-    await asyncio.gather(*map(send_to_node, nodes))
+    await query_nodes(nodes, lambda node: send_command(cluster, node, *command, timeout=LOOKUP_SECONDS))
 
 
 def _generate_unused_hash_tags(used: set[int]) -> Iterator[tuple[int, int]]:

@@ -27,6 +27,7 @@ from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.tls_client import connect_with_tls
 from splitbrain.harness.worlds import Cluster
 
@@ -124,6 +125,14 @@ class HttpClient:
         """Close the connection, without waiting for the node."""
         if self._connection is not None:
             self._connection.abort()
+
+
+async def request_once(
+    cluster: Cluster, node: str, port: int, path: str, timeout: float | None = None
+) -> HttpResponse:
+    """GET `path` over a new connection. Raises `Refused`, `Indeterminate` or TimeoutError."""
+    async with use_client(HttpClient(cluster, node, port), timeout) as client:
+        return await client.request("GET", path)
 
 
 class _Connection(asyncio.Protocol):

@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import re
+import subprocess
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cache
+from typing import TypeVar
 
 from splitbrain.harness.systems import Options
+
+_Found = TypeVar("_Found")
 
 CONVERGENCE_SECONDS = 5.0
 """How long a replica may lag once the system has settled and writes have stopped. This is the harness's
@@ -17,6 +23,22 @@ def list_options_before_and_after_upgrade(options: Options) -> Sequence[Options]
     An adapter may promise a guarantee only if the system gives it with each of the returned options.
     """
     return (options, options.apply_upgrade()) if options.upgrade_to else (options,)
+
+
+def find_in_any_version(options: Options, find: Callable[[Options], _Found]) -> _Found | None:
+    """Return the first true result of `find` for the options before and after an upgrade, or None."""
+    return next(filter(None, map(find, list_options_before_and_after_upgrade(options))), None)
+
+
+@cache
+def read_program_version(*command: str, prefix: str = "") -> tuple[int, ...]:
+    """Return the major and minor version that the command prints after `prefix`, or () if it prints none."""
+    try:
+        output = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+    except OSError:
+        return ()
+    found = re.search(rf"{prefix}(\d+)\.(\d+)", output)
+    return tuple(map(int, found.groups())) if found else ()
 
 
 def collect_setting_values(options: Options, name: str, default: str) -> set[str]:

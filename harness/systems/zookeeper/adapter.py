@@ -17,15 +17,19 @@ from typing import TYPE_CHECKING, Any, Literal
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
-from splitbrain.harness.systems.support.settings import list_options_before_and_after_upgrade
+from splitbrain.harness.systems.support.queries import use_client
+from splitbrain.harness.systems.support.settings import (
+    find_in_any_version,
+)
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.systems.zookeeper import jvm as zookeeper_jvm
-from splitbrain.harness.systems.zookeeper.client import ANSWER_SECONDS as ANSWER_SECONDS
-from splitbrain.harness.systems.zookeeper.client import CLIENT_PORT, ZooKeeperAdmin
-from splitbrain.harness.systems.zookeeper.client import SESSION_SECONDS as SESSION_SECONDS
-from splitbrain.harness.systems.zookeeper.client import ZooKeeperKV as ZooKeeperKV
-from splitbrain.harness.systems.zookeeper.jvm import CLASSES as CLASSES
+from splitbrain.harness.systems.zookeeper.client import (
+    ANSWER_SECONDS,
+    CLIENT_PORT,
+    ZooKeeperAdmin,
+    ZooKeeperKV,
+)
 from splitbrain.harness.systems.zookeeper.search import SEARCH_SPACE
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.endpoints import get_endpoints
@@ -95,11 +99,7 @@ class ZooKeeper(System):
             )
         lock = "A holder may lose the lock without knowing it; transaction ids are fencing tokens"
         multi = "A multi is one linearizable write, so transactions that check their reads are as well"
-        unless = (
-            (UNSYNCED,)
-            if any(map(_is_fsync_disabled, list_options_before_and_after_upgrade(options)))
-            else ()
-        )
+        unless = (UNSYNCED,) if find_in_any_version(options, _is_fsync_disabled) else ()
         return {
             "register": Promise(register, INTERNALS, "consistent-prefix", unless=unless),
             "ids": Promise("The number of a sequence node is unique to its parent", GUIDE, unless=unless),
@@ -109,8 +109,8 @@ class ZooKeeper(System):
 
     def find_setup_problem(self, options: Options) -> str | None:
         programs = {} if options.agent else {"java": "default-jre-headless", SCRIPT: "zookeeper"}
-        mistakes = map(_find_setting_error, list_options_before_and_after_upgrade(options))
-        return describe_missing_dependency(programs, {"kazoo": "kazoo"}) or next(filter(None, mistakes), None)
+        missing = describe_missing_dependency(programs, {"kazoo": "kazoo"})
+        return missing or find_in_any_version(options, _find_setting_error)
 
     def get_data_file_patterns(self, record: str) -> Sequence[str]:
         return {"log": ("version-2/log.*",), "snapshot": ("version-2/snapshot.*",)}.get(record, ("**",))
@@ -264,10 +264,8 @@ async def _open_admin_client(cluster: Cluster, node: str) -> AsyncIterator[Any]:
     admin = await cluster.create_client_in_network(
         ZooKeeperAdmin, cluster.address(node), get_endpoints(cluster)
     )
-    try:
+    async with use_client(admin):
         yield admin
-    finally:
-        await admin.close()
 
 
 async def _demote_and_promote_node(cluster: Cluster, options: Options, node: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report import log_events, logs
+from splitbrain.harness.systems.log_patterns import LogPatterns
 
 BEGAN = datetime(2026, 3, 1, 12, 0, 0, tzinfo=UTC)
 
@@ -103,3 +105,25 @@ def test_a_role_ends_with_a_crash_inside_a_fault(kind, stop, ends, tmp_path: Pat
     )
     logs = [log(tmp_path, "n1", "03 agent.raft: entering leader state: term 2")]
     assert [step.at for step in log_events.extract_protocol_events(logs, history) if step.ended] == ends
+
+
+class Adapter:
+    log_patterns = LogPatterns(role=re.compile(r"now (\w+) of epoch (\w+)"))
+
+
+def test_a_loaded_adapter_declares_its_patterns(tmp_path):
+    lines = [log(tmp_path, "n1", "01 now leader of epoch 4", "02 now leader of epoch none")]
+    (event,) = log_events.extract_protocol_events(lines, None, f"{__name__}:Adapter")
+    assert (event.role, event.term) == ("leader", 4)
+
+
+def test_no_adapter_is_imported_for_its_patterns(tmp_path, monkeypatch):
+    (tmp_path / "unloaded.py").write_text("raise SystemExit")
+    monkeypatch.syspath_prepend(tmp_path)
+    lines = [log(tmp_path, "n1", "01 became leader at term 3")]
+    assert log_events.extract_protocol_events(lines, None, "unloaded:Adapter")
+
+
+def test_a_pattern_without_its_groups_is_refused():
+    with pytest.raises(ValueError, match=r"role must .* 2 group"):
+        LogPatterns(role=re.compile("leader"))

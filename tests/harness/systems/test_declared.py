@@ -2,19 +2,24 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain import workloads
+from splitbrain import System, workloads
+from splitbrain._compat.renamed import LATER_SYSTEM_ATTRIBUTES
 from splitbrain.harness import options, registry
 from splitbrain.harness.options import resolve
 from splitbrain.harness.simulation.topologies import list_topologies
 from splitbrain.harness.systems import declared
+from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.worlds import DEFAULT_PACKAGES
 
 
 @pytest.mark.parametrize("own", [{"client": 2379}, {"client": "abc"}, 2379, "a", None, print, ["a", 1]])
 def test_an_old_adapters_own_attribute_is_not_a_declaration(own, monkeypatch):
-    system = SimpleNamespace(ports=own, packages=own, choices=own, topologies=own)
+    system = SimpleNamespace(**dict.fromkeys(LATER_SYSTEM_ATTRIBUTES, own))
     monkeypatch.setattr(registry, "create_system", lambda name: system)
-    assert declared.get_ports(system) == ()
+    assert declared.get_ports(system) == declared.get_default_workloads(system) == ()
+    assert declared.get_search_space(system) == System.search_space
+    assert declared.get_leadership(system) == System.leadership
+    assert declared.get_log_patterns(system) is None
     assert declared.get_packages(system) == DEFAULT_PACKAGES
     assert declared.get_choices(system, "client") == ()
     assert list_topologies("old:Adapter") == []
@@ -42,9 +47,27 @@ def test_every_built_in_system_accepts_its_defaults(name):
         )
         return spec.build_system_options(spec.nodes)
 
-    assert system.promises(build_options()).keys() & registry.DEFAULT_WORKLOADS.get(name, workloads.DEFAULT)
+    assert system.promises(build_options()).keys() & (system.default_workloads or workloads.DEFAULT)
     # A missing program is a problem at every size.
     problem = system.find_setup_problem(build_options())
     assert problem is None or all(
         system.find_setup_problem(build_options(f"--nodes={n}")) == problem for n in (3, 6)
     )
+
+
+def test_a_default_does_not_hide_the_attribute_of_a_later_base_class():
+    class Mixin:
+        ports = (7000,)
+
+    class Adapter(Memory, Mixin): ...
+
+    assert Adapter().ports == (7000,)
+
+
+class Seven(Memory):
+    default_nodes = 7
+
+
+def test_a_users_adapter_sets_the_default_size():
+    given = options.parse_options(["--world=memory", f"--system={__name__}:Seven"])
+    assert len(resolve.build_spec(given, "register", "none").nodes) == 7

@@ -10,7 +10,8 @@ import pytest
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.patroni import settings as patroni_settings
-from splitbrain.harness.systems.patroni.adapter import PERIOD, RETRY, TTL, Patroni
+from splitbrain.harness.systems.patroni.adapter import Patroni
+from splitbrain.harness.systems.patroni.settings import PERIOD, RETRY, TTL
 from tests.support.clusters import agreed_copy, options_of, run_on, wait_until
 
 OPTIONS = Options(("n1", "n2", "n3"), servers=3)
