@@ -56,6 +56,8 @@ class CheckerWarmUpProcess:
                 env=os.environ | {"PYTHONPATH": path},
                 start_new_session=True,  # keeps Ctrl-C away from it
             )
+            if hasattr(os, "SCHED_IDLE"):  # before its slow imports
+                os.sched_setscheduler(self._process.pid, os.SCHED_IDLE, os.sched_param(0))
         except OSError:
             pass
 
@@ -107,9 +109,7 @@ def _main(workloads: Sequence[str]) -> None:
         from splitbrain.harness.worlds import linux
 
         linux.send_sigcont_on_parent_exit()  # a stopped process would not see its input close
-    if hasattr(os, "SCHED_IDLE"):
-        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-    elif hasattr(os, "nice"):
+    if hasattr(os, "nice") and not hasattr(os, "SCHED_IDLE"):
         os.nice(19)
     dispatch.disable_interpreter()
     cache.folder().mkdir(parents=True, exist_ok=True)
