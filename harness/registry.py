@@ -198,7 +198,7 @@ def import_class(kind: str, name: str, target: str | None = None, *, search_here
     made: Callable[[], Any] | None = getattr(module, class_name, None)
     if made is None:
         classes = [n for n, item in vars(module).items() if inspect.isclass(item) and not n.startswith("_")]
-        own = [n for n in classes if vars(module)[n].__module__ == module.__name__]
+        own = [n for n in classes if f"{vars(module)[n].__module__}.".startswith(f"{module.__name__}.")]
         raise UnknownName(f"{kind} {name!r}: {module_name} has no {class_name}; it has {', '.join(own)}")
     return made
 

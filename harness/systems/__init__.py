@@ -15,7 +15,7 @@ from splitbrain.harness.systems.abilities import (
     Renamable,
     Replicated,
 )
-from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
+from splitbrain.harness.systems.clients import KV, Indeterminate, Refused, Transactional, Watching
 from splitbrain.harness.systems.declared import (
     get_unknown_bug_error,
     get_unknown_setting_error,
@@ -46,7 +46,9 @@ __all__ = [
     "Renamable",
     "Replicated",
     "System",
+    "Transactional",
     "Unsettled",
+    "Watching",
     "await_nodes",
     "format_log_tail",
     "get_unknown_bug_error",

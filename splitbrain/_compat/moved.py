@@ -551,8 +551,6 @@ MOVED_NAMES = {
     "harness.suite.run.tell": "harness.suite.run.record_outcome",
     "harness.systems.Link": "harness.worlds.Link",
     "harness.systems.Shape": "harness.worlds.Shape",
-    "harness.systems.Transactional": "harness.systems.clients.Transactional",
-    "harness.systems.Watching": "harness.systems.clients.Watching",
     "harness.systems.consul_api.client.FederatedClient": (
         "harness.systems.consul_api.client.DatacenterRoutingClient"
     ),
@@ -1485,6 +1483,7 @@ MOVED_NAMES = {
     "nemesis.maintenance.Maintenance": "nemesis.maintenance.MaintenanceNemesis",
     "nemesis.membership.Membership": "nemesis.membership.MembershipNemesis",
     "nemesis.moments.AtMoment": "nemesis.moments.EventTriggeredNemesis",
+    "nemesis.moments.MergedActionAndFaultSchedule": "_compat.schedules.merge_actions_and_faults",
     "nemesis.moments.PATIENCE_SECONDS": "nemesis.moments.MOMENT_TIMEOUT_SECONDS",
     "nemesis.moments.Postponed": "nemesis.schedule.PostponedSchedule",
     "nemesis.network.Network": "nemesis.network.NetworkNemesis",

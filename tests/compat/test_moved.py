@@ -169,7 +169,7 @@ def test_the_project_uses_no_old_path():
     [
         ("from splitbrain.impl import (\n    config,\n    hcl,\n)", {"impl.hcl"}),
         ("from splitbrain.harness.run import loop, run_synchronously", {"harness.run.run_synchronously"}),
-        ("from splitbrain.harness.systems import System, Watching", {"harness.systems.Watching"}),
+        ("from splitbrain.harness.systems import System, Link", {"harness.systems.Link"}),
         ('["-m", "splitbrain.harness.worlds.netns_init"]', {"harness.worlds.netns_init"}),
         ('"splitbrain.nemesis.own:Own"', {"nemesis.own"}),
         ("from splitbrain.harness.run.loop import run_synchronously", set()),

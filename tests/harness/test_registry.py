@@ -28,7 +28,7 @@ def test_anybodys_class_is_found_by_module_and_name() -> None:
 def test_a_class_that_is_not_there_says_why() -> None:
     with pytest.raises(UnknownName, match=r"there is no module nowhere, neither here \(/.*\) nor where"):
         registry.create_system("nowhere:System")
-    with pytest.raises(UnknownName, match=r"memory has no Missing; it has Memory, MemoryKV$"):
+    with pytest.raises(UnknownName, match=r"memory has no Missing; it has Memory$"):
         registry.create_system("splitbrain.harness.systems.memory:Missing")
 
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
-from splitbrain.harness import index
+from splitbrain.harness import index, report, store
 from splitbrain.harness.index import digests
 from splitbrain.harness.report import screenshot
 from tests.harness.index.many import runs
@@ -80,3 +82,18 @@ def test_all_nights_are_one_stop_of_the_tab_key_and_arrows_lead_through_them(
         "2026-09-25",
     ]
     assert press(Keys.ARROW_DOWN).startswith("2026-08")
+
+
+def test_a_long_plan_stays_text_and_wraps(chromium: Any, six_nights: Nights, tmp_path: Path) -> None:
+    plan = f'kill[at="log:</script><b id=injected>{"x" * 200}"]' + ",pause:leader[duration=2s]" * 9
+    run = tmp_path / "set-plan" / "20260101T000000"
+    shutil.copytree(store.list_runs(six_nights.root)[0], run)
+    record = store.read_test_record(run)
+    command = [*record.command, f"--nemesis={plan}"]
+    store.write_test_record(run, msgspec.structs.replace(record, nemesis=plan, command=command))
+    for page in (report.write(run), index.update(tmp_path)):
+        screenshot.open_page(chromium, page, width=390)
+        assert plan in chromium.execute_script("return document.body.innerText")
+        assert chromium.execute_script("return document.getElementById('injected')") is None
+        assert chromium.execute_script("return document.documentElement.scrollWidth") <= 390
+    assert chromium.execute_script("return document.querySelector('.grid thead th + th').offsetWidth") <= 390

@@ -1,0 +1,8 @@
+"""The schedule that `nemesis.tracks` has replaced."""
+
+from splitbrain.harness.generator import Generator
+from splitbrain.nemesis.tracks import Track, TriggeredSchedule
+
+
+def merge_actions_and_faults(actions: Generator, faults: Generator) -> TriggeredSchedule:
+    return TriggeredSchedule((Track(actions), Track(faults, waits=True)))
