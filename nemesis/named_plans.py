@@ -97,9 +97,9 @@ NAMED_PLANS: Mapping[str, NamedPlan] = {
         1, [Pick(_WITHOUT_RESTART, "one", [3]), Pick("maintenance")], BRIEF[:2], SHORT_QUIET[:3]),
     "crash-at-action": NamedPlan(
         5, [_ACTION, Pick("kill power", "one one one all", at="action")], BRIEF * 3 + LONG[:3], QUIET[2:5],
-        aims=_MOSTLY_LOST),
+        aims=_MOSTLY_LOST, turns=4),
     "cut-at-action": NamedPlan(
-        2, [_ACTION, Pick("partition pause", "one", at="action")], LONG[:3], QUIET[2:5]),
+        2, [_ACTION, Pick("partition pause", "one", at="action")], LONG[:3], QUIET[2:5], turns=4),
     "outage": NamedPlan(2, [Pick("kill power", "all")], BRIEF, QUIET[2:]),
     # A slow disk widens the window between a write and its fsync.
     "durability": NamedPlan(
@@ -123,7 +123,7 @@ NAMED_PLANS: Mapping[str, NamedPlan] = {
         2, [Pick("syscall", _CALLS("one:catch-up")), _MAINTENANCE], LONG[2:], QUIET[:3], nodes_min=2),
     "file-call-at-action": NamedPlan(
         3, [Pick("maintenance"), Pick("syscall", _CALLS("one:running"), at="action")], LONG[:2], QUIET[2:5],
-        aims=_MOSTLY_LOST),
+        aims=_MOSTLY_LOST, turns=4),
     # Each kill samples one state of a disk, and a race may spoil only one commit in a hundred.
     "crash-loop": NamedPlan(
         1, [Pick("syscall", "one:running:kill:sync")], [0.1], [0.04],

@@ -336,7 +336,7 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
     shutil.copy(sample, directory)
     expected = json.loads(sample.read_text())
     for entry in expected["entries"] if expected["format"] < 3 else ():
-        entry |= {"reason_code": "", "priority": ""}
+        entry |= {"reason_code": "", "priority": "", "plan_names": []}
         for run in entry["runs"]:
             run["trial"] = run["trial"] and run["trial"] | {"problems": []}
     assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected
