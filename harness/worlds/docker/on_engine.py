@@ -8,27 +8,27 @@ import json
 import os
 import socket
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from splitbrain import ROOT
-from splitbrain.harness.worlds import InjectionError, Link, SetupError, Shape, shapes
+from splitbrain.harness.worlds import InjectionError, SetupError, shapes
 from splitbrain.harness.worlds.docker import hub, images
 from splitbrain.harness.worlds.docker.engine import HUB, AttachedStreams, Engine, format_resource_name
 from splitbrain.harness.worlds.endpoints import USUAL
 from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd, read_frame
 from splitbrain.harness.worlds.real import bundle, dial_guard
+from splitbrain.harness.worlds.real.bridged import BridgedCluster
 from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
-from splitbrain.harness.worlds.real.control import ControlChannel, encode_shapes, to_numbered_links
-from splitbrain.harness.worlds.real.disk_faults import DiskFaultCluster
+from splitbrain.harness.worlds.real.control import ControlChannel
 from splitbrain.harness.worlds.real.threads import run_on_thread
 
 CAPABILITIES = shapes.SHAPE_CAPABILITIES | {"commands", "clients", "users", "kill", "pause", "cut"}
 
 
-class ContainerCluster(DiskFaultCluster):
+class ContainerCluster(BridgedCluster):
     """The base class of clusters whose nodes are containers. It is bound to the event loop on which it
     boots."""
 
@@ -51,7 +51,6 @@ class ContainerCluster(DiskFaultCluster):
         self._own = own
         self._attached: dict[str, AttachedStreams] = {}
         """The containers that this run created, by role."""
-        self._hub: ControlChannel | None = None
         self._hub_network = ""
         """The identifier of the hub's network namespace, from its greeting."""
 
@@ -63,13 +62,6 @@ class ContainerCluster(DiskFaultCluster):
         raise NotImplementedError
 
     # --- Containers
-
-    def _make_directories(self) -> None:
-        try:
-            for node in self.nodes:
-                (self._directory / node).mkdir(parents=True, exist_ok=True)
-        except OSError as error:
-            raise SetupError(f"logs cannot be written to {self._directory}: {error}") from error
 
     async def _start_hub(self, *arguments: str, labels: Mapping[str, str] | None = None, **host: Any) -> None:
         """Start the hub, the helper container that injects network faults.
@@ -148,19 +140,6 @@ class ContainerCluster(DiskFaultCluster):
 
     # --- Links and clients
 
-    async def cut(self, links: Iterable[Link]) -> None:
-        numbered, ports = to_numbered_links(links, self._index), list(self._probe_ports.values())
-        await self._send_request_to_hub({"op": "cut", "links": numbered, "probe ports": ports})
-
-    async def count_dropped_packets(self) -> int:
-        if self._hub is None:
-            raise InjectionError("the docker world is closed")
-        return int(await self._hub.send_request_for_result({"op": "dropped"}))
-
-    async def shape(self, links: Mapping[Link, Shape]) -> None:
-        encoded = encode_shapes(self._scale_shapes_to_real_time(links), self._index)
-        await self._send_request_to_hub({"op": "shape", "shapes": encoded})
-
     async def _reset_connections(
         self, node: str, peers: Sequence[str], exempt_ports: Sequence[int]
     ) -> Sequence[Connection]:
@@ -191,11 +170,6 @@ class ContainerCluster(DiskFaultCluster):
             attached.close_and_wait()
             self._engine.await_removal(attached.container)
             del self._attached[role]
-
-    async def _send_request_to_hub(self, message: Mapping[str, Any]) -> None:
-        if self._hub is None:
-            raise InjectionError("the docker world is closed")
-        await self._hub.request(message)
 
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int

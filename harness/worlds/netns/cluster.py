@@ -21,7 +21,7 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -32,9 +32,7 @@ from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.worlds import (
     CommandResult,
     InjectionError,
-    Link,
     SetupError,
-    Shape,
     fast_loop,
     linux,
     shapes,
@@ -43,18 +41,16 @@ from splitbrain.harness.worlds.catalogue import WORLDS
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
+from splitbrain.harness.worlds.real.bridged import BridgedCluster
 from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.real.control import (
     ControlChannel,
     NodeHandle,
-    encode_shapes,
-    to_numbered_links,
 )
 from splitbrain.harness.worlds.real.disk_faults import (
     CORRUPTION_CAPABILITIES,
     DISK_CAPABILITIES,
-    DiskFaultCluster,
 )
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 
@@ -209,7 +205,7 @@ def _build_hub_environment() -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
 
 
-class NetnsCluster(DiskFaultCluster):
+class NetnsCluster(BridgedCluster):
     """A `Cluster` of network namespaces. It is bound to the event loop on which `Netns.open` created it."""
 
     def __init__(self, nodes: Sequence[str], directory: Path, *, disks: bool) -> None:
@@ -221,7 +217,6 @@ class NetnsCluster(DiskFaultCluster):
             | (DISK_CAPABILITIES if disks else frozenset())
         )
         self._helper: subprocess.Popen[bytes] | None = None
-        self._hub: ControlChannel | None = None
         self._transports: WeakSet[asyncio.Transport] = WeakSet()
 
     async def _boot(self) -> None:
@@ -313,19 +308,6 @@ class NetnsCluster(DiskFaultCluster):
     ) -> CommandResult:
         return await self._hosts[node].run(argv, dict(os.environ), timeout, user)
 
-    async def cut(self, links: Iterable[Link]) -> None:
-        numbered, ports = to_numbered_links(links, self._index), list(self._probe_ports.values())
-        await self._send_request_to_hub({"op": "cut", "links": numbered, "probe ports": ports})
-
-    async def count_dropped_packets(self) -> int:
-        if self._hub is None:
-            raise InjectionError("the netns world is closed")
-        return int(await self._hub.send_request_for_result({"op": "dropped"}))
-
-    async def shape(self, links: Mapping[Link, Shape]) -> None:
-        encoded = encode_shapes(self._scale_shapes_to_real_time(links), self._index)
-        await self._send_request_to_hub({"op": "shape", "shapes": encoded})
-
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
@@ -358,11 +340,6 @@ class NetnsCluster(DiskFaultCluster):
         except BaseException:
             ours.close()
             raise
-
-    async def _send_request_to_hub(self, message: dict[str, Any], fds: Sequence[int] = ()) -> list[int]:
-        if self._hub is None:
-            raise InjectionError("the netns world is closed")
-        return await self._hub.request(message, fds)
 
     async def close(self) -> None:
         await self._close_client_hosts()

@@ -82,6 +82,13 @@ class RealCluster(ABC):
         self._index[node]
         return self._directory / node / "log"
 
+    def _make_directories(self) -> None:
+        try:
+            for node in self.nodes:
+                (self._directory / node).mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise SetupError(f"logs cannot be written to {self._directory}: {error}") from error
+
     # --- Processes
 
     async def _start_process(

@@ -302,11 +302,7 @@ class SshCluster(DiskFaultCluster):
     # --- Up and down
 
     async def _boot(self) -> None:
-        try:
-            for node in self.nodes:
-                (self._directory / node).mkdir(parents=True, exist_ok=True)
-        except OSError as error:
-            raise SetupError(f"logs cannot be written to {self._directory}: {error}") from error
+        self._make_directories()
         # Claim one host first, so that two simultaneous runs do not each get some of the hosts.
         first, *others = sorted(self.nodes, key=lambda node: self._remotes[node].host.hostname)
         await self._claim_host(first)
