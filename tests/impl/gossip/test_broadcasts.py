@@ -1,4 +1,4 @@
-"""The transmit-limited queue, rule by rule (memberlist queue.go and queue_test.go)."""
+"""The transmit-limited queue, rule by rule. The rules are those of memberlist's queue.go."""
 
 from __future__ import annotations
 

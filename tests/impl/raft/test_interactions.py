@@ -5,8 +5,8 @@ write the outcomes anew after a change that is meant to change them:
 
     REWRITE=1 python -m pytest tests/impl/raft/test_interactions.py
 
-Then read the difference: commit it only if every line of it is understood. (After etcd-io/raft, testdata/ and
-interaction_test.go.) Election timeouts are not random here: server N's are 1.N times the minimum.
+Then read the difference: commit it only if every line of it is understood. Election timeouts are not random
+here: server N's are 1.N times the minimum. The idea of such scripts is from etcd-io/raft.
 """
 
 from __future__ import annotations

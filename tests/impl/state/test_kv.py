@@ -1,8 +1,10 @@
-"""The KV store's answers and indexes, by example. (Consul: agent/consul/state/kvs_test.go.)"""
+"""Examples of the rules for responses and indexes in the docstring of `impl/features/kv.py`."""
 
 from __future__ import annotations
 
 from typing import Any
+
+import pytest
 
 from splitbrain.impl.features import kv
 from splitbrain.impl.features.kv import (
@@ -106,13 +108,22 @@ def test_the_index_of_a_prefix_does_not_fall_when_its_newest_key_is_deleted() ->
     assert kv.list_pairs_with_index(state.store, "a/") == (3, [Pair("a/1", b"", 0, 1, 1)])
 
 
-def test_reaping_forgets_deletions_up_to_an_index() -> None:
-    state = machine(Set("a/1", b""), Set("a/2", b""), Set("a/3", b""), Delete("a/2"), Delete("a/3"))
-    apply(state, ReapTombstones(4))
-    assert (len(state.store[TOMBSTONES]), kv.list_pairs_with_index(state.store, "a/")[0]) == (1, 5)
-    apply(state, ReapTombstones(5))
-    assert (len(state.store[TOMBSTONES]), kv.list_pairs_with_index(state.store, "a/")[0]) == (0, 1)
-    assert kv.get_pair_with_index(state.store, "a/2") == (5, None)
+@pytest.mark.parametrize("cutoff", range(11))
+def test_a_prefix_has_the_index_of_its_deletion_until_that_is_reaped(cutoff: int) -> None:
+    state = machine()
+    indexes = {}
+    for prefix in ("x/", "y/", "z/"):
+        apply(state, Set(f"{prefix}kept", b""))
+        written = state.last_applied
+        apply(state, Set(f"{prefix}gone", b""))
+        apply(state, Delete(f"{prefix}gone"))
+        indexes[prefix] = written, state.last_applied
+    newest = state.last_applied
+    apply(state, ReapTombstones(cutoff))
+    for prefix, (written, deleted) in indexes.items():
+        assert kv.list_pairs_with_index(state.store, prefix)[0] == (deleted if deleted > cutoff else written)
+        assert kv.get_pair_with_index(state.store, f"{prefix}gone") == (newest, None)
+    assert len(state.store[TOMBSTONES]) == sum(deleted > cutoff for _, deleted in indexes.values())
 
 
 def test_deleting_a_tree_leaves_one_tombstone_and_touches_nothing_else() -> None:
