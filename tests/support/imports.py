@@ -26,10 +26,10 @@ class Import(NamedTuple):
 def all_imports():
     """Return every import of a source file by another. Both are paths below the root."""
     files = {path.relative_to(ROOT).as_posix() for top in SOURCE for path in (ROOT / top).rglob("*.py")}
-    return [found for name in sorted(files) for found in _imports_of(name, files)]
+    return [found for name in sorted(files) for found in find_imports(name, files)]
 
 
-def _imports_of(name, files):
+def find_imports(name, files):
     tree = ast.parse((ROOT / name).read_text())
     type_only = {
         inner

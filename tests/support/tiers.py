@@ -11,8 +11,9 @@ _QUICK = """
     harness/faults/* harness/generator/* harness/history/* harness/index/* harness/options/* harness/report/*
     harness/run/* harness/store/* harness/systems/* harness/worlds/sim/* harness/night/*
     harness/cli/test_advice.py harness/hunt/test_course.py harness/test_trust.py harness/scripted/*
-    harness/simulation/test_replay.py harness/simulation/test_strategies.py harness/worlds/test_conformance.py
+    harness/scenarios/test_replay.py harness/simulation/test_strategies.py harness/worlds/test_conformance.py
     impl/* workloads/test_register.py workloads/test_lock.py workloads/test_objects.py test_tidy.py
+    harness/workers/* test_tiers.py
 """
 _EXCEPT = """
     *_oracle.py *_browser.py *_scale.py *_beside_consul.py *_real_*.py *_mutants.py *_simulation.py
@@ -22,16 +23,29 @@ _EXCEPT = """
     harness/run/test_aftermath.py harness/run/test_assertions.py harness/systems/test_maelstrom.py
     harness/systems/test_mistakes.py harness/systems/test_unsettled.py harness/worlds/sim/test_determinism.py
     checkers/elle/test_shortcuts.py harness/history/test_limits.py nemesis/test_tested.py
-    impl/commands/test_watches.py impl/gossip/test_pool.py impl/server/* impl/simulation/* impl/test_*
+    impl/gossip/test_pool.py impl/server/* impl/simulation/* impl/test_*
+    */test_dask.py
 """
+_SAMPLES = """
+    harness/kernels/test_dispatch.py harness/execution/test_recheck.py harness/shrinking/test_search.py
+    harness/scenarios/test_text.py harness/worlds/test_framing.py harness/worlds/test_held_packets.py
+    harness/worlds/docker/test_bundle.py harness/worlds/docker/test_copier.py
+    harness/worlds/ssh/test_resumable_stream.py impl/server/test_driver.py impl/server/test_rpc.py
+    impl/server/test_query.py impl/server/test_tls.py impl/simulation/test_shell_rules.py
+    impl/test_address_templates.py impl/test_config_files.py impl/test_hcl.py impl/test_logs.py
+    impl/simulation/test_shell_invariants.py harness/worlds/test_clocks.py harness/worlds/test_disks.py
+    workloads/test_agent.py workloads/test_model.py
+"""
+"""Short files of the directories that are otherwise slow, so that each package has a quick test."""
 _OF_KERNELS = "checkers/* harness/history/*"
 
 
 def is_in_tier(name, tier):
     """Return whether the tier has the file `name`, which is relative to tests/."""
-    is_quick = _matches(name, _QUICK) and not _matches(name, _EXCEPT)
-    return is_quick if tier == "quick" else not is_quick or _matches(name, _OF_KERNELS)
+    is_quick = matches(name, _SAMPLES) or (matches(name, _QUICK) and not matches(name, _EXCEPT))
+    return is_quick if tier == "quick" else not is_quick or matches(name, _OF_KERNELS)
 
 
-def _matches(name, patterns):
+def matches(name, patterns):
+    """Return whether the name matches one of the patterns, which are separated by white space."""
     return any(fnmatchcase(name, pattern) for pattern in patterns.split())
