@@ -7,6 +7,7 @@ import os
 import sys
 from collections import Counter
 from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -18,17 +19,24 @@ from tests.support import campaigns, privileges, tiers
 HERE = Path(__file__).parent
 
 GROUPS = (
-    "checkers/elle",
-    "checkers",
-    "harness/worlds/docker",
-    "harness/worlds/ssh",
+    "checkers/elle/*",
+    "checkers/*",
+    "harness/worlds/docker/test_compose* harness/worlds/docker/test_isolation.py",
+    "harness/worlds/docker/*",
+    "harness/worlds/ssh/test_ssh.py harness/worlds/ssh/test_left.py",
+    "harness/worlds/ssh/*",
     "harness/report/test_browser.py",
     "harness/index/test_browser.py",
+    "harness/index/test_bugs.py",
+    "harness/run/test_codes.py",
     "harness/simulation/test_sweep.py",
+    "impl/commands/test_commands.py",
+    "impl/commands/test_watches.py",
+    "impl/http/test_real_client.py",
     "test_layers.py",
 )
-"""Folders and files whose tests share something that is dear to start, or to compile, and one with a test
-that takes long. They come first: the others fill the gaps."""
+"""The patterns of files that one worker runs, because they share something that is slow to start or compile.
+A file belongs to its first match. Groups run first, and the other tests fill the gaps."""
 
 
 # Agents and whole runs are started hundreds of times. Where no bytecode is kept (containers like to say so),
@@ -110,6 +118,14 @@ def _compile_each_kernel_once(request, tmp_path_factory):
         yield
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _start_inner_sessions_without_anyio():
+    """Spare each pytest that a test starts the import of Trio, which AnyIO's plugin finds beside Selenium."""
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setenv("PYTEST_ADDOPTS", "-pno:anyio", prepend=" ")
+        yield
+
+
 @pytest.fixture(autouse=True)
 def _forget_temporary_modules(request):
     """Unload the modules in a test's `tmp_path`: a later test may write another one of the same name."""
@@ -141,11 +157,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items[:] = [item for item in items if not item.get_closest_marker("alone")]
     cases: Counter[str] = Counter()
     for item in items:
-        if not item.path.is_relative_to(HERE):
+        if (name := _get_test_file_name(item.path)) is None:
             continue
-        name = item.path.relative_to(HERE)
         item.add_marker(pytest.mark.timeout(TIMEOUT_SECONDS))
-        if group := next((one for one in GROUPS if name.is_relative_to(one)), None):
+        if group := _find_group(name):
             item.add_marker(pytest.mark.xdist_group(group))
         if (nightly := item.get_closest_marker("nightly")) and NIGHTLY not in os.environ:
             function = item.nodeid.partition("[")[0]
@@ -153,3 +168,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             if cases[function] > nightly.kwargs.get("keep", 0):
                 item.add_marker(pytest.mark.skip(reason=f"takes long: {NIGHTLY}=1 runs it"))
     items.sort(key=lambda item: not any(mark.args[0] in GROUPS for mark in item.iter_markers("xdist_group")))
+
+
+@cache
+def _get_test_file_name(path):
+    return path.relative_to(HERE).as_posix() if path.is_relative_to(HERE) else None
+
+
+@cache
+def _find_group(name):
+    return next((patterns for patterns in GROUPS if tiers.matches(name, patterns)), None)

@@ -8,6 +8,7 @@ any other sees it as one that is elsewhere: it has the socket, and no way to the
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -30,7 +31,9 @@ class PrivateEngine:
             raise RuntimeError("there is no dockerd: sudo apt-get install docker.io")
         self.url = f"unix://{directory}/socket"
         self._log = directory / "log"
-        start = 'ip link set lo up; exec dockerd "$@"'
+        # On a disk, the engine waits for a flush of each layer and each change of a container.
+        (images := directory / "data-root").mkdir(exist_ok=True)
+        start = f'ip link set lo up; mount -t tmpfs tmpfs {shlex.quote(str(images))}; exec dockerd "$@"'
         options = [f"--{name}={directory}/{name}" for name in ("data-root", "exec-root", "pidfile")]
         with self._log.open("wb") as log:
             self._process = subprocess.Popen(
