@@ -13,10 +13,10 @@ from splitbrain.checkers.replicas import Replicas
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
 from splitbrain.harness.report import formatting, run_files, run_logs
-from splitbrain.harness.report.anomalies import relabel_stale_compare_and_set
 from splitbrain.harness.report.explanation import build_explanations, explain_run, list_findings
 from splitbrain.harness.report.shades import LabelledFault, lay_out_fault_bands
 from splitbrain.harness.store import ProblemRecord, protocol_trace
+from splitbrain.harness.store.anomalies import relabel_stale_compare_and_set
 from splitbrain.harness.suite.run import explain_failure
 from tests.harness.report.stories import Story
 

@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness import report, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.index import digests
-from splitbrain.harness.report import embedded_run
+from splitbrain.harness.report import embedded_run, run_files
 from splitbrain.harness.store import night
 
 SAMPLE = Path(__file__).parents[1] / "execution" / "stored" / "replay-format-2"
@@ -60,7 +60,7 @@ def test_a_linked_file_is_read_only_with_trust(name, run, capsys):
     for command in commands:
         assert main(command) == 65
         assert "a link that leaves its directory" in capsys.readouterr().err
-    assert any("leaves its directory" in warning for warning in report.load(run).warnings)
+    assert any("leaves its directory" in warning for warning in run_files.load(run).warnings)
     for command in commands:
         assert main([*command, "--trust"]) == (1 if command[0] == "check" else 0)  # the run is invalid
     assert main(["index", "--trust"]) == 0
