@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from types import SimpleNamespace
@@ -118,7 +118,7 @@ class OnlineChecker(Protocol, metaclass=KeepsOldNames):
 class WorkloadTraits(Protocol):
     """The optional attributes of a `Workload`. The harness reads them with `get_traits`."""
 
-    detects: Collection[Anomaly] = ()
+    detects: Sequence[Anomaly] = ()
     """The anomalies of which it shows a single occurrence. A hunt pairs it with faults that aim at them."""
     writes_steadily: bool = True
     """False if its clients mostly watch or pause, and so build up no backlog at any rate."""

@@ -53,7 +53,9 @@ class ScheduledFault:
 
 def compute_min_plan_seconds(plan: FaultPlan, fault_seconds: float = 0.0) -> float:
     """Return the shortest main phase that has room for each fault of the plan, if none has to wait."""
-    return max(_iter_end_times(plan, fault_seconds), default=0.0)
+    ends = zip(plan.faults, _iter_end_times(plan, fault_seconds), strict=True)
+    # An irregular schedule has at least two turns.
+    return max((end + 2 * (fault.every or 0) * fault.is_irregular for fault, end in ends), default=0.0)
 
 
 def fit_plan_to_run(plan: FaultPlan, timing: FaultTiming, capabilities: frozenset[str]) -> FaultPlan:

@@ -98,6 +98,8 @@ class TriggeredSchedule(msgspec.Struct, frozen=True):
     """
 
     tracks: tuple[Track, ...]
+    has_just_started: bool = False
+    """Whether the last event started a planned fault. Its moments would pass during overdue operations."""
 
     def op(self, context: Context) -> Step:
         steps = [compute_delayed_step(track.source, context, track.late_ns) for track in self.tracks]
@@ -114,7 +116,8 @@ class TriggeredSchedule(msgspec.Struct, frozen=True):
                 ready[number] = step
         first = min(ready, key=lambda number: ready[number][0].time or 0, default=None)
         ready_ns = math.inf if first is None else ready[first][0].time or 0
-        if any((operation.time or 0) < ready_ns for operation in waiting.values()):
+        before_ns = max(ready_ns, context.time + self.has_just_started)
+        if any((operation.time or 0) < before_ns for operation in waiting.values()):
             return self._watch(waiting, ready_ns)
         if first is not None:
             return self._emit(first, *ready[first])
@@ -133,7 +136,8 @@ class TriggeredSchedule(msgspec.Struct, frozen=True):
         for number, track in enumerate(tracks):
             if track.trigger.anchor in changed:
                 tracks[number] = track.follow(changed[track.trigger.anchor], event.time)
-        return TriggeredSchedule(tuple(tracks))
+        is_planned = isinstance(event.value, Mapping) and PLANNED_FAULT in event.value
+        return TriggeredSchedule(tuple(tracks), is_planned and is_fault_start(event.f))
 
     def _is_blocked(self, track: Track) -> bool:
         rivals = [other.name for other in self.tracks if other.is_active and other.kind == track.kind]

@@ -12,6 +12,7 @@ from splitbrain.harness import registry
 from splitbrain.harness.cli._output import (
     BROKEN_INPUT,
     CommandError,
+    print_error,
     print_line,
 )
 from splitbrain.harness.cli.index import add_store_argument, require_directory
@@ -85,7 +86,8 @@ def _remove_leftovers_from_machines(hosts: str | None) -> int:
                     _print_with_world_prefix(name, f"removed {removed}")
             except SetupError as error:
                 code = EXIT_CODES["setup failed"]
-                raise CommandError(f"{name}: {error}", code) from error
+                print_error(f"splitbrain clean: {name}: {error}")
+    return code
 
 
 def _print_with_world_prefix(world: str, text: str) -> None:

@@ -304,9 +304,9 @@ def pool_faults(plan: FaultPlan) -> FaultPlan:
         PlannedFault(fault.kind, variants=words, is_pooled=True)
         for fault in plan.faults
         if not (plan.places and CONSTANT in fault.words)  # it would wait for the moment
-        for words in [(word,) for word in fault.words] or [()]
+        for words in [fault.words[i : i + 1] for i in range(len(fault.words) or 1)]
     ]
-    return FaultPlan(tuple(faults), plan.mixture, *plan.places[:1])
+    return FaultPlan(tuple(faults), plan.mixture, next(iter(plan.places), None))
 
 
 def _list_plan_options(plan: FaultPlan) -> list[str]:

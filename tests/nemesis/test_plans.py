@@ -163,6 +163,7 @@ def test_the_options_apply_to_faults_without_their_own_timing():
 
 def test_the_default_time_limit_has_room_for_the_plan():
     assert assembly.find_default_time_limit(record("kill[name=a start=60 duration=9],pause[after=a]")) > 74
+    assert assembly.find_default_time_limit(record("kill[every=~60]")) > 120
 
 
 @pytest.mark.parametrize(
@@ -200,3 +201,9 @@ def test_a_mistake_gets_its_line_and_the_remedy(tmp_path, lines, remedy):
         assembly.build_test(record(str(path)))
     assert str(error.value).startswith(f"{path}:{len(text.splitlines())}: ")
     assert remedy in str(error.value)
+
+
+def test_a_moment_does_not_pass_while_overdue_faults_start():
+    plan = "membership:one:restart[start=1 duration=1],disk:next-leader[start=1 duration=1],"
+    faults = play(plan + "pause:one[start=0 at=action duration=0.2]")
+    assert [one.kind for one in faults] == ["membership", "pause", "disk"]

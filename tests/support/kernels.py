@@ -97,11 +97,10 @@ def _assert_same(interpreted, compiled):
 @contextmanager
 def interpret_only():
     """Interpret every call of a kernel, even if it has been compiled."""
-    call = dispatch.Kernel.__call__
 
     def interpret(kernel, *arguments, **keywords):
         if dispatch._CALL.deadline is not None:
-            return call(kernel, *arguments, **keywords)
+            return kernel.py_func(*arguments, **keywords)
         return kernel.interpret(arguments, keywords, math.inf)
 
     with pytest.MonkeyPatch.context() as patch:
