@@ -124,7 +124,9 @@ class SweepTotals:
             groups.setdefault(_name_failure(seed), []).append(seed)
         for name in sorted(groups, key=lambda name: (groups[name][0].failure is None, name)):
             first = groups[name][0]
-            yield f"{name}: {len(groups[name])} of {self.seeds}, first of {first.workload}, seed {first.seed}"
+            label = "" if first.shown in (name, first.outcome) else f" ({first.shown})"
+            example = f"first of {first.workload}, seed {first.seed}{label}"
+            yield f"{name}: {len(groups[name])} of {self.seeds}, {example}"
             is_traceback = first.symptom is None
             for line in first.summary.splitlines() if is_traceback else [first.summary]:
                 yield f"    {line}"

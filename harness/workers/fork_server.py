@@ -23,7 +23,7 @@ import sys
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
-from multiprocessing.connection import Connection
+from multiprocessing.connection import Connection, wait
 from typing import IO
 
 from splitbrain.harness.workers import child
@@ -49,7 +49,7 @@ class ForkServer:
         with suppress(OSError):  # the pipe then stays empty
             socket.send_fds(self._socket, [b"fork"], [channel.fileno(), *outputs, theirs])
         os.close(theirs)
-        return ForkedProcess(os.fdopen(status, "rb"))
+        return ForkedProcess(os.fdopen(status, "rb", buffering=0))
 
     def close(self) -> None:
         """Stop the server. Workers that it has forked keep running."""
@@ -59,7 +59,7 @@ class ForkServer:
 
 
 class ForkedProcess:
-    """A handle on a forked worker, with the part of `subprocess.Popen`'s interface that the pool uses."""
+    """A handle on a forked worker, with a part of `subprocess.Popen`'s interface."""
 
     def __init__(self, status: IO[bytes]) -> None:
         if not (line := status.readline()):
@@ -67,6 +67,11 @@ class ForkedProcess:
             raise OSError("the fork server has died")
         self.pid = int(line)
         self._status = status
+
+    def send_signal(self, signal_number: int) -> None:
+        if not self._status.closed and not wait([self._status.fileno()], 0):  # else its id may be reused
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, signal_number)
 
     def wait(self) -> int:
         with self._status:

@@ -75,7 +75,7 @@ def test_the_death_of_a_worker_or_of_its_server_costs_no_other_job():
                 server = process.parent().parent()
                 server.kill()
                 os.waitid(os.P_PID, server.pid, os.WEXITED | os.WNOWAIT)
-            process.terminate()
+            worker.process.send_signal(signal.SIGTERM)
             assert worker.receive_update() is None
             assert worker.wait_for_exit() == "its process was killed by SIGTERM"
 
