@@ -8,7 +8,7 @@ Source: Jepsen's list-append workload (jepsen.tests.cycle.append) and Kingsbury 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 
 from splitbrain.checkers.elle import consistency
 from splitbrain.checkers.elle.transactions import Workload as Model
@@ -37,7 +37,7 @@ class Append(Workload):
     strict serializability."""
 
     name = "append"
-    detects: Collection[Anomaly] = ("lost write",)
+    detects: Sequence[Anomaly] = ("lost write",)
     models = frozenset({*consistency.MODELS, *consistency.SYNONYMS})
     model: Model = "list-append"
     """The data model by which `elle-py` interprets the transactions."""

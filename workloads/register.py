@@ -12,7 +12,7 @@ search, and is retired sooner.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -66,7 +66,7 @@ class Register(Workload):
     linearizable."""
 
     name = "register"
-    detects: Collection[Anomaly] = ("stale read",)
+    detects: Sequence[Anomaly] = ("stale read",)
     models = SINGLE_KEYS
 
     def generator(self, test: Test) -> Source:
