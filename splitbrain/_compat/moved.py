@@ -643,7 +643,7 @@ MOVED_NAMES = {
     "harness.worlds.conformance.clients.a_client_behind_a_node_outlives_its_processes": (
         "harness.worlds.conformance.clients.a_client_placed_on_a_node_survives_a_kill"
     ),
-    "harness.worlds.conformance.clients.a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_never": (
+    "harness.worlds.conformance.clients.a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_never": (  # noqa: E501
         "harness.worlds.conformance.clients.a_partition_affects_only_clients_placed_on_a_node"
     ),
     "harness.worlds.conformance.clients.a_client_that_hangs_holds_nobody_up": (
@@ -775,7 +775,7 @@ MOVED_NAMES = {
     "harness.worlds.conformance.processes.who_may_have_no_more_is_refused_it_until_there_is_plenty": (
         "harness.worlds.conformance.processes.memory_and_descriptor_limits_apply_until_removed"
     ),
-    "harness.worlds.conformance.processes.who_starts_after_a_kill_in_a_pause_can_have_little_of_the_processor": (
+    "harness.worlds.conformance.processes.who_starts_after_a_kill_in_a_pause_can_have_little_of_the_processor": (  # noqa: E501
         "harness.worlds.conformance.processes.a_cpu_limit_works_after_pause_kill_and_restart"
     ),
     "harness.worlds.conformance.suite.discard": "harness.worlds.conformance.suite.await_and_discard",
