@@ -38,6 +38,7 @@ from splitbrain.harness.faults.timeline import (
     DROPPED,
     LEADER_TARGETS,
     PLANNED_FAULT,
+    PLANNED_SECONDS,
     SPARED_SERVICES,
     ClusterFaultState,
     Fault,
@@ -166,7 +167,7 @@ class FaultEffectiveness:
             cuts = sum(fault.kind_definition.cuts for fault in effective)
             which = "The partition" if cuts == 1 else f"{len(idle):,} of {cuts:,} partitions"
             notes.append(f"{which} dropped no packet: the separated nodes sent each other nothing.")
-        notes.append(spared)
+        notes += [spared, *_describe_missed_durations(history)]
         if self.safety_only:
             notes.append("Only safety was checked: the nodes that were hit may exit, and need not recover.")
         if untested := " ".join(filter(None, notes)):
@@ -414,6 +415,26 @@ def _describe_faults_injected_without_trigger(effective: Sequence[Fault]) -> str
     if not missed:
         return None
     return f"{len(missed)} of {len(values)} faults came without their moment: {missed[0]['moment']}."
+
+
+def _describe_missed_durations(history: History) -> list[str]:
+    """Return a sentence for each fault of a plan that never lasted about as long as planned."""
+    lengths: dict[tuple[str, float], list[float]] = {}
+    stops_ns: dict[str, int] = {}
+    for begun, done in reversed(history.nemesis):
+        verb, _, kind = begun.f.partition("-")
+        value = done.value if done and isinstance(done.value, dict) else {}
+        if verb == "stop":
+            stops_ns[kind] = begun.time
+        elif done and kind in stops_ns and isinstance(planned := value.get(PLANNED_SECONDS), int | float):
+            seconds = (stops_ns[kind] - done.time) / 1e9
+            lengths.setdefault((str(value.get(PLANNED_FAULT)), planned), []).append(seconds)
+    return [
+        f"The fault {label} lasted {max(seen):.1f} s, and not {planned:g} s as planned: "
+        + ("raise --time-limit." if max(seen) < planned else "another fault held up its end.")
+        for (label, planned), seen in lengths.items()
+        if not any(0.8 * planned - 0.1 <= seconds <= 1.25 * planned + 1 for seconds in seen)
+    ]
 
 
 def _describe_unverified_faults(effective: Sequence[Fault]) -> str | None:

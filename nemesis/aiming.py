@@ -12,7 +12,14 @@ from typing import Any
 
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.plan import SAME, SUCCESSOR, PlannedFault
-from splitbrain.harness.faults.timeline import AWAIT_MOMENT, PLANNED_FAULT, is_fault_start
+from splitbrain.harness.faults.timeline import (
+    AWAIT_MOMENT,
+    JITTER,
+    PLANNED_FAULT,
+    PLANNED_SECONDS,
+    is_fault_operation,
+    is_fault_start,
+)
 from splitbrain.harness.faults.values import list_victims
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Nemesis
@@ -45,6 +52,8 @@ class PlanNemesis:
             return await self._watch(environment, *operation.value)
         for aimed in self._faults.values():
             aimed.skip_old_lines(environment, 0.0)
+        if is_fault_operation(operation.f) and not is_fault_start(operation.f):
+            self._record_stop(operation.f)
         if not (is_fault_start(operation.f) and isinstance(operation.value, list)):
             return await self._latest[operation.f].nemesis.invoke(environment, operation)
         label, value = operation.value
@@ -56,7 +65,15 @@ class PlanNemesis:
         if get_fault_kind(aimed.fault.kind).operator_action:
             for other in self._faults.values():
                 other.action = asyncio.get_running_loop().time(), completion["nodes"]
-        return {**completion, PLANNED_FAULT: label}
+        return {**completion, PLANNED_FAULT: label, **aimed.orders}
+
+    def _record_stop(self, f: str) -> None:
+        ended = [aimed for aimed in self._faults.values() if aimed.is_active and f in aimed.fs]
+        for aimed in ended:
+            aimed.is_active, aimed.predecessors = False, None
+        for aimed in self._faults.values():
+            if aimed.fault.trigger.after and aimed.anchor in ended:
+                aimed.predecessors = aimed.get_anchor_victims()
 
     async def _watch(self, environment: Environment, seconds: float, labels: Sequence[str]) -> dict[str, Any]:
         loop = asyncio.get_running_loop()
@@ -76,9 +93,15 @@ class PlanNemesis:
 class AimedFault:
     """A planned fault during a run."""
 
-    def __init__(self, fault: PlannedFault, nemesis: Nemesis) -> None:
+    def __init__(self, fault: PlannedFault, nemesis: Nemesis, exact_seconds: float | None) -> None:
         self.fault, self.nemesis, self.fs = fault, nemesis, nemesis.fs
+        jitter = fault.trigger.at.jitter if fault.trigger.at else None
+        self.orders = {name: one for name, one in ((PLANNED_SECONDS, exact_seconds), (JITTER, jitter)) if one}
+        """The fields that tell checkers and shrinking what the plan asked for."""
         self.anchor: AimedFault | None = None
+        self.is_active = False
+        self.predecessors: Sequence[str] | None = None
+        """For a fault that is due `after` another, that one's victims. It may have started again since."""
         self.completion: dict[str, Any] = {}
         self.joined: Mapping[str, Any] = {}
         """The completion of the active fault of the same kind, to which this one adds victims."""
@@ -106,7 +129,7 @@ class AimedFault:
             with suppress(TimeoutError):
                 async with asyncio.timeout(targets.LEADER_TIMEOUT_SECONDS):
                     leader = await targets.fetch_current_leader(self._pin(environment, nodes[0]))
-            if leader is None or (needs_successor and leader in self._get_anchor_victims()):
+            if leader is None or (needs_successor and leader in self.get_anchor_victims()):
                 return None
         for node, word in product(nodes, words):
             if node in self._list_candidates(self._pin(environment, node), word, leader):
@@ -126,7 +149,7 @@ class AimedFault:
             done["moment"] = awaited
         else:
             done = await self.invoke(environment, operation)
-        self.completion, self._leader = done, None
+        self.completion, self._leader, self.is_active = done, None, True
         return self.completion
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
@@ -148,6 +171,9 @@ class AimedFault:
             value = {**value, "links": self._list_links(environment, receivers, value["links"])}
         aimed = replace(environment, victims=[*self.joined.get("nodes", ()), *self._victims])
         done = await self.nemesis.invoke(aimed, Operation(operation.f, value))
+        if kind.kills and self.joined and done["nodes"]:  # this start takes the place of the last one
+            is_running = environment.cluster.is_process_running
+            note["nodes"] = sorted({node for node in aimed.victims or () if not is_running(node)})
         if "waited" in done:
             note["waited"] = round(waited + done["waited"], 9)
         separator = " to " if fault.links and fault.links.is_one_way else " and "
@@ -168,12 +194,12 @@ class AimedFault:
         self._polled = now
         return environment.cluster.nodes
 
-    def _get_anchor_victims(self) -> Sequence[str]:
-        return self.anchor._victims if self.anchor else ()
+    def get_anchor_victims(self) -> Sequence[str]:
+        return self.predecessors or (self.anchor._victims if self.anchor else ())
 
     def _pin(self, environment: Environment, node: str | None) -> Environment:
         """Pin the datacenter of the fault that this one follows, or else that of `node`, or a random one."""
-        home = next(iter(self._get_anchor_victims()), node)
+        home = next(iter(self.get_anchor_victims()), node)
         where = environment.options.restrict_to_datacenter_of(home) if home else None
         return targets.pin_datacenter(replace(environment, where=where))
 
@@ -185,7 +211,7 @@ class AimedFault:
         if targets.is_numbered_server_target(environment, word):
             return [targets.resolve_numbered_server_target(replace(environment, one=None), word)]
         if word == SAME:
-            return self._get_anchor_victims()
+            return self.get_anchor_victims()
         return environment.cluster.nodes if word in _RANDOM_ROLES else [word]
 
     async def _choose_groups(

@@ -102,7 +102,7 @@ def compose_tracks(
     for one in sorted(scheduled, key=lambda one: one.position):
         fault = _inherit_moment(plan, one.fault)
         label = f"{one.package.name} " + (f"'{fault.name}'" if fault.name else f"#{one.position + 1}")
-        aimed[label] = AimedFault(fault, one.package.nemesis)
+        aimed[label] = AimedFault(fault, one.package.nemesis, fault.duration if _is_exact(fault) else None)
         tracks.append(_build_track(replace(one, fault=fault), label))
         if fault.trigger == Trigger() and not fault.times:
             spare[label] = _build_fallback(tracks[-1], fault)
@@ -178,7 +178,11 @@ def _has_start(fault: PlannedFault) -> bool:
 
 def _is_exact(fault: PlannedFault) -> bool:
     is_timed = fault.every or fault.duration or fault.times or fault.trigger.anchor or _has_start(fault)
-    return bool(is_timed) and not fault.is_irregular
+    return bool(is_timed) and not (fault.is_irregular or _is_sequence(fault))
+
+
+def _is_sequence(fault: PlannedFault) -> bool:
+    return not {*SEQUENCES, STRAGGLER}.isdisjoint(fault.variants)
 
 
 def _ends_with_anchor(fault: PlannedFault) -> bool:
@@ -200,10 +204,15 @@ def _compute_exact_times(plan: FaultPlan, fault: PlannedFault, fault_seconds: fl
 def _iter_end_times(plan: FaultPlan, fault_seconds: float) -> Iterator[float]:
     """Yield for each fault the earliest end of its first occurrence, or of all if it has `times`."""
     starts, ends = {"": 0.0}, {"": 0.0}
+    taken: list[tuple[float, float, str]] = []
     for fault in plan.faults:
         start, duration, every = _compute_exact_times(plan, fault, fault_seconds)
         start += starts[fault.trigger.during] + ends[fault.trigger.after]
         is_sized = _is_exact(fault) and not _ends_with_anchor(fault)
+        for begin, end, kind in sorted(taken) if is_sized else ():
+            if kind == fault.kind and begin < start + duration and start < end:  # they take turns
+                start = min(start, begin) + end - begin
+        taken += [(start, start + duration, fault.kind)] * is_sized
         if fault.name:
             starts[fault.name], ends[fault.name] = start, start + duration * is_sized
         repeats = 0 if fault.trigger.anchor else (fault.times or 1) - 1
@@ -238,7 +247,7 @@ def _iter_mistakes(
         yield key, f"{min(both)} is at both ends of the link; remove it from one"
     if CONSTANT in fault.variants and (fault.duration or fault.every or fault.times or fault.trigger.during):
         yield "variant", f"{CONSTANT} lasts until the time limit; remove the fault's timing, or this variant"
-    if fault.trigger.after and {*SEQUENCES, STRAGGLER} & {*fault.variants}:
+    if fault.trigger.after and _is_sequence(fault):
         yield "after", "a sequence does not end by itself; use `during` or `start`"
     if end > timing.time_limit + 1e-9:
         why = f"this fault needs a run of {end:g} s, not {timing.time_limit:g} s; raise --time-limit"

@@ -55,3 +55,7 @@ def _iter_mistakes(
         elif fault.duration or fault.every:
             key = "duration" if fault.duration else "every"
             yield key, f"a {fault.kind} during another one ends with that one; remove `{key}`"
+    outer = anchor
+    while anchor.kind != fault.kind and outer.trigger.during and not outer.duration:
+        if (outer := earlier[outer.trigger.during]).kind == fault.kind:
+            yield "during", f"this fault would wait for the end of {outer.name}; make it follow that one"

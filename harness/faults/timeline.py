@@ -45,6 +45,8 @@ failed, or when a violation ended the run."""
 
 PLANNED_FAULT = "planned fault"
 """The field of a start that names its fault in the plan, such as "kill #2"."""
+PLANNED_SECONDS, JITTER = "planned seconds", "jitter"
+"""The fields with that fault's exact duration, and with the longest delay after its moment."""
 
 LEADER_TARGETS = ("leader", "next-leader", "succession", "successor")
 """The targets of faults that are meant to cause a failover."""

@@ -15,7 +15,7 @@ import msgspec
 
 from splitbrain.harness.faults import kinds
 from splitbrain.harness.faults.timeline import FAULTS as FAULTS
-from splitbrain.harness.faults.timeline import PLANNED_FAULT, parse_links
+from splitbrain.harness.faults.timeline import JITTER, PLANNED_FAULT, PLANNED_SECONDS, parse_links
 from splitbrain.harness.worlds import CrashStep, DiskCondition, Shape, Skew
 from splitbrain.harness.worlds.file_calls import ERROR_ACTIONS, Action, Call
 from splitbrain.harness.worlds.shapes import NEEDS
@@ -126,7 +126,18 @@ _EXAMPLE_TARGETS = {
     "clocks": '{"n1": {"offset": 60}}',
 }
 
-OBSERVED = frozenset({"restarted", "lookups", "unverified", "dropped", "spared services", PLANNED_FAULT})
+OBSERVED = frozenset(
+    {
+        "restarted",
+        "lookups",
+        "unverified",
+        "dropped",
+        "spared services",
+        PLANNED_FAULT,
+        PLANNED_SECONDS,
+        JITTER,
+    }
+)
 """Fields that the run adds to the value of any fault. They are no part of an order."""
 _OF_MOMENT = frozenset({"moment", "waited", "missed", "deposed"})
 

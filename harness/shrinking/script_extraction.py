@@ -10,7 +10,9 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
+    JITTER,
     LEADER_TARGETS,
+    PLANNED_FAULT,
     get_effect_time_ns,
     has_fault_taken_effect,
     is_fault_operation,
@@ -91,7 +93,7 @@ def extract_fault_script_steps(history: History, moment: str = "") -> list[Recor
             continue
         at_ns = get_effect_time_ns(begun, completed)
         if is_fault_start(begun.f) and at_ns not in unsprung and _has_fault_target(value):
-            step = _build_fault_start_step(begun, completed, previous_ns, watch, jitter)
+            step = _build_fault_start_step(begun, completed, previous_ns, watch, value.get(JITTER, jitter))
             observed = _find_leader(leaders, completed.time / 1e9)
             step = _copy_step_with_leader(step, value, observed, active.get(kind, ()))
             active[kind] = step.victims
@@ -166,7 +168,10 @@ def _copy_step_with_leader(
 ) -> ScriptStep:
     target = str(value.get("target"))  # such as "leader", "held-leader" or "replace leader"
     added = step.list_added_victims(already_hit)
-    if (target in LEADER_TARGETS or target.endswith(LEADER)) and "note" not in value and len(added) == 1:
+    # A plan may name the leader as one end of a link, and the step's victim may be the other end.
+    is_link = PLANNED_FAULT in value and ("cut" in value or "links" in value)
+    is_leader = target in LEADER_TARGETS or (target.endswith(LEADER) and not is_link)
+    if is_leader and "note" not in value and len(added) == 1:
         return replace(step, leader=added[0])
     is_timed = step.after < _HURRY_SECONDS or value.get("moment", ELECTION) != ELECTION
     return step if is_timed else replace(step, leader=observed)

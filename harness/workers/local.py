@@ -163,7 +163,8 @@ class LocalWorker:
             return None
         if self._error or code == -signal.SIGINT:
             return self._error or INTERRUPTED
-        how = f"was killed by {signal.Signals(-code).name}" if code < 0 else f"ended with exit code {code}"
+        name = next((one.name for one in signal.Signals if one == -code), f"signal {-code}")
+        how = f"was killed by {name}" if code < 0 else f"ended with exit code {code}"
         if self._output is None:
             return f"its process {how}"
         last = self._output.read_text(errors="replace").splitlines()[-_OUTPUT_LINES:]

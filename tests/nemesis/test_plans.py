@@ -12,6 +12,7 @@ from splitbrain.harness.faults.timeline import PLANNED_FAULT, list_injected_faul
 from splitbrain.harness.faults.values import list_victims
 from splitbrain.harness.history import History
 from splitbrain.harness.scenarios.scenario import simulate, simulate_seed
+from splitbrain.harness.shrinking.script_extraction import extract_fault_script_steps
 from splitbrain.harness.store.spec import Spec, generate_node_names
 
 EXAMPLE = str(Path(__file__).parents[2] / "docs/examples/plans/successor.toml")
@@ -92,7 +93,7 @@ def test_faults_of_one_kind_take_turns_and_keep_their_lengths():
 def test_a_fault_during_one_of_its_kind_adds_victims(kind):
     faults = play(f"{kind}:n1[name=a every=5 duration=3],{kind}:n2[during=a start=1]", nodes=5)
     assert [one.value[PLANNED_FAULT] for one in faults] == [f"{kind} 'a'", f"{kind} #2"] * 2
-    assert "n2" in faults[1].nodes and faults[2].nodes == {"n1"}
+    assert faults[1].nodes == {"n1", "n2"} and faults[2].nodes == {"n1"}
     assert spans(faults, kind)[1] == (3, 5)
 
 
@@ -164,6 +165,7 @@ def test_the_options_apply_to_faults_without_their_own_timing():
 def test_the_default_time_limit_has_room_for_the_plan():
     assert assembly.find_default_time_limit(record("kill[name=a start=60 duration=9],pause[after=a]")) > 74
     assert assembly.find_default_time_limit(record("kill[every=~60]")) > 120
+    assert assembly.find_default_time_limit(record("kill[start=1 duration=40],kill[duration=40]")) > 81
 
 
 @pytest.mark.parametrize(
@@ -207,3 +209,35 @@ def test_a_moment_does_not_pass_while_overdue_faults_start():
     plan = "membership:one:restart[start=1 duration=1],disk:next-leader[start=1 duration=1],"
     faults = play(plan + "pause:one[start=0 at=action duration=0.2]")
     assert [one.kind for one in faults] == ["membership", "pause", "disk"]
+
+
+def test_same_means_the_victims_of_the_occurrence_that_the_fault_follows():
+    faults = play("pause:one[name=a every=2 duration=0.5],disk:same[after=a start=1.6 duration=0.1]")
+    pauses, disks = ([one.nodes for one in faults if one.kind == kind] for kind in ("pause", "disk"))
+    assert disks == pauses[:-1] != pauses[1:]
+
+
+def test_a_duration_that_was_missed_is_reported():
+    run = simulate_seed(
+        record("disk:n1[name=a start=1 duration=0.2],clock:next-leader[during=a duration=9]", time_limit=10.0)
+    )
+    [summary] = (one.summary for one in run.results.verdicts if one.checker == "faults")
+    assert "not 0.2 s as planned: another fault" in summary and "not 9 s as planned: raise" in summary
+
+
+def test_a_script_keeps_the_jitter_and_the_leader_of_a_plan():
+    run = simulate_seed(
+        record(
+            "partition[between=follower/leader start=1 duration=1],"
+            "pause:one[start=4 duration=1 at=election+0.5]",
+            time_limit=6.0,
+        )
+    )
+    cut, _, pause, _ = (one.step for one in extract_fault_script_steps(run.history))
+    assert cut.leader == list_injected_faults(run.history)[0].leaders[0][1]
+    assert 0 < pause.jitter <= 0.5
+
+
+def test_a_fault_that_could_never_start_is_refused():
+    with pytest.raises(NemesisError, match=r"fault 3 .* the end of a"):
+        assembly.build_test(record("pause:n2[name=a],clock[name=b during=a],pause:n3[during=b]"))
