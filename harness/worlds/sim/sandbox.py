@@ -8,8 +8,9 @@ Rules
 2. Other calls raise `NotSimulated`, which names the call and an alternative, and ends the simulation even if
    the process catches it. That covers threads, files, sockets, subprocesses, signals, and `time.sleep`, which
    would block every node.
-3. Python's own reads are allowed: imports, source lines for tracebacks, and translations. A process that is
-   starting may also read files (see `programs`), and later those below its home directory.
+3. Python's own reads are allowed: imports, source lines for tracebacks, and translations. So are those of
+   coverage.py. A process that is starting may also read files (see `programs`), and later those below its
+   home directory.
 4. A module is imported only once, by whichever process needs it first. Its import-time draws therefore come
    from a generator that is seeded with its name. Standard library modules use real randomness, because they
    may create a key that the harness uses too.
@@ -467,7 +468,8 @@ def _is_called_by_python_internals() -> bool:
     frame: FrameType | None = sys._getframe(1)
     while frame is not None:
         name = frame.f_code.co_filename
-        if name in _INTERNAL_READERS or name.startswith("<frozen importlib"):
+        is_tracer = frame.f_globals.get("__package__") == "coverage"
+        if name in _INTERNAL_READERS or name.startswith("<frozen importlib") or is_tracer:
             return True
         frame = frame.f_back
     return False
