@@ -60,8 +60,8 @@ def compute_min_plan_seconds(plan: FaultPlan, fault_seconds: float = 0.0) -> flo
 
 def fit_plan_to_run(plan: FaultPlan, timing: FaultTiming, capabilities: frozenset[str]) -> FaultPlan:
     """Return the plan with the run's nodes among its victims. Raises InvalidFault if it does not fit."""
-    faults = [*plan.faults]
-    for position, end in enumerate(_iter_end_times(plan, timing.fault_seconds)):
+    faults, ends = [*plan.faults], [*_iter_end_times(plan, timing.fault_seconds)]
+    for position, end in enumerate(ends):
         if (fault := faults[position]).is_pooled:
             continue
         victims = tuple(word for word in fault.words if word in timing.nodes or is_role_or_position(word))
@@ -71,8 +71,11 @@ def fit_plan_to_run(plan: FaultPlan, timing: FaultTiming, capabilities: frozense
         if fault.kind in anchors and not fault.all_victims:
             why = f"a {fault.kind} during another one needs victims: a role, or {', '.join(timing.nodes)}"
             raise InvalidFault(position, "target", why)
-        for key, why in _iter_mistakes(fault, end, timing, capabilities):
+        for key, why in _iter_mistakes(fault, timing, capabilities):
             raise InvalidFault(position, key, why)
+        if end > timing.time_limit + 1e-9:
+            why = f"the plan needs a run of {max(ends):g} s, not {timing.time_limit:g} s; raise --time-limit"
+            raise InvalidFault(position, "start" if fault.trigger.start else "duration", why)
     return structs.replace(plan, faults=tuple(faults))
 
 
@@ -220,7 +223,7 @@ def _iter_end_times(plan: FaultPlan, fault_seconds: float) -> Iterator[float]:
 
 
 def _iter_mistakes(
-    fault: PlannedFault, end: float, timing: FaultTiming, capabilities: frozenset[str]
+    fault: PlannedFault, timing: FaultTiming, capabilities: frozenset[str]
 ) -> Iterator[tuple[str, str]]:
     count, key = len(timing.nodes), fault.victim_key
     lacks = {
@@ -249,8 +252,5 @@ def _iter_mistakes(
         yield "variant", f"{CONSTANT} lasts until the time limit; remove the fault's timing, or this variant"
     if fault.trigger.after and _is_sequence(fault):
         yield "after", "a sequence does not end by itself; use `during` or `start`"
-    if end > timing.time_limit + 1e-9:
-        why = f"this fault needs a run of {end:g} s, not {timing.time_limit:g} s; raise --time-limit"
-        yield "start" if fault.trigger.start else "duration", why
     if fault.every and timing.time_limit / fault.every > limits.SCHEDULE.value:
         yield "every", str(limits.LimitExceeded("every", limits.SCHEDULE))

@@ -466,7 +466,8 @@ def _is_called_by_python_internals() -> bool:
     That is the case while it imports a module, formats a traceback or loads a translation.
     """
     frame: FrameType | None = sys._getframe(1)
-    while frame is not None:
+    # The frames beyond the loop belong to the program that started the simulation.
+    while frame is not None and frame.f_code is not SimulatedLoop._run_once.__code__:
         name = frame.f_code.co_filename
         is_tracer = frame.f_globals.get("__package__") == "coverage"
         if name in _INTERNAL_READERS or name.startswith("<frozen importlib") or is_tracer:
