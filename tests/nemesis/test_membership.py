@@ -54,6 +54,7 @@ def test_a_replacement_that_failed_is_finished_when_everything_is_healed() -> No
 
         environment: Any = SimpleNamespace(
             plans=[],
+            victims=None,
             cluster=cluster,
             system=Slow(),
             options=Options(cluster.nodes, servers=3),
@@ -93,6 +94,7 @@ def test_a_server_is_replaced_once_the_last_one_is_a_member() -> None:
 
         environment: Any = SimpleNamespace(
             plans=[],
+            victims=None,
             cluster=cluster,
             system=system,
             options=Options(cluster.nodes, servers=3),

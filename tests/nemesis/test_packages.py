@@ -37,7 +37,7 @@ SIMULATED = ALL - {"jitter", "corruption", "bandwidth", "protocols"}
 def test_an_unknown_name_lists_the_known_ones() -> None:
     with pytest.raises(
         NemesisError,
-        match=r"no nemesis 'flood'; there are none, partition, .*, broken-disk, .*, swarm and all, or",
+        match=r"no nemesis 'flood'; there are none, partition, .*, broken-disk, swarm and all, .* a plan",
     ):
         package("partition,flood")
     with pytest.raises(NemesisError, match="there are none"):

@@ -19,6 +19,7 @@ ends in `requires`, where none may be added. `--flag=` takes any value, `--flag=
 import argparse
 import ast
 import contextlib
+import enum
 import importlib
 import inspect
 import io
@@ -194,6 +195,8 @@ def _problem(owner, line):
     if "(" not in line:
         became_method = inspect.isclass(owner) and inspect.isfunction(getattr(owner, name, None))
         return became_method and "became a method"
+    if isinstance(getattr(owner, name, None), enum.EnumType):  # its signature is that of the Python version
+        return None
     old = inspect.signature(eval(f"lambda {line[line.index('(') + 1 : -1]}: None"))
     new = _signature(owner, name)
     if new is None or _is_async(owner, name) != line.startswith("async ") or not _accepts_calls_of(new, old):
