@@ -42,7 +42,7 @@ from splitbrain.harness.history.records import (
     format_field_list,
     format_truncated_repr,
 )
-from splitbrain.harness.history.results import interpret_results
+from splitbrain.harness.history.results import interpret_read_errors, interpret_results
 from splitbrain.harness.history.roles import (
     EVENT,
     FieldRoles,
@@ -89,6 +89,7 @@ def build_history(records: ParsedRecords, options: ReadOptions) -> History:
         if operations.has_operation_records(fields)
         else _build_table(fields)
     )
+    missing = fields.find_missing_keys()
     records.maps = records.maps if fields.unused else []  # frees most of the memory
     sort_events_by_time(table)
     _assign_process_numbers(table)
@@ -102,6 +103,7 @@ def build_history(records: ParsedRecords, options: ReadOptions) -> History:
     if options.keyed or _has_key_value_pairs(table, clients):
         _split_key_value_pairs(table, invocation)
     refuse_unrecognised_key_field(fields, table)
+    interpret_read_errors(table, invocation, missing, options)
     interpret_results(table, invocation, deletions, options)
     if records.may_have_long_fractions and _has_arithmetic(table):
         table.value = list(map(round_long_fractions, table.value))
@@ -228,11 +230,12 @@ def _read_event_types(fields: FieldRoles) -> list[str]:
             "pass --field=type=NAME, or --field=start=NAME and --field=end=NAME",
         )
     wrong = wrong.removeprefix(":") if isinstance(wrong, str) else wrong
+    others = (one for one, type_ in zip(column, types, strict=True) if not type_)
     meant = "".join(f": {near}?" for near in get_close_matches(str(wrong)[:40].lower(), TYPE_CODES, 1))
     raise fields.records.make_error_at(
         at,
         f"not an event: its type is {format_truncated_repr(wrong)}{meant} (invoke, "
-        f"ok, fail or info); {suggest_type_option(wrong)}",
+        f"ok, fail or info); {suggest_type_option(wrong, others)}",
     )
 
 

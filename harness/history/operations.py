@@ -183,11 +183,14 @@ def build_event_table(fields: FieldRoles) -> EventTable:
     keep_spellings_apart(fields, f)
     error = [one if _is_error(one) else None for one in read_and_parse_column(fields, "error")]
     found = _read_flags(fields, "found")
-    for at, one in enumerate(error if fields.options.missing else ()):
-        if f[at] in READS and isinstance(one, str) and one in fields.options.missing:
-            error[at], found[at] = None, False
+    missing = fields.find_missing_keys()
+    if fields.options.is_model_built_in:
+        missing.update(at for at, one in enumerate(error) if one and words.is_missing_key(one))
+    missing = {at for at in missing if f[at] in READS and end[at] is not None}
+    for at in missing:
+        error[at], found[at] = None, False
     ok = _read_flags(fields, "ok")
-    outcome = _determine_outcomes(fields, f, end, error, ok, warnings)
+    outcome = _determine_outcomes(fields, f, end, error, ok, missing, warnings)
     arguments, results, given_results = _extract_arguments_and_results(fields, f, found)
     end = [began if ended is None else ended for began, ended in zip(start, end, strict=True)]
     process = _assign_processes(fields, start, end, warnings)
@@ -267,13 +270,14 @@ def _determine_outcomes(
     end: list[Any],
     error: list[Any],
     ok: list[bool | None],
+    missing: set[int],
     warnings: list[str],
 ) -> list[str]:
     """Return the outcome of each operation: "ok", "fail" or "info" (unknown).
 
     An outcome of "fail" or "info" in the record is kept. Otherwise it is inferred: for example, an operation
     without an end time is "info", and a cas with `ok: false` is "fail". Rules 2 and 3 of the module docstring
-    have the details.
+    have the details. The reads at `missing` found no value, which is a success.
     """
     unknown = _read_flags(fields, "unknown")
     confirmed = reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
@@ -285,10 +289,13 @@ def _determine_outcomes(
         stated = fields.parse_event_type(type_)
         if stated is None and type_ not in (None, ""):
             why = f"its outcome is {format_truncated_repr(type_)}, not ok, fail (no effect) or info (unknown)"
-            why += f": {suggest_type_option(type_)}"
+            others = (one for one in fields.read_column("type") if not fields.parse_event_type(one))
+            why += f": {suggest_type_option(type_, others)}"
             raise fields.records.make_error_at(at, why)
         is_refused = ok[at] is not None and not ok[at]
-        if stated in ("fail", "info"):
+        if at in missing:
+            outcomes.append("ok")
+        elif stated in ("fail", "info"):
             outcomes.append(stated)
         elif end[at] is None or unknown[at] or (error[at] and stated is None):
             outcomes.append("info")

@@ -54,6 +54,34 @@ def interpret_results(
     _Interpreter(table, invocations, set(deletions), options).run()
 
 
+def interpret_read_errors(
+    table: EventTable, invocations: Sequence[int], missing: set[int], options: ReadOptions
+) -> None:
+    """Make the reads of the records at `missing` return no value, and warn of other reads' errors.
+
+    A checker drops a read that did not succeed, so an error that means "no value" would hide a lost write.
+    """
+    has_events = table.results is None  # `operations` has already applied `missing` to whole operations
+    nothing = "" if "append" in options.model_functions or "append" in table.f else None
+    errors: dict[str, None] = {}
+    for at, begun in enumerate(invocations):
+        if begun < 0 or table.type[at] == "ok" or table.f[at] not in READS:
+            continue
+        if has_events and table.source[at] in missing:
+            table.type[at], table.error[at] = "ok", None
+            table.value[at] = nothing if table.f[at] == "get" else None
+            table.codes.pop(table.source[at], None)
+        elif table.error[at]:
+            errors[_spell(table.error[at])] = None
+    suspects = [one for one in errors if words.is_reason_for_empty_result(one)]
+    if shown := dict.fromkeys(suspects) | ({} if has_events else errors):
+        example = shlex.quote(ascii(suspects[0][:200])[1:-1]) if suspects else "ERROR"
+        table.warn(
+            f"reads with these errors are not checked: {format_field_list(repr(one[:36]) for one in shown)}. "
+            f"If one means that the key has no value, pass --missing={example}, or a lost write may pass"
+        )
+
+
 def _spell(value: Any) -> str:
     """Return a result as the options name it."""
     return value.removeprefix(":") if isinstance(value, str) else edn.dumps(value)
@@ -272,6 +300,6 @@ class _Interpreter:
         return self._table.make_error_at(
             at,
             f"the result {format_truncated_repr(result)} does not show whether the {self._table.f[at]} took "
-            f"effect: pass --type=ok={word}, or the same with fail (no effect) or info (unknown); '*' stands "
-            "for all other results of updates",
+            f"effect: pass --type=info={word} if that is unknown, --type=ok={word} if it did, or the same "
+            "with fail if it did not; '*' stands for all other results of updates",
         )

@@ -25,6 +25,7 @@ TYPES = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
 TYPES |= {"call": "invoke", "return": "ok", "success": "ok", "timeout": "info", "unknown": "info"}
 """The type of an event for each word that a file may use."""
 
+_SUGGESTIONS_MAX = 20
 _UNIT = r"(?P<unit>ns|nanos?|us|micros?|ms|millis?|s|secs?|seconds)?"
 _MOMENT = rf"(?:time|timestamp|ts|at)?{_UNIT}"
 _TYPE_FIELDS = "type|eventtype|event|kind|phase|status|outcome"
@@ -193,9 +194,17 @@ def format_ok_with_error_warning(records: ParsedRecords, rows: Sequence[int]) ->
     )
 
 
-def suggest_type_option(value: Any) -> str:
-    """Return advice on how to map the unknown event type `value` with the option `--type`."""
-    return f"say what it means, as in --type=ok={shlex.quote(ascii(format_field_list([value]))[1:-1])}"
+def suggest_type_option(value: Any, others: Iterable[Any] = ()) -> str:
+    """Return advice on the options that give the unknown types `value` and `others` a meaning."""
+    names = dict.fromkeys(format_field_list([one]) for one in (value, *others) if one not in (None, ""))
+    options = []
+    for name in list(names)[:_SUGGESTIONS_MAX]:
+        flag = "--type=ok" if words.is_success(name) else "--type=info"
+        options.append(f"{'--missing' if words.is_nothing(name) else flag}={shlex.quote(ascii(name)[1:-1])}")
+    return (
+        f"say what each word means, as in {' '.join(options)}. Use ok only for a success, and fail only if "
+        "the operation certainly had no effect"
+    )
 
 
 class FieldRoles:
@@ -228,6 +237,21 @@ class FieldRoles:
                         raise records.make_error_at(0, why)
                     records.notes.append(f"{records.path}: {why}")  # no error may have occurred
         self._assign_event_type_role()
+        # An update with such a status has an unknown outcome. For reads, see `find_missing_keys`.
+        self.types = {normalize_keyword(word) or "": "info" for word in options.missing if word} | self.types
+
+    def find_missing_keys(self) -> set[int]:
+        """Return the positions of the records whose status or error is a word of `--missing`."""
+        missing = {normalize_keyword(word) for word in self.options.missing if word}
+        return {
+            at
+            for role in (("type", "error") if missing else ())
+            for at, cell in enumerate(self.read_column(role))
+            if (role == "type" or words.has_error(cell))
+            and cell is not None
+            and (word := normalize_keyword(str(cell))) in missing
+            and self.types.get(word or "") != "ok"
+        }
 
     def _assign_role(self, role: str, names: Sequence[Any]) -> None:
         if names:

@@ -16,6 +16,9 @@ _NOTHING = re.compile(
     r"nil|null|none|nothing|undefined|missing|absent|redisnil|(?:queue(?:is)?)?empty"
     r"|(?:err(?:or)?|404)?(?:(?:key)?(?:notfound|doesnotexist)|no(?:such)?key)"
 )
+_MISSING_KEY = re.compile(
+    r"(?:err(?:or)?|404|etcdserver)?(?:key(?:notfound|doesnotexist)|no(?:such)?key)(?:error|exception)?|redisnil"
+)
 _FAILURE = re.compile(
     r"\b(?:timed? ?out|e?timedout|deadline|err|error|exception|fail|failed|failure|unavailable|busy|refused"
     r"|rejected|denied|aborted|cancell?ed|unknown|indeterminate|econn[a-z]+|eof|connection (?:reset|lost)"
@@ -44,6 +47,11 @@ def is_success(value: object) -> bool:
 def is_nothing(value: object) -> bool:
     """Return whether the value is a word such as "NotFound"."""
     return isinstance(value, str) and _NOTHING.fullmatch(_fold(value)) is not None
+
+
+def is_missing_key(error: object) -> bool:
+    """Return whether an error can only mean that the key has no value. "Not found" may be about a route."""
+    return isinstance(error, str) and _MISSING_KEY.fullmatch(_fold(error)) is not None
 
 
 def is_failure(value: object) -> bool:

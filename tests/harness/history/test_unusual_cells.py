@@ -233,3 +233,28 @@ def test_an_export_keeps_the_code_and_status_of_an_error(tmp_path, name):
     assert cli.main(["export", str(tmp_path / "in.jsonl"), str(tmp_path / name)]) == 0
     history = read(tmp_path / name)
     assert (list(history.ops), list(history.warnings)) == (ops, [])
+
+
+@pytest.mark.parametrize("error", ["key not found", "NoSuchKey", "ErrNoKey", "redis: nil"])
+def test_a_read_whose_error_is_a_missing_key_shows_a_lost_write(check, error):
+    check(table("op,value,error", "put,1,", f"get,,{error}"), INVALID)
+    check(table("op,value,ok,error", "put,1,true,", f"get,,false,{error}"), INVALID)
+    check(table("op,value,error", f"get,,{error}", "put,1,", "get,1,"), VALID)
+
+
+def test_the_errors_of_dropped_reads_are_quoted(check):
+    failed = events(("write", 1, 1), ("read", "null", 1)) + (
+        '{"index":4,"time":4,"type":"invoke","process":0,"f":"read"}\n'
+        '{"index":5,"time":5,"type":"fail","process":0,"f":"read","error":"no rows"}\n'
+    )
+    for text in (table("op,value,error", "put,1,", "get,1,", "get,,no rows"), failed):
+        assert "--missing='no rows'" in check(text, VALID)
+        check(text, INVALID, "--missing=no rows")
+
+
+def test_all_unknown_statuses_get_a_safe_suggestion(check):
+    rows = ("op,value,status", "get,,not_found", "put,1,ok", "put,2,error", "put,3,failed", "get,1,ok")
+    advice = "--missing=not_found --type=info=error --type=info=failed"
+    assert advice in check(table(*rows), BROKEN)
+    check(table(*rows), VALID, *advice.split())
+    check(table(*rows, "get,,not_found"), INVALID, *advice.split())
