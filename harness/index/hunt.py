@@ -54,11 +54,14 @@ class FailureGroup:
         """
         first = min(one.judged_seconds for one in self.trials)
         reruns = len(self.example.trial_runs) - 1
+        partial = _count_partial_reproductions(self.example)
         repeats = (
-            f"It repeated in {_count_reproductions(self.example)} of {_pluralize(reruns, 'rerun')}."
+            f"It repeated in {_count_reproductions(self.example) + partial} of {_pluralize(reruns, 'rerun')}."
             if reruns
             else "It was not rerun."
         )
+        if partial:
+            repeats += f" In {partial} of them, only its other symptoms showed."
         if 0 < reruns < RERUNS and self.example.world != SIMULATED_WORLD:
             repeats += " The hunt ended before further reruns."
         return f"In {_pluralize(len(self.trials), 'trial')}, first after {format_duration(first)}. {repeats}"
@@ -135,8 +138,13 @@ class HuntSummary:
         if not total:
             return "No trial has ended, so nothing was tested."
         failed = sum(len(cause.trials) for cause in self.failures)
+        # The index counts the first symptom of every run as a bug, also that of a rerun.
+        runs = (run for cause in self.failures for entry in cause.trials for run in entry.trial_runs)
+        more = {run.trial.first_symptom for run in runs if run.trial and run.outcome in FAILED}
+        more -= {cause.name for cause in self.failures}
+        causes = _pluralize(len(self.failures), "cause") + f", and {len(more)} more in reruns" * bool(more)
         parts = [
-            f"{failed} failed" + f" ({_pluralize(len(self.failures), 'cause')})" * bool(failed),
+            f"{failed} failed" + f" ({causes})" * bool(failed),
             f"{self.outcomes['valid']} valid",
             *([f"{self.outcomes['allowed']} allowed"] if self.outcomes["allowed"] else []),
             f"{total - self.conclusive_trial_count} without a verdict",
@@ -333,6 +341,16 @@ def _count_reproductions(entry: EntryRecord) -> int:
     """Count the reruns of a failed trial that failed with the same cause."""
     reruns = [run.trial for run in entry.trial_runs[1:] if run.trial is not None]
     return sum(_get_first_run_statistics(entry).first_symptom in trial.symptoms for trial in reruns)
+
+
+def _count_partial_reproductions(entry: EntryRecord) -> int:
+    """Count the reruns of a failed trial that lack its cause, but show another of its symptoms."""
+    reruns = [run.trial for run in entry.trial_runs[1:] if run.trial is not None]
+    return sum(
+        (first := _get_first_run_statistics(entry)).first_symptom not in trial.symptoms
+        and not set(first.symptoms).isdisjoint(trial.symptoms)
+        for trial in reruns
+    )
 
 
 def _build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[FailureGroup]:

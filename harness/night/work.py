@@ -233,10 +233,13 @@ class EntryRunner:
                 self._record_outcome(done, directory, write_results_and_report(directory, results))
 
     def _run_trial(self) -> None:
+        began = time.monotonic()
         if not self._has_new_symptom(self._run_once(self._make_test_record())):
             return
         for _ in range(1 if self.entry.world == SIMULATED_WORLD else RERUNS):
-            if not self._has_time_left() or self._run_once(self._make_test_record()).outcome is None:
+            now = time.monotonic()
+            expected_end, began = now + (now - began), now  # a rerun takes about as long as the run before
+            if expected_end >= self._deadline or self._run_once(self._make_test_record()).outcome is None:
                 return
 
     def _has_new_symptom(self, run: RunRecord) -> bool:

@@ -379,3 +379,19 @@ def test_the_page_shows_a_trial_without_evidence_as_untried(script, tmp_path):
     page = Path("store/index.html").read_text()
     assert "Nothing failed, but 1 of 1 promise and 1 of 1 fault went untried" in page
     assert LACKS_EVIDENCE in page and "What went wrong" not in page
+
+
+def test_reruns_with_some_of_the_symptoms_count_as_repeats_and_as_causes(script, capsys):
+    script += [("invalid", "Gap; Lost"), LOST, LOST, VALID]
+    assert main([*HUNT, "--trials=1"]) == 1
+    printed = capsys.readouterr().out
+    assert "1 failed (1 cause, and 1 more in reruns)" in printed
+    assert "It repeated in 2 of 3 reruns. In 2 of them, only its other symptoms showed." in printed
+
+
+def test_no_rerun_begins_that_would_outlast_the_budget(script, tmp_path, monkeypatch):
+    script += [LOST] * 4
+    clock = SimpleNamespace(monotonic=lambda: 25 * 60 * (4 - len(script)))
+    monkeypatch.setattr("splitbrain.harness.night.work.time", clock)
+    assert main([*HUNT, "--trials=1"]) == 1
+    assert len(last(tmp_path).entries[0].runs) == 2
