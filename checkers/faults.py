@@ -162,7 +162,8 @@ class FaultEffectiveness:
         if acting := Counter(one.kind for one in effective if _get_recorded(one, DROPPED) != 0):
             listed = ", ".join(f"{kind} ({count:,})" for kind, count in acting.items())
             details[TESTED] = f"Faults that took effect: {listed}."
-        notes = [self._describe_missing_failover(effective), _describe_unverified_faults(effective)]
+        failover = None if cut_short else self._describe_missing_failover(effective)
+        notes = [failover, _describe_unverified_faults(effective)]
         if idle:
             cuts = sum(fault.kind_definition.cuts for fault in effective)
             which = "The partition" if cuts == 1 else f"{len(idle):,} of {cuts:,} partitions"

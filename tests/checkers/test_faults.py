@@ -218,3 +218,9 @@ def test_a_failover_is_missed_only_in_a_history_that_records_leaders() -> None:
     assert "failover" not in judge(CUT, heal(leaders=[]), served=NODES).summary
     asked = (*CUT[:2], {**CUT[2], "lookups": [[2.0, "n1", None]]})
     assert "No failover was seen" in judge(asked, heal(leaders=[]), served=NODES).summary
+
+
+def test_no_failover_is_expected_of_a_run_that_was_cut_short() -> None:
+    stays = heal(leaders=[[2.1, "n1"]])
+    assert "failover" in judge(CUT, stays, served=NODES).summary
+    assert "failover" not in judge(CUT, stays, served=NODES, time_limit=60).summary

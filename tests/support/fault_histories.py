@@ -21,6 +21,7 @@ def judge(
     until: float = 10.0,
     takes: float = 0.0,
     answered: float = 11.0,
+    time_limit: float = 0.0,
 ) -> Verdict:
     """Faults at their times, each done within `takes` seconds, and each half second an operation on every
     node, which is answered after 0.1 s where `served` says so (or before the first fault), and not before
@@ -45,9 +46,9 @@ def judge(
             for index, (at, (process, kind, f, value, node)) in enumerate(events)
         ]
     )
-    return FaultEffectiveness([frozenset({kind}) for kind in asked], NODES, NODES, seconds=seconds).check(
-        history
-    )
+    return FaultEffectiveness(
+        [frozenset({kind}) for kind in asked], NODES, NODES, seconds=seconds, time_limit=time_limit
+    ).check(history)
 
 
 CUT = (2.0, "start-partition", ALONE)
