@@ -36,13 +36,18 @@ _DEVIATIONS, _UNIT = 4, 8192
 """The range of a distribution table in standard deviations, and the table value of one deviation."""
 
 
+def find_tc() -> str | None:
+    """Return the path of `tc`, which is often outside an ordinary user's PATH."""
+    return shutil.which("tc") or shutil.which("tc", path="/usr/local/sbin:/usr/sbin:/sbin")
+
+
 def explain_why_unavailable() -> str | None:
     """Return why netem is unavailable, or None if it works.
 
     Call this only in a private network namespace, because the test installs a queue on the loopback
     interface.
     """
-    if shutil.which("tc") is None:
+    if find_tc() is None:
         return "tc (package iproute2) is not installed"
     return None if is_supported_on("lo") else "the kernel has no netem"
 
@@ -135,9 +140,9 @@ def remove_queues(handle: str) -> None:
 
 def _find_interfaces_with_qdisc(handle: str) -> set[str]:
     """Return the network interfaces that have a qdisc with the given handle."""
-    if shutil.which("tc") is None:
+    if (tc := find_tc()) is None:
         return set()
-    output = subprocess.run(["tc", "-json", "qdisc", "show"], capture_output=True, check=False).stdout
+    output = subprocess.run([tc, "-json", "qdisc", "show"], capture_output=True, check=False).stdout
     return {one["dev"] for one in json.loads(output or b"[]") if one["handle"] == f"{handle}:"}
 
 
@@ -189,7 +194,7 @@ def _run_tc(commands: Sequence[str]) -> None:
             delays = [_DEVIATIONS * _UNIT * i // late for i in range(late)] + [0] * (_TABLE_ENTRIES - late)
             Path(directory, f"{name}.dist").write_text("\n".join(map(str, delays)))
         done = subprocess.run(
-            ["tc", "-batch", "-"],
+            [find_tc() or "tc", "-batch", "-"],
             input=text,
             env={**os.environ, "TC_LIB_DIR": directory},
             capture_output=True,

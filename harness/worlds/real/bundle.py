@@ -72,7 +72,8 @@ def list_runtime_files() -> tuple[str, ...]:
 
     The shared libraries that they need are not included.
     """
-    found = [path for name in _PROGRAMS if (path := shutil.which(name))]
+    search_path = os.pathsep.join([*os.get_exec_path(), "/usr/sbin", "/sbin"])
+    found = [path for name in _PROGRAMS if (path := shutil.which(name, path=search_path))]
     if shutil.which("sh") is None:
         raise MissingFileError("there is no sh on this machine")
     files = {
