@@ -44,6 +44,11 @@ if TYPE_CHECKING:
     from splitbrain.harness.worlds import World
 
 
+def get_plan_name(plan_file: str) -> str:
+    """Return the name that a plan file gives its runs. A repeated run has only this name as `plan_file`."""
+    return Path(plan_file).stem if is_plan_file(plan_file) else plan_file
+
+
 def new_test_record(spec: Spec) -> TestRecord:
     """Build the `TestRecord` for a run that has not started yet.
 
@@ -58,7 +63,7 @@ def new_test_record(spec: Spec) -> TestRecord:
         spec = msgspec.structs.replace(spec, nemesis=text, plan_file=spec.nemesis)
     plan = _load_plan_if_valid(spec.nemesis)
     faults = (
-        Path(spec.plan_file).stem
+        get_plan_name(spec.plan_file)
         if spec.plan_file
         else spec.nemesis
         if plan.is_pooled
@@ -136,7 +141,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
             forbidden=record.forbidden,
         )
     except InvalidFault as error:
-        if record.plan_file is None or from_record:
+        if record.plan_file is None or from_record or not is_plan_file(record.plan_file):
             raise
         raise locate_mistake(record.plan_file, error) from None
     test = Test(

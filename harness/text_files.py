@@ -15,6 +15,7 @@ from splitbrain.harness.history import BrokenHistory, files
 from splitbrain.harness.limits import Limit
 
 _YAML = re.compile(r"---|%YAML|- |[\w-]+:(?:\s|$)")
+_BARE_TEXT = re.compile(r"[=,][ \t\[]*([\w./][\w./:+ -]*?)[ \t]*(?=[,#\]}]|$)")
 _DEEP_KEY = re.compile(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{limits.NESTING.default}}}""")
 
 
@@ -56,7 +57,7 @@ def parse_toml(text: str, name: str, advice: str) -> dict[str, Any]:
         lines = (line.strip() for line in text.splitlines())
         if _YAML.match(next((line for line in lines if line and not line.startswith("#")), "")):
             raise InvalidToml(f"{name}: this looks like YAML, but {advice}") from error
-        raise InvalidToml(f"{name}: {error}{_describe_non_ascii_character(text, error)}") from error
+        raise InvalidToml(f"{name}: {error}{_suggest_remedy(text, error)}") from error
     except RecursionError:
         raise limits.LimitExceeded(name, limits.NESTING) from None
     except ValueError:  # Python's own limit on the digits of an integer
@@ -65,16 +66,23 @@ def parse_toml(text: str, name: str, advice: str) -> dict[str, Any]:
     return content
 
 
-def _describe_non_ascii_character(text: str, error: tomllib.TOMLDecodeError) -> str:
-    """Return a hint for the user if a TOML syntax error points at a non-ASCII character, and otherwise "".
+def _suggest_remedy(text: str, error: tomllib.TOMLDecodeError) -> str:
+    """Return a hint if a TOML syntax error points at a non-ASCII character or at bare text, and else "".
 
-    The hint says to retype the character. A typical cause is a no-break space pasted from a web page.
+    A typical cause of the former is a no-break space pasted from a web page.
     """
     place = re.search(r"\(at line (\d+), column (\d+)\)$", str(error))
     if place is None:
         return ""
-    character = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :][:1]
-    return "" if character.isascii() else f": retype the {unicodedata.name(character, 'character').lower()}"
+    line, column = text.split("\n")[int(place[1]) - 1], int(place[2]) - 1
+    if not (character := line[column:][:1]).isascii():
+        return f": retype the {unicodedata.name(character, 'character').lower()}"
+    for bare in _BARE_TEXT.finditer(line[:1000]):
+        if bare.start(1) <= column < bare.end(1):
+            if bare[1].lower() in ("true", "false"):
+                return f": write {bare[1].lower()}"
+            return f': text needs quotes, as in "{bare[1]}"'
+    return ""
 
 
 def _check_toml_value_limits(item: object, name: str, depth: int) -> None:

@@ -22,6 +22,7 @@ Options: TypeAlias = argparse.Namespace
 
 TYPED = "splitbrain_typed"
 """The attribute of pytest's options that holds `RunOptions.command_prefix`."""
+_PLAN_FILE = "splitbrain_plan_file"
 _EXPLICIT = "splitbrain_explicit"
 _LIMIT = "splitbrain_limit"
 _BY_ATTRIBUTE = {option.attribute: option for option in TABLE}
@@ -131,12 +132,19 @@ def read_options(parsed: RunOptions | Options) -> RunOptions:
             values[option.attribute] = tuple(value) if option.kind == "repeated" else value
         if option.destination in getattr(parsed, _EXPLICIT, ()) or (value and option.kind != "value"):
             given.add(option.attribute)
-    return RunOptions(**values, given=frozenset(given), command_prefix=getattr(parsed, TYPED, None))
+    return RunOptions(
+        **values,
+        given=frozenset(given),
+        command_prefix=getattr(parsed, TYPED, None),
+        plan_file=getattr(parsed, _PLAN_FILE, None),
+    )
 
 
 def write_options(options: RunOptions, parsed: Options) -> None:
     """Change `parsed` to have the values of `options`, so that pytest's `getoption` and workers see them."""
     before = read_options(parsed)
+    if options.plan_file:
+        setattr(parsed, _PLAN_FILE, options.plan_file)
     for option in TABLE:
         if (value := getattr(options, option.attribute)) != getattr(before, option.attribute):
             setattr(parsed, option.destination, list(value) if option.kind == "repeated" else value)

@@ -184,7 +184,7 @@ def build_spec(options: RunOptions | Options, workload: str, nemesis: str) -> Sp
         **build_spec_fields(options),
         "workload": workload,
         "nemesis": read_plan_text(nemesis),
-        "plan_file": nemesis if is_plan_file(nemesis) else None,
+        "plan_file": nemesis if is_plan_file(nemesis) else options.plan_file,
     }
     spec = Spec(**complete)
     if options.time_limit is None:

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness import registry, store, trust
+from splitbrain.harness import assembly, registry, store, trust
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_files import is_plan_file
 from splitbrain.harness.faults.timeline import SCRIPT
@@ -56,6 +56,8 @@ def add_options_of_run(options: RunOptions, directory: Path) -> RunOptions:
     settings = {setting.partition("=")[0]: setting for setting in (*stored.setting, *options.setting)}
     merged = replace(options, **{name: getattr(stored, name) for name in stored.given - options.given})
     merged = replace(merged, setting=tuple(settings.values()))
+    if "nemesis" not in options.given:
+        merged = replace(merged, plan_file=stored.plan_file)
     for flag, values in (("--setting", merged.setting), ("--upgrade-to", merged.upgrade_to)):
         for name in (value.partition("=")[0] for value in values if HIDDEN in value):
             raise WrongOption(f"--again: the run does not store its secrets; add {flag}={name}=VALUE")
@@ -72,7 +74,9 @@ def _read_options(directory: Path, *, is_trusted: bool) -> RunOptions:
         # Hidden values never reach the system: the user has to replace them.
         known = {name: value for name, value in record.extra.items() if HIDDEN not in value}
         _check_fields(directory / "test.json", msgspec.structs.asdict(record) | {"extra": known})
-    return parse_run_options(rerun.spec_to_arguments(record))
+    # Only the name is kept, because the file may have changed or be gone.
+    plan_file = assembly.get_plan_name(record.plan_file) if record.plan_file else None
+    return replace(parse_run_options(rerun.spec_to_arguments(record)), plan_file=plan_file)
 
 
 def check_options_are_allowed(file: Path, options: RunOptions) -> None:

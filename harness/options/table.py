@@ -138,6 +138,8 @@ class RunOptions:
     """The names of the fields that the user has set, even to their defaults."""
     command_prefix: Sequence[str] | None = None
     """The command that repeats the run, without the options below. None stands for `splitbrain test`."""
+    plan_file: str | None = None
+    """With `again`, the name of the file that the stored `nemesis` came from. The run is named after it."""
 
     world: str = _declare(
         "where nodes run: netns, docker, ssh, sim, memory, or module:Class (default: netns, else sim)",

@@ -9,7 +9,15 @@ import pytest
 
 from splitbrain import ROOT
 from splitbrain.harness import store
-from splitbrain.harness.options import WrongOption, parse_run_options, resolve, stored
+from splitbrain.harness.options import (
+    WrongOption,
+    parse_options,
+    parse_run_options,
+    read_options,
+    resolve,
+    stored,
+)
+from splitbrain.harness.options.parsing import write_options
 from splitbrain.harness.store.commands import format_short_command
 from tests.harness.options.test_options import SAMPLES, spec_of
 from tests.support import sessions
@@ -114,3 +122,13 @@ def test_pytest_repeats_a_plan_whose_file_is_gone(tmp_path):
     printed, repeated = run("--again=store/latest")
     assert "[register-partition-" in printed
     assert repeated == history
+
+
+def test_the_run_of_a_plan_file_keeps_its_name():
+    store_run(plan_file="gone/e.toml")
+    options = parse_run_options(["--again=store/latest"])
+    directory = stored.find_run(options.again, options.store)
+    parsed = parse_options([])
+    write_options(stored.add_options_of_run(options, directory), parsed)
+    assert build_record(read_options(parsed)).name == "register-e"
+    assert repeat("--nemesis=kill").plan_file is None
