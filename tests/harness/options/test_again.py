@@ -19,7 +19,7 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.options.parsing import write_options
 from splitbrain.harness.store.commands import format_short_command
-from tests.harness.options.test_options import SAMPLES, spec_of
+from tests.harness.options.samples import SAMPLES, spec_of
 from tests.support import sessions
 
 LONG = [

@@ -14,30 +14,7 @@ from splitbrain.harness.options import TABLE, WrongOption, rerun, resolve, valid
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.simulation import seeds
 from splitbrain.harness.store.spec import Spec
-
-SAMPLES = {
-    "world": {"world": "sim"},
-    "system": {"system": "splitbrain.harness.systems.proconsul:Proconsul"},
-    "workload": {"workload": "set"},
-    "nemesis": {"nemesis": "pause:leader"},
-    "interval": {"interval": 1.23456789},
-    "fault-duration": {"fault-duration": 0.25},
-    "nodes": {"nodes": 7},
-    "servers": {"servers": 3},
-    "datacenters": {"datacenters": 2},
-    "wan-latency": {"wan-latency": 12.5, "datacenters": 2},
-    "concurrency": {"concurrency": 3},
-    "rate": {"rate": 12.3456789},
-    "time-limit": {"time-limit": 123.4567891},
-    "reads": {"reads": "stale"},
-    "agent": {"agent": "python 'my agent.py'"},
-    "bug": {"bug": "AppliesNondeterministically"},
-    "op-timeout": {"op-timeout": 0.5},
-    "setting": {"setting": "raft_trailing_logs=7"},
-    "moment": {"moment": "log:a b"},
-    "upgrade-to": {"upgrade-to": "raft_trailing_logs=9", "nemesis": "upgrade"},
-}
-"""For each option that a simulated run takes, a value that is not its default, with the options it needs."""
+from tests.harness.options.samples import SAMPLES, spec_of
 
 BASE = {"workload": "register", "nemesis": "kill"}
 SEED = 3
@@ -57,10 +34,6 @@ def captured(function, *arguments):
     with pytest.raises(Captured) as stopped:
         function(*arguments)
     return stopped.value.args[0]
-
-
-def spec_of(record):
-    return Spec(**{name: getattr(record, name) for name in Spec.__struct_fields__})
 
 
 def spec_from(words):
