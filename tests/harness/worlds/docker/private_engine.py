@@ -71,6 +71,10 @@ class PrivateEngine:
         """The command, run on the engine's machine."""
         return ["nsenter", f"--net=/proc/{self._process.pid}/ns/net", *command]
 
+    def locate(self, path: str) -> Path:
+        """Return where the caller finds a path of the engine, which has its own mounts."""
+        return Path(f"/proc/{self._process.pid}/root{path}")
+
     def enter(self) -> None:
         """Have the calling thread live on the engine's machine from now on."""
         network = os.open(f"/proc/{self._process.pid}/ns/net", os.O_RDONLY)

@@ -69,7 +69,7 @@ def stack(engine, compose, image, tmp_path):
     subprocess.run([*command, "up", "--detach", "a"], env={**os.environ, "LIVE": "1"}, check=True)
     found = engine.docker("volume", "inspect", "--format={{.Mountpoint}}", "named", "external", "seed")
     directories = [
-        *map(Path, found.stdout.split()),
+        *map(engine.locate, found.stdout.split()),
         *(tmp_path / one for one in ("bind", "device", "inherited")),
     ]
     for directory in directories:
