@@ -89,6 +89,8 @@ class FaultTiming:
     """The exact start and stop of each fault, in seconds. If empty, they are drawn."""
     narrows: bool = False
     """Whether a fault matches as many of `targets` as it can, and not just any."""
+    place: str = ""
+    """For a fault that arms itself at a call or a function, the text of the plan's place, if it has one."""
 
 
 class UnknownTarget(Exception):

@@ -1,0 +1,42 @@
+"""A run's notes about the places that its nodes reached. A hunt learns from them where to aim its faults.
+
+A place is named as in a plan's key `at`, such as "call:sync wal/#.log". The notes are in a file beside each
+node's log and not in the history, because a program has thousands of functions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+_FILE = "places.jsonl"
+
+
+class PlaceNote(msgspec.Struct, omit_defaults=True):
+    """One line of the file."""
+
+    reached: list[str] = []
+    hit: list[str] = []
+    """The places at which a fault took effect."""
+    log_size: int | None = None
+    """The size of the log when the first fault began. No fault can wait for the lines before that."""
+
+
+def note_places(
+    log: Path, *, reached: Iterable[str] = (), hit: Iterable[str] = (), log_size: int | None = None
+) -> None:
+    """Append a note for the node that writes `log`. A run does not depend on it, so errors are ignored."""
+    note = PlaceNote(sorted(reached), sorted(hit), log_size)
+    if note != PlaceNote() and log.is_file():
+        with suppress(OSError), log.with_name(_FILE).open("ab") as file:
+            file.write(msgspec.json.encode(note) + b"\n")
+
+
+def read_notes(log: Path) -> Iterator[PlaceNote]:
+    """Yield the notes for the node that wrote `log`, up to any damaged one."""
+    with suppress(OSError, ValueError, msgspec.MsgspecError), log.with_name(_FILE).open("rb") as file:
+        for line in file:
+            yield msgspec.json.decode(line, type=PlaceNote)
