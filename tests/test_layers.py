@@ -35,7 +35,7 @@ LAYERS = {
         faults systems
         generator text_files.py worlds
         __init__.py history
-        old_messages.py
+        log_errors old_messages.py
         durations.py errors.py kernels limits.py terminal.py verdict.py workers /impl
     """,
     "harness/worlds/": """

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.old_messages import derive_error_code, derive_problem_fields
 from splitbrain.harness.store.records import ProblemRecord
 
@@ -64,6 +65,8 @@ class Problem:
     detail: str | None = field(default=None, compare=False)
     """What tells problems of one code apart: a crashed node's last log line, the name of a violated property,
     or the function that never succeeded."""
+    error: LoggedError | None = field(default=None, compare=False)
+    """What the node's log says about the problem."""
 
     def __post_init__(self) -> None:
         if self.code is None:
@@ -96,8 +99,9 @@ class Problems:
         node: str | None = None,
         status: str | None = None,
         detail: str | None = None,
+        error: LoggedError | None = None,
     ) -> None:
-        self._problems.append(Problem(kind, message, at, code, node, status, detail))
+        self._problems.append(Problem(kind, message, at, code, node, status, detail, error))
 
     def add_harness_bug(self, message: str) -> None:
         """Record a bug in a client, adapter or nemesis as a problem.

@@ -30,6 +30,7 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness import old_messages, store
+from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
 from splitbrain.harness.systems.known import KnownResult
 
@@ -76,6 +77,8 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """Those of `HuntRecord.events` that a node logged."""
     problems: list[str] = []
     """The codes of the run's problems."""
+    log_findings: list[LoggedError] = []
+    """The run's `Results.log_findings`, without their excerpts."""
 
     @property
     def first_symptom(self) -> str:

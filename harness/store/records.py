@@ -7,6 +7,7 @@ from typing import Literal
 
 import msgspec
 
+from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.old_messages import derive_problem_fields
 from splitbrain.harness.store import formats
 from splitbrain.harness.store.spec import Spec
@@ -130,6 +131,7 @@ class ProblemRecord(msgspec.Struct, kw_only=True):
     node: str | None = None
     status: str | None = None
     detail: str | None = None
+    error: LoggedError | None = None
 
     def __post_init__(self) -> None:
         if self.code is None:
@@ -156,3 +158,5 @@ class Results(msgspec.Struct, kw_only=True):
     """What the run has shown, in one sentence each."""
     untested: list[str] = []
     """What the run could not show, in one sentence each."""
+    log_findings: list[LoggedError] = []
+    """The errors that nodes logged and survived, one for each name. They do not affect the outcome."""

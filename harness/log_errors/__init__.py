@@ -1,0 +1,1 @@
+"""Recognizes panics, failed assertions, sanitizer reports and stack traces in the nodes' logs."""

@@ -1,0 +1,34 @@
+"""The record of an error that a node has logged."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+ErrorKind = Literal["panic", "assertion", "sanitizer", "race", "signal", "exception", "message", "pattern"]
+"""A "message" is a plain line that explains an exit. A "pattern" is a line that matches `LogRules.fail`."""
+
+
+class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
+    """An error in a node's log, as stored in verdicts.json."""
+
+    kind: ErrorKind
+    name: str
+    """What the error's occurrences have in common, such as "NullPointerException in Leader.propose"."""
+    message: str
+    """The error in the program's words. Of chained exceptions, this is the root cause."""
+    frame: str = ""
+    """The innermost function outside the language's runtime and standard library."""
+    node: str = ""
+    line: int = 0
+    """The line of the node's log at which the first occurrence begins, from 1."""
+    count: int = 1
+    """The number of occurrences, on all nodes."""
+    excerpt: str = ""
+    """The first lines of the first occurrence."""
+
+    @property
+    def title(self) -> str:
+        """The message and the frame, in one line."""
+        return f"{self.message} (in {self.frame})" if self.frame else self.message
