@@ -42,7 +42,7 @@ LAYERS = {
         docker netns ssh
         real
         node
-        conformance disk memory.py sim
+        conformance disk goroutines memory.py sim
         __init__.py clocks links
         base_cluster.py world.py
         cluster.py

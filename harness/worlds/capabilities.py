@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+GOROUTINE_HOLD = "goroutine hold"
+
 CAPABILITIES: Mapping[str, str] = {
     "commands": "run commands on a node, and processes with children",
     "clients": "run clients that open their own sockets inside the cluster's network",
@@ -41,5 +43,6 @@ CAPABILITIES: Mapping[str, str] = {
     "write trap": "hold, fail or kill at a write to a file",
     "sync trap": "hold, fail or kill at a sync of a file",
     "rename trap": "hold, fail or kill at a rename of a file",
+    GOROUTINE_HOLD: "hold a goroutine, which needs --world=netns on x86-64",
 }
 """Every capability that a world can declare, with its description."""

@@ -56,6 +56,8 @@ class Exit:
     """Whether the harness caused the exit, for example with `Cluster.kill` or `Cluster.stop`."""
     lost: bool = False
     """Whether the harness lost contact with the node, so that the state of the process is unknown."""
+    was_held: bool = False
+    """Whether a goroutine of the process was held, which may have damaged Go's runtime."""
 
 
 DiskCondition = Literal["ordinary", "slow", "stalled", "full", "failing", "read-only"]
@@ -419,6 +421,41 @@ class SyscallFaultCluster(Protocol):
         The result stays true after the fault has fired. `kill`, `stop` and `power_off` disarm the fault. If
         other code takes the node down with one of them, the nemesis that armed the fault therefore gets False
         here, and leaves the restart to that code.
+        """
+        ...
+
+
+@runtime_checkable
+class GoroutineHoldingCluster(Protocol):
+    """A cluster that can hold single goroutines of its nodes' Go programs, at the entry of a function.
+
+    A function's name has its package's path and no parentheses, as in "example.com/wal.Log.Save".
+    """
+
+    async def explain_why_holds_fail(self, node: str) -> str | None:
+        """Return why no program that the node has run can be held, or None if one can."""
+        ...
+
+    async def find_functions(self, node: str, word: str) -> Sequence[str]:
+        """Return the functions that can be held, and whose names end in `word`, such as "Log.Save"."""
+        ...
+
+    async def list_reached_functions(self, node: str, *, forget: bool = False) -> Sequence[str]:
+        """Return the program's own functions that have run since the last call with `forget`."""
+        ...
+
+    async def hold_goroutines(self, node: str, functions: Sequence[str], seconds: float) -> None:
+        """Hold the next goroutine that enters each function for `seconds`, also after a restart.
+
+        A function is armed again `seconds * len(functions)` after its hold has ended.
+        """
+        ...
+
+    async def release_goroutines(self, node: str) -> Mapping[str, Any] | None:
+        """End the node's holds. Return None if no goroutine was held.
+
+        Otherwise return `after` (seconds until the first hold), `functions` (the number of holds at each) and
+        `last` (the function of the last hold).
         """
         ...
 

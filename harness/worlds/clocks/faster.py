@@ -7,6 +7,7 @@ Rules
 2. A process has one tracer. `ClockSpeedUpTracer` therefore also applies clock faults, in place of
    `node.ClockSkewController`.
 3. Stops are handled in rounds, so that busy threads starve neither other threads nor the tracer's own work.
+4. At the normal speed, no system call is stopped. `worlds.goroutines` traces at that speed too.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from splitbrain.harness.worlds import linux, seccomp
-from splitbrain.harness.worlds.clocks import ptrace, timeouts, vdso
+from splitbrain.harness.worlds.clocks import ptrace, timeouts, vdso, waits
 from splitbrain.harness.worlds.clocks.node import TICK_SECONDS, list_processes
 from splitbrain.harness.worlds.skew import NO_SKEW, ClusterTimeScale, Skew
 
@@ -36,7 +37,8 @@ class ClockSpeedUpTracer:
     must_trace_new_children = True
 
     def __init__(self, speed: ClusterTimeScale) -> None:
-        self._speed = speed
+        self.speed = speed
+        """It may be changed while no process is traced."""
         self._skew = NO_SKEW
         self._since_ns = 0
         """When the skew was set, in the cluster's time. 0 if none ever was."""
@@ -46,24 +48,27 @@ class ClockSpeedUpTracer:
         self._interrupted: dict[int, timeouts.SyscallWithShortenedTimeout] = {}
         self.paused_threads: set[int] = set()
         """The threads that a stop signal has stopped. /proc does not tell them from other traced threads."""
+        self.held_threads: dict[int, float] = {}
+        """The threads that a subclass keeps in a ptrace stop, each until a time of the monotonic clock."""
+        self._next_scan = 0.0
 
     # --- Clock faults
 
     @property
     def next_tick_ms(self) -> int | None:
         """The milliseconds until `tick` is next due, or None if the clock is not skewed."""
-        return None if self._skew == NO_SKEW else self._speed.to_host_duration(round(TICK_SECONDS * 1000))
+        return None if self._skew == NO_SKEW else self.speed.to_host_duration(round(TICK_SECONDS * 1000))
 
     def set_skew(self, skew: Skew) -> None:
         """Apply `skew` to the wall clock of all processes on the node."""
-        self._skew, self._since_ns = skew, self._speed.to_cluster_ns(time.time_ns())
+        self._skew, self._since_ns = skew, self.speed.to_cluster_ns(time.time_ns())
         for process in list_processes():
             self._apply_skew(process)
         self._wake_overdue_threads()
 
     def _apply_skew(self, process: int) -> None:
         with suppress(OSError, vdso.ClockUnsupported):  # it has exited, or `read_time` will show the miss
-            vdso.replace_skew(process, self._skew, self._since_ns, self._speed)
+            vdso.replace_skew(process, self._skew, self._since_ns, self.speed)
 
     def tick(self) -> None:
         """Wake the threads whose deadline has passed according to the skewed clock.
@@ -74,16 +79,25 @@ class ClockSpeedUpTracer:
             self._wake_overdue_threads()
 
     def _wake_overdue_threads(self) -> None:
-        now_ns = self._speed.to_cluster_ns(time.time_ns()) + self._compute_skew_ns()
+        now_ns = self._read_skewed_time_ns()
+        if self.speed.factor == 1 and time.monotonic() >= self._next_scan:
+            self._next_scan = time.monotonic() + TICK_SECONDS
+            for process in list_processes():
+                with suppress(ProcessLookupError):
+                    for thread in waits.find_overdue_threads(process, now_ns):
+                        ptrace.interrupt(thread)
         for thread, call in self._calls.items():
             if call.wall_deadline_ns is not None and call.wall_deadline_ns <= now_ns:
                 with suppress(ProcessLookupError):
                     ptrace.interrupt(thread)  # the call restarts, and times out at once
 
+    def _read_skewed_time_ns(self) -> int:
+        return self.speed.to_cluster_ns(time.time_ns()) + self._compute_skew_ns()
+
     def _compute_skew_ns(self) -> int:
         if not self._since_ns:
             return 0
-        return self._skew.compute_offset_ns(self._speed.to_cluster_ns(time.time_ns()) - self._since_ns)
+        return self._skew.compute_offset_ns(self.speed.to_cluster_ns(time.time_ns()) - self._since_ns)
 
     def read_time(self, process: int) -> tuple[int, int] | None:
         """Return (skewed time, true time) in nanoseconds, or None if the process has exited or is paused.
@@ -93,7 +107,7 @@ class ClockSpeedUpTracer:
         """
         with suppress(ProcessLookupError):
             if process not in self.paused_threads:
-                is_skewed = vdso.has_skew(process, self._skew, self._since_ns, self._speed)
+                is_skewed = vdso.has_skew(process, self._skew, self._since_ns, self.speed)
                 now_ns = time.time_ns()
                 return now_ns + (self._compute_skew_ns() if is_skewed else 0), now_ns
         return None
@@ -109,7 +123,8 @@ class ClockSpeedUpTracer:
 
         def prepare_child() -> None:
             ptrace.trace_me()
-            seccomp.install_filter(timeouts.FILTER)
+            if self.speed.factor != 1:
+                seccomp.install_filter(timeouts.FILTER)
 
         os.register_at_fork(after_in_child=prepare_child)
 
@@ -121,11 +136,15 @@ class ClockSpeedUpTracer:
         with suppress(ProcessLookupError):  # the init's reaper reports its exit
             ptrace.seize_child(child, ptrace.FOLLOW_CALLS)
             try:
-                vdso.write_patch(child, child, self._skew, self._since_ns, self._speed)
+                self._prepare_program(child)
             except vdso.ClockUnsupported:
                 os.kill(child, signal.SIGKILL)
                 raise
             ptrace.resume(child)
+
+    def _prepare_program(self, process: int) -> None:
+        """Patch a process that is stopped before the first instruction of a new program."""
+        vdso.write_patch(process, process, self._skew, self._since_ns, self.speed)
 
     def handle_ptrace_stop(self, thread: int, status: int) -> None:
         """Queue a thread that is in a ptrace stop. It stays stopped until `resume_stopped_threads`."""
@@ -133,7 +152,7 @@ class ClockSpeedUpTracer:
 
     def handle_thread_exit(self, thread: int) -> None:
         """Forget a thread that has exited."""
-        for threads in (self._stops, self._calls, self._interrupted):
+        for threads in (self._stops, self._calls, self._interrupted, self.held_threads):
             threads.pop(thread, None)
         self.paused_threads.discard(thread)
 
@@ -155,6 +174,8 @@ class ClockSpeedUpTracer:
                 self._apply_skew(thread)
             if number == signal.SIGTRAP:
                 self.paused_threads.discard(thread)
+                if self.speed.factor == 1:
+                    waits.expire_interrupted_wait(thread, self._read_skewed_time_ns())
                 ptrace.resume(thread)
             else:
                 self.paused_threads.add(thread)
@@ -163,7 +184,7 @@ class ClockSpeedUpTracer:
             for former in (thread, ptrace.get_thread_id_before_exec(thread)):
                 self.handle_thread_exit(former)
             with suppress(OSError, vdso.ClockUnsupported):  # a 32-bit program keeps the host's time
-                vdso.write_patch(thread, thread, self._skew, self._since_ns, self._speed)
+                self._prepare_program(thread)
             ptrace.resume(thread)
         else:
             ptrace.resume(thread, ptrace.get_signal_to_forward(status))
@@ -171,7 +192,7 @@ class ClockSpeedUpTracer:
     def _handle_syscall_entry(self, thread: int) -> None:
         interrupted = self._interrupted.pop(thread, None)
         try:
-            call = timeouts.shorten_syscall_timeout(thread, self._speed, self._compute_skew_ns(), interrupted)
+            call = timeouts.shorten_syscall_timeout(thread, self.speed, self._compute_skew_ns(), interrupted)
         except OSError:  # a bad address or descriptor, which the kernel will report to the program
             call = None
         if call is None:

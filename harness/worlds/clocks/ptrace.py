@@ -31,7 +31,7 @@ SYSCALL_EXIT = signal.SIGTRAP | 0x80
 
 _ALL = 0x40000000  # wait(2): threads, too
 _REGISTERS = struct.Struct("27Q")
-R10, R9, R8, RAX, RDX, RSI, RDI, ORIG_RAX, RIP, RSP = 7, 8, 9, 10, 12, 13, 14, 15, 16, 19
+R14, R10, R9, R8, RAX, RDX, RSI, RDI, ORIG_RAX, RIP, RSP = 1, 7, 8, 9, 10, 12, 13, 14, 15, 16, 19
 """Indexes into the register list. CALLED is orig_rax: the current system call, which the kernel may
 restart."""
 MINUS_ONE = (1 << 64) - 1
@@ -41,6 +41,10 @@ _STOP_SECONDS = 1.0
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.ptrace.restype = ctypes.c_long
 _libc.ptrace.argtypes = (ctypes.c_long, ctypes.c_long, ctypes.c_void_p, ctypes.c_void_p)
+
+
+class AlreadyTraced(PermissionError):
+    """The error for a thread that another process traces."""
 
 
 def _ptrace(request: int, thread: int, address: int = 0, data: object = 0) -> None:
@@ -84,18 +88,22 @@ def seize(thread: int, options: int = 0) -> None:
     try:
         _ptrace(_SEIZE, thread, 0, options)
     except PermissionError:
-        if _is_dead_or_already_traced(thread):
+        tracer = _find_tracer(thread)
+        if tracer in (None, os.getpid()):
             raise ProcessLookupError(thread) from None
+        if tracer:
+            raise AlreadyTraced(f"process {thread} already has a tracer (pid {tracer})") from None
         raise
 
 
-def _is_dead_or_already_traced(thread: int) -> bool:
+def _find_tracer(thread: int) -> int | None:
+    """Return the pid of the thread's tracer, 0 if none is in this pid namespace, or None if it is dead."""
     try:
         with open(f"/proc/{thread}/status") as file:
             status = dict(line.split(":\t", 1) for line in file if ":\t" in line)
     except (FileNotFoundError, ProcessLookupError):
-        return True
-    return status["State"][0] in "ZX" or int(status["TracerPid"]) == os.getpid()
+        return None
+    return None if status["State"][0] in "ZX" else int(status["TracerPid"])
 
 
 def interrupt(thread: int) -> None:

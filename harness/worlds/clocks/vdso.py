@@ -149,12 +149,17 @@ def _read_ptrace_scope() -> int:
 
 
 def _make_ptrace_denied_error(error: OSError) -> ClockUnsupported:
+    if isinstance(error, ptrace.AlreadyTraced):
+        return ClockUnsupported(f"{error}, such as strace or a debugger; run it without that tracer")
     if (scope := _read_ptrace_scope()) > 1:
         remedy = f"kernel.yama.ptrace_scope is {scope}: sudo sysctl kernel.yama.ptrace_scope=1" + (
             ", after a reboot without that setting" if scope == 3 else ""
         )
     else:
-        remedy = "a container's seccomp profile may forbid ptrace: --security-opt seccomp=unconfined"
+        remedy = (  # a tracer in an outer pid namespace is invisible
+            "a debugger outside the node may be attached, or "
+            "a container's seccomp profile may forbid ptrace: --security-opt seccomp=unconfined"
+        )
     return ClockUnsupported(f"the kernel does not permit ptrace ({error.strerror}); {remedy}")
 
 

@@ -35,10 +35,15 @@ def expire_futex_wait(thread: int, now_ns: int) -> None:
     The thread must not be traced already.
     """
     with suppress(ProcessLookupError), ptrace.stop_thread(thread):
-        registers = ptrace.get_registers(thread)
-        if registers[ptrace.RAX] == _INTERRUPTED and _is_wait_overdue(thread, now_ns):
-            registers[ptrace.RAX] = -errno.ETIMEDOUT & ptrace.MINUS_ONE
-            ptrace.set_registers(thread, registers)
+        expire_interrupted_wait(thread, now_ns)
+
+
+def expire_interrupted_wait(thread: int, now_ns: int) -> None:
+    """End the overdue futex wait of a thread that the caller traces, and has interrupted."""
+    registers = ptrace.get_registers(thread)
+    if registers[ptrace.RAX] == _INTERRUPTED and _is_wait_overdue(thread, now_ns):
+        registers[ptrace.RAX] = -errno.ETIMEDOUT & ptrace.MINUS_ONE
+        ptrace.set_registers(thread, registers)
 
 
 def _is_wait_overdue(thread: int, now_ns: int) -> bool:

@@ -18,6 +18,7 @@ from splitbrain.harness.worlds import (
     SyscallFaultCluster,
     make_unsupported_error,
 )
+from splitbrain.harness.worlds.cluster import GoroutineHoldingCluster
 from splitbrain.harness.worlds.conformance import suite
 from splitbrain.harness.worlds.conformance.suite import (
     DAEMON_PORT,
@@ -242,10 +243,17 @@ async def a_cluster_rejects_unsupported_faults(probes: ProbeClient) -> None:
         "write trap": lambda: _arm_syscall_fault(cluster, "write"),
         "sync trap": lambda: _arm_syscall_fault(cluster, "sync"),
         "rename trap": lambda: _arm_syscall_fault(cluster, "rename"),
+        "goroutine hold": lambda: _hold_goroutines(cluster),
     }
     assert attempts.keys() == CAPABILITIES.keys()
     for capability in CAPABILITIES.keys() - cluster.capabilities:
         await assert_raises((SetupError, InjectionError), attempts[capability]())
+
+
+async def _hold_goroutines(cluster: Cluster) -> None:
+    if not isinstance(cluster, GoroutineHoldingCluster):
+        raise make_unsupported_error(cluster, "goroutine hold")
+    await cluster.hold_goroutines("n1", ["main.main"], 1.0)
 
 
 async def _arm_syscall_fault(cluster: Cluster, call: Call) -> None:

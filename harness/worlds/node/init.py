@@ -34,6 +34,7 @@ Each message is one JSON object in one SEQPACKET datagram:
                                       set a fault at a system call (fields of `worlds.SyscallFault`)
     {"op": "disarm"}                  returns what that fault did, if it fired
     {"op": "file calls"}              returns the counts of the watched calls (`worlds.FileCallCount`)
+    {"op": "goroutines", "step": ...} "trace" all future processes, or a request to `goroutines.tracer`
     {"op": "probe port"}              returns the UDP port of `node.link_probe`
     {"op": "send probes", "token": ..., "sender": name, "to": [[address, port], ...], "count": 1}
     {"op": "receive probes", "token": ...}    returns the number of probes from each sender
@@ -41,7 +42,7 @@ Each message is one JSON object in one SEQPACKET datagram:
     {"op": "save assertions"}         returns the name of a file that has their output so far
     responses  {"ok": true}, with any result under "told", or {"error": message}
     notices    {"ended": 7, "status": wait status, "asked": whether a request caused the exit,
-                "left": names of the processes that it left running}
+                "left": names of the processes that it left running, "held": true if a goroutine was held}
 """
 
 from __future__ import annotations
@@ -69,6 +70,7 @@ if TYPE_CHECKING:
 
     from splitbrain.harness.worlds.clocks.faster import ClockSpeedUpTracer
     from splitbrain.harness.worlds.clocks.node import ClockSkewController
+    from splitbrain.harness.worlds.goroutines.tracer import GoroutineTracer
     from splitbrain.harness.worlds.node.assertion_files import AssertionFiles
     from splitbrain.harness.worlds.node.syscalls import SyscallSupervisor
 
@@ -180,7 +182,8 @@ class _InitProcess:
         self._clock: ClockSkewController | ClockSpeedUpTracer | None = (
             None  # created by the first clock request
         )
-        self._fast_clock: ClockSpeedUpTracer | None = None  # the same object, at a higher speed
+        self._fast_clock: ClockSpeedUpTracer | None = None  # the same object, if it traces every thread
+        self._goroutines: GoroutineTracer | None = None  # the same object, if it also holds goroutines
         self._syscalls: SyscallSupervisor | None = None  # created by the first request that needs it
         self._limiter = resources.ResourceLimiter(self._signal_all_processes)
 
@@ -272,6 +275,8 @@ class _InitProcess:
                 return outcome
             case "file calls":
                 return [] if self._syscalls is None else self._syscalls.list_file_call_counts()
+            case "goroutines":
+                return self._get_or_start_goroutine_tracer().handle_request(request)
             case "probe port":
                 return self._link_probe.port
             case "send probes":
@@ -318,6 +323,8 @@ class _InitProcess:
         with self._watch_children(request, has_disk=serves) if watch else nullcontext():
             made = spawn(request["argv"], request["env"], fds)
         self._ids[made] = request["id"]
+        if self._goroutines is not None:
+            self._goroutines.note_spawn(made, is_main=request["alone"])
         if self._clock is not None and followed:
             self._call_clock_controller(lambda clock: clock.trace_new_child(made))
 
@@ -375,15 +382,20 @@ class _InitProcess:
         """Yield the pid, name and state (proc(5)) of each thread on the node.
 
         A thread that the `ClockSpeedUpTracer` has stopped briefly is reported as running (R), unless it is
-        paused.
+        paused or held.
         """
         if self._fast_clock is None:
             yield from _list_threads()
             return
         self.reap_children()  # a signal takes effect only when the tracer passes it on
         for process, thread, state in _list_threads():
-            is_paused = int(thread.partition(" ")[0]) in self._fast_clock.paused_threads
-            yield process, thread, "T" if is_paused else "R" if state == "t" else state
+            number = int(thread.partition(" ")[0])
+            is_brief = state == "t" and number not in self._fast_clock.held_threads
+            yield (
+                process,
+                thread,
+                "T" if number in self._fast_clock.paused_threads else "R" if is_brief else state,
+            )
 
     def _await_thread_states(self, what: str, done: Callable[[str], bool], seconds: float) -> None:
         """Wait until the predicate `done` is true for the state of every thread on the node.
@@ -399,16 +411,30 @@ class _InitProcess:
             time.sleep(0.0002)
             if self._clock is not None:
                 self.reap_children()  # a traced thread may have the signal for its whole process
+            if self._goroutines is not None:
+                self._goroutines.tick()  # so may a held one
 
     def _set_clock_speed(self, speed: ClusterTimeScale) -> None:
         from splitbrain.harness.worlds.clocks import faster  # imported late: few nodes need it
 
-        if self._clock is not None or self._ids:
+        if self._clock is not self._goroutines or self._ids:
             raise RequestRejected("the speed must be set before the node's first process and clock fault")
         if (why := faster.explain_why_unavailable()) is not None:
             raise RequestRejected(why)
-        self._clock = self._fast_clock = faster.ClockSpeedUpTracer(speed)
-        self._fast_clock.enable_tracing_on_fork()
+        if self._fast_clock is None:
+            self._clock = self._fast_clock = faster.ClockSpeedUpTracer(speed)
+            self._fast_clock.enable_tracing_on_fork()
+        self._fast_clock.speed = speed
+
+    def _get_or_start_goroutine_tracer(self) -> GoroutineTracer:
+        from splitbrain.harness.worlds.goroutines import tracer  # imported late: few nodes need it
+
+        if self._goroutines is None:
+            if self._clock is not None or self._ids:
+                raise RequestRejected("holds must be enabled before the node's first process, speed and skew")
+            self._clock = self._fast_clock = self._goroutines = tracer.GoroutineTracer()
+            self._goroutines.enable_tracing_on_fork()
+        return self._goroutines
 
     def _call_clock_controller(
         self, action: Callable[[ClockSkewController | ClockSpeedUpTracer], _Result]
@@ -459,7 +485,8 @@ class _InitProcess:
             self._expected_exits.discard(pid)
             ended = self._ids.pop(pid)
             left = [] if asked else self._list_background_processes()
-            self.send({"ended": ended, "status": status, "asked": asked, "left": left})
+            held = {"held": True} if self._goroutines is not None and self._goroutines.has_held else {}
+            self.send({"ended": ended, "status": status, "asked": asked, "left": left, **held})
         return True
 
     def _find_pid(self, process_id: int) -> int | None:

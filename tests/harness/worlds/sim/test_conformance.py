@@ -27,7 +27,13 @@ def test_it_conforms(check: conformance.ConformanceCheck, tmp_path: Path) -> Non
 def test_it_can_do_everything_but_what_needs_a_real_machine() -> None:
     of_kernels = {"jitter", "corruption", "bandwidth", "protocols", "clock reading", *RESOURCE_CAPABILITIES}
     of_kernels |= {"message order"}
-    of_processes = {"commands", "clients", "users", "stalled disk"}  # a stall stops only some threads
+    of_processes = {
+        "goroutine hold",
+        "commands",
+        "clients",
+        "users",
+        "stalled disk",
+    }  # a stall stops only some threads
     assert CAPABILITIES.keys() - Sim.capabilities == of_processes | of_kernels | SYSCALL_CAPABILITIES
 
 
