@@ -378,6 +378,10 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
             "`data` of the node's home: have the adapter keep the store's files in "
             "`cluster.get_home_directory(node)/data`."
         )
+    if any("functions" in value for value in values):
+        why += (
+            " No goroutine entered the functions during a fault: check their names, or lengthen the faults."
+        )
     if any("lacked" in value for value in values):
         why += (
             " No node ran into the limit. A program with a garbage collector asks for more memory only while "
