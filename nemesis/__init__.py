@@ -17,6 +17,8 @@ completion records exactly what was done:
 | `stop-crash-point`  | `None`                        | `{"nodes": [...], "fell": [...]}`: restarted      |
 | `start-syscall`, `-syscall-error` | `["one", "kill", "running"]` | `{"nodes": [...], "call": ..., ...}` |
 | their stops         | `None`                        | `{"nodes": [...], "fired": {...}, "missed": [...]}` |
+| `start-goroutine`   | `"leader"`, `"all"`, ...      | `{"nodes": [...], "functions": [...], "hold": ...}` |
+| `stop-goroutine`    | `None`                        | `{"fired": {...}, "missed": [...]}`               |
 | `start-network`     | `{"links": "all", "lost": 0.1}` | `{"links": [...], "lost": 0.1, ...}`            |
 | `start-clock`       | `"one"`, `["all", "drift"]`   | `{"clocks": {"n1": {"offset": ..., "rate": ...}}}` |
 | `check-offsets`     | `None`                        | `{"offsets": {"n1": seconds, ...}}`: as measured  |
@@ -33,7 +35,7 @@ Completions can have further fields:
 
     leaders      in a stop: [seconds since the run began, node or None] for each change of leader
     fell         the nodes that reached a crash point
-    fired        by node, the system call at which its fault fired (`worlds.SyscallFaultCluster`)
+    fired        by node, the system call or the functions at which its fault fired (`worlds.cluster`)
     lacked       the nodes that hit a limit of memory or descriptors
     unwritten    the nodes of a disk fault that have never written to their disks
     restarted    the nodes that were started since the last completion

@@ -8,6 +8,7 @@ from splitbrain.nemesis.clock import build_clock_package
 from splitbrain.nemesis.crash_point import build_crash_point_package
 from splitbrain.nemesis.disk import build_broken_disk_package, build_slow_disk_package
 from splitbrain.nemesis.factory import Factory
+from splitbrain.nemesis.goroutine import build_goroutine_package
 from splitbrain.nemesis.kill import build_kill_package
 from splitbrain.nemesis.maintenance import build_maintenance_package
 from splitbrain.nemesis.membership import build_membership_package
@@ -50,4 +51,18 @@ def list_unsurvivable_fault_factories() -> Mapping[str, Factory]:
         "memory": memory,
         "descriptors": descriptors,
         "syscall-error": build_syscall_error_package,
+    }
+
+
+def list_opt_in_fault_factories() -> Mapping[str, Factory]:
+    """Return, by name, the factories of the faults that a system must survive, but that no mixture draws."""
+    return {"goroutine": build_goroutine_package}
+
+
+def list_all_factories() -> Mapping[str, Factory]:
+    """Return the factory of every built-in fault by name, in the order in which the faults are healed."""
+    return {
+        **list_opt_in_fault_factories(),
+        **list_nemesis_factories(),
+        **list_unsurvivable_fault_factories(),
     }

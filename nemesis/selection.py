@@ -15,7 +15,7 @@ from splitbrain.harness.faults.plan_text import format_place, format_plan, parse
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import shapes
 from splitbrain.nemesis import custom
-from splitbrain.nemesis.catalogue import list_nemesis_factories, list_unsurvivable_fault_factories
+from splitbrain.nemesis.catalogue import list_all_factories, list_nemesis_factories
 from splitbrain.nemesis.composition import (
     NONE,
     RUN_CAPABILITIES,
@@ -146,7 +146,7 @@ def _list_faults_in_heal_order(plan: FaultPlan, from_record: bool) -> list[tuple
 
     The pooled faults of a kind become one, whose variants are all their words.
     """
-    known = {**list_nemesis_factories(), **list_unsurvivable_fault_factories()}
+    known = list_all_factories()
     found: dict[int | str, tuple[int, PlannedFault, Factory]] = {}
     for position, fault in enumerate(plan.faults):
         if fault.kind in _RIVALS and (rival := _RIVALS[fault.kind])[0] in plan.kinds:

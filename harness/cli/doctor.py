@@ -71,11 +71,12 @@ def _examine_worlds() -> Iterator[tuple[str, str | None, Mapping[str, str | None
 def _examine_faults(world: World) -> dict[str, str | None]:
     """Return why each kind of fault is unavailable in the world, or None if it is available."""
     from splitbrain import nemesis
+    from splitbrain.nemesis.catalogue import list_all_factories
 
     probed = probe_world_capabilities(world, "all")
     capabilities = world.capabilities.union(probed.get("besides", ()))
     faults: dict[str, str | None] = {}
-    for name in (*nemesis.list_nemesis_factories(), *nemesis.list_unsurvivable_fault_factories()):
+    for name in list_all_factories():
         if name in _OF_ADAPTERS:
             continue
         try:

@@ -94,6 +94,7 @@ BROKEN_DISK = FaultKind(
 SYSCALL = FaultKind("syscall", restarts="while it lasts", stop_starts="named", depends_on_host=True)
 HELD_SYSCALL = replace(SYSCALL, restarts="never")
 SYSCALL_ERROR = replace(SYSCALL, name="syscall-error", safety_only=True, damages_disk=True)
+GOROUTINE = FaultKind("goroutine", depends_on_host=True)
 PROCESSOR = FaultKind("processor", stop_starts="named", depends_on_host=True)
 MEMORY = replace(PROCESSOR, name="memory", restarts="while it lasts", safety_only=True)
 DESCRIPTORS = replace(MEMORY, name="descriptors")
@@ -110,6 +111,7 @@ KINDS: Mapping[str, FaultKind] = {
         for kind in (
             *(PARTITION, NETWORK, CLOCK, DISK, POWER, CRASH_POINT, KILL, PAUSE),
             *(PROCESSOR, MEMORY, DESCRIPTORS, MEMBERSHIP, MAINTENANCE, UPGRADE, SYSCALL, SYSCALL_ERROR),
+            GOROUTINE,
         )
     },
     "broken-disk": BROKEN_DISK,

@@ -22,6 +22,9 @@ from splitbrain.harness.worlds.shapes import NEEDS
 
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
 
+HELD_FUNCTIONS_MAX = 500
+"""The most functions of one fault. Their names must fit into one request to a node."""
+
 
 class _PartitionValue(msgspec.Struct):
     cut: list[tuple[str, str]]
@@ -56,6 +59,13 @@ class SyscallFaultValue(_NodeFaultValue):
     """How long a node stays down after the fault has ended its process."""
     absence: Seconds | None = None
     """If set, the nodes are first killed, and start again after so long with the fault armed."""
+
+
+class GoroutineFaultValue(_NodeFaultValue):
+    """The full names of the functions at which goroutines are held, and the seconds of each hold."""
+
+    functions: Annotated[list[str], msgspec.Meta(max_length=HELD_FUNCTIONS_MAX)]
+    hold: Annotated[float, msgspec.Meta(gt=0)]
 
 
 class FlapAndResetIntervals(msgspec.Struct):
@@ -108,6 +118,7 @@ _WITH_DETAILS: Mapping[str, type[msgspec.Struct]] = {
     kinds.CRASH_POINT.start_operation_name: _CrashPointValue,
     kinds.SYSCALL.start_operation_name: SyscallFaultValue,
     kinds.SYSCALL_ERROR.start_operation_name: SyscallFaultValue,
+    kinds.GOROUTINE.start_operation_name: GoroutineFaultValue,
     kinds.MEMBERSHIP.start_operation_name: _MembershipChangeValue,
     kinds.MAINTENANCE.start_operation_name: _MaintenanceValue,
 }

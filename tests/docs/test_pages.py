@@ -101,8 +101,7 @@ def test_a_generated_page_is_current(script):
         (
             "faults.md",
             [
-                *catalogue.list_nemesis_factories(),
-                *catalogue.list_unsurvivable_fault_factories(),
+                *catalogue.list_all_factories(),
                 *partition.TARGETS,
             ],
         ),

@@ -150,7 +150,7 @@ def test_damage_follows_the_data(change, nodes, excused):
 
 
 def test_every_nemesis_has_a_record():
-    assert {*nemesis.list_nemesis_factories(), *nemesis.list_unsurvivable_fault_factories()} == set(KINDS)
+    assert set(nemesis.catalogue.list_all_factories()) == set(KINDS)
 
 
 def test_no_checker_names_a_fault():
