@@ -27,6 +27,8 @@ DIGEST = 1
 """A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated."""
 NIGHT = 3
 """night.json. Format 1 has no hunts, and format 2 no codes."""
+PLACES = 1
+"""A table in places/."""
 EMBEDDED_RUN = 1
 """The archive in report.html. Its first member, format.json, holds the version."""
 

@@ -77,6 +77,10 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """Those of `HuntRecord.events` that a node logged."""
     problems: list[str] = []
     """The codes of the run's problems."""
+    reached: list[str] = []
+    """The places that the nodes reached, until the hunt has moved them into its table (`store.places`)."""
+    hit: list[str] = []
+    """Likewise, the places at which a fault took effect."""
     log_findings: list[LoggedError] = []
     """The run's `Results.log_findings`, without their excerpts."""
 
@@ -192,6 +196,31 @@ class PlanRecord(msgspec.Struct, kw_only=True):
     text: str
 
 
+class PlaceCoverage(msgspec.Struct, kw_only=True):
+    """How far a store's hunts have come with a system's places. Each list has only the first few."""
+
+    known: dict[str, int]
+    """The number of places of each kind."""
+    missed_count: int
+    missed: list[str]
+    untried_count: int
+    untried: list[str]
+
+    def describe(self) -> list[tuple[str, str]]:
+        """Return (heading, text) pairs. The texts quote the nodes' logs."""
+        total = sum(self.known.values())
+        kinds = ", ".join(f"{kind} ({count:,})" for kind, count in sorted(self.known.items()))
+        hit = total - self.missed_count - self.untried_count
+        rows = [("Places learned", f"{kinds}; faults have hit {hit:,} of {total:,}")] if total else []
+        for heading, count, names in (
+            ("Places aimed at, but never hit", self.missed_count, self.missed),
+            ("Places never tried", self.untried_count, self.untried),
+        ):
+            more = f"; and {count - len(names):,} more" * (count > len(names))
+            rows += [(heading, "; ".join(names) + more)] * bool(names)
+        return rows
+
+
 class HuntRecord(msgspec.Struct, kw_only=True):
     """The settings from which a hunt draws its random trials, and how many it has drawn. See
     `harness.hunt`."""
@@ -208,6 +237,7 @@ class HuntRecord(msgspec.Struct, kw_only=True):
     """The log text of each event in the search space (`SearchSpace.events`)."""
     left_out: dict[str, str] = {}
     """The faults and settings that no trial can have, each with the reason."""
+    places: PlaceCoverage | None = None
 
     @property
     def redacted_options(self) -> list[str]:
