@@ -102,7 +102,7 @@ def _run_check(options: argparse.Namespace) -> int:
     from splitbrain.harness.run.checking import pick_most_severe_outcome
     from splitbrain.harness.run.compilation_progress import show_compilation_progress
     from splitbrain.harness.store import EXIT_CODES
-    from splitbrain.harness.store.coverage import format_coverage_lines
+    from splitbrain.harness.store.coverage import format_coverage_lines, format_log_findings
     from splitbrain.harness.store.errors import format_error_without_store_hint
 
     if options.model is not None or options.initial is not None:
@@ -140,7 +140,7 @@ def _run_check(options: argparse.Namespace) -> int:
                 machine_output.add_results(options.document, history, results)
             headline, *details = _format_summary_lines(results)
             print_line(f"{history}: {results.outcome}: {headline}")
-            for line in (*details, *format_coverage_lines(results)):
+            for line in (*details, *format_coverage_lines(results), *format_log_findings(results)):
                 print_line(f"  {line}")
             if advice is not None:
                 print_error(f"{history}: {advice}")
@@ -363,7 +363,9 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
         if index.exists(root := path.resolve().parents[1]):
             index.update_or_print_error(root, sys.stderr)
         return results
-    return check_history_and_decide_outcome(history, checkers, [*earlier.problems, *faster], safety_only)
+    results = check_history_and_decide_outcome(history, checkers, [*earlier.problems, *faster], safety_only)
+    results.log_findings = earlier.log_findings
+    return results
 
 
 # --- splitbrain export ---------------------------------------------------------------------------------

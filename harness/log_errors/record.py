@@ -7,7 +7,7 @@ from typing import Literal
 import msgspec
 
 ErrorKind = Literal["panic", "assertion", "sanitizer", "race", "signal", "exception", "message", "pattern"]
-"""A "message" is a plain line that explains an exit. A "pattern" is a line that matches `LogRules.fail`."""
+"""A "message" is a plain line that explains an exit. A "pattern" is a line that matches `LogPatterns.fail`."""
 
 
 class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
@@ -32,3 +32,9 @@ class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
     def title(self) -> str:
         """The message and the frame, in one line."""
         return f"{self.message} (in {self.frame})" if self.frame else self.message
+
+    @property
+    def occurrences(self) -> str:
+        """How often the error was logged, and where in the run's directory."""
+        times = f"{self.count:,} times, first " if self.count > 1 else ""
+        return f"{times}at nodes/{self.node}/log:{self.line}"

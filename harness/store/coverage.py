@@ -1,4 +1,4 @@
-"""Formats what a run tested, and what it did not, for a terminal."""
+"""Formats what a run tested, and what it did not, and the errors in its logs, for a terminal."""
 
 from __future__ import annotations
 
@@ -20,3 +20,8 @@ def format_coverage_lines(results: Results, *, follows_summary: bool = True) -> 
     tested = [f"tested: {' '.join(results.tested)}"] if has_evidence else []
     untested = [one for one in list_untested(results) if not (follows_summary and one in results.summary)]
     return [*tested, *(f"not tested: {sentence}" for sentence in untested)]
+
+
+def format_log_findings(results: Results) -> list[str]:
+    """Return one line for each error that a node logged and survived."""
+    return [f"error in a log: {one.title}; {one.occurrences}" for one in results.log_findings]

@@ -16,7 +16,7 @@ from splitbrain.harness.cli.pytest_session import DIRECTORY
 from splitbrain.harness.options import read_options, resolve
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.commands import format_short_command
-from splitbrain.harness.store.coverage import format_coverage_lines
+from splitbrain.harness.store.coverage import format_coverage_lines, format_log_findings
 from splitbrain.harness.worlds import node_logs
 
 if TYPE_CHECKING:
@@ -123,6 +123,7 @@ def record_outcome(
         *allowed,
         *format_coverage_lines(results, follows_summary=bool(allowed)),
         *_format_warnings(results),
+        *format_log_findings(results),
         *_format_fault_lines(results),
         *_format_disk_usage_warning(directory),
         *cuts,
@@ -168,7 +169,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
                 if evidence.operations:
                     lines.append(f"    operations {', '.join(map(str, evidence.operations))}")
     lines += [f"problem: {problem.message}" for problem in results.problems]
-    lines += again
+    lines += [*format_log_findings(results), *again]
     if results.outcome == "invalid" and (scenario := directory / "scenario.json").exists():
         lines.append(
             f"shrink: {shlex.join(['splitbrain', 'shrink', *suggest_trust_flag(scenario), str(scenario)])}"
