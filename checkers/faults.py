@@ -33,6 +33,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.harness.faults.plan import OPTIONAL
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
     DROPPED,
@@ -168,6 +169,8 @@ class FaultEffectiveness:
             cuts = sum(fault.kind_definition.cuts for fault in effective)
             which = "The partition" if cuts == 1 else f"{len(idle):,} of {cuts:,} partitions"
             notes.append(f"{which} dropped no packet: the separated nodes sent each other nothing.")
+        if unused := sorted(one for names in self.asked for one in names - kinds if one.startswith(OPTIONAL)):
+            notes.append(f"Never took effect: {', '.join(unused)}.")
         notes += [spared, *_describe_missed_durations(history)]
         if self.safety_only:
             notes.append("Only safety was checked: the nodes that were hit may exit, and need not recover.")
@@ -401,12 +404,17 @@ def _find_unfired_fault_trigger(history: History, done: Sequence[Fault]) -> str 
     on_time = {value.get(PLANNED_FAULT) for value in values if not value.get("missed")}
     for watch in watches:
         for label, awaited in watch.get("waiting", {}).items() if isinstance(watch, dict) else ():
-            if label not in on_time:
+            if label not in on_time and not label.startswith(OPTIONAL):
                 return f"{awaited}, for {label}"
     if on_time:
         return None
-    moments = [value["moment"] for value in values]
-    moments += [value["awaited"] for value in watches if isinstance(value, dict)]
+    required = [
+        value
+        for value in (*values, *watches)
+        if isinstance(value, dict) and "waiting" not in value
+        if not str(value.get(PLANNED_FAULT)).startswith(OPTIONAL)
+    ]
+    moments = [value.get("moment") or value["awaited"] for value in required]
     return next(iter(moments), None)
 
 

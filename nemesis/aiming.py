@@ -11,6 +11,7 @@ from itertools import product
 from typing import Any
 
 from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.places import note_log_size
 from splitbrain.harness.faults.plan import SAME, SUCCESSOR, PlannedFault
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
@@ -43,11 +44,16 @@ class PlanNemesis:
         self._latest = {f: aimed for aimed in faults.values() for f in aimed.fs}
         """For each function, the fault of its kind that started last."""
         self.fs = frozenset(self._latest)
+        self._has_begun = False
         named = {aimed.fault.name: aimed for aimed in faults.values() if aimed.fault.name}
         for aimed in faults.values():
             aimed.anchor = named.get(aimed.fault.trigger.anchor)
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        if not self._has_begun:
+            self._has_begun = True
+            for node in environment.cluster.nodes:
+                note_log_size(environment.cluster.get_log_path(node))
         if operation.f == AWAIT_MOMENT:
             return await self._watch(environment, *operation.value)
         for aimed in self._faults.values():
@@ -117,7 +123,7 @@ class AimedFault:
     def skip_old_lines(self, environment: Environment, seconds: float) -> None:
         """Move to the end of the logs, unless they were read less than `seconds` ago."""
         now, place = asyncio.get_running_loop().time(), self.fault.trigger.at
-        if place and place.text and now - self._polled >= seconds:
+        if place and place.event == "log" and now - self._polled >= seconds:
             self._logs, self._polled = moments.LogFollower(environment.cluster), now
 
     async def poll(self, environment: Environment) -> str | None:

@@ -288,6 +288,8 @@ class LogFollower:
     def iter_loggers(self, text: str) -> Iterator[str]:
         """Yield the nodes that have logged `text` since their logs were last read."""
         for node, path in self._paths.items():
+            if _get_file_size(path) == self._read[node]:
+                continue
             self._read[node] = node_logs.find_resume_offset(path, self._read[node])
             new = _read_from_offset(path, self._read[node])
             self._read[node] += new.rfind(b"\n") + 1  # the last line may be incomplete
@@ -296,7 +298,10 @@ class LogFollower:
 
 
 def _get_file_size(log: Path) -> int:
-    return log.stat().st_size if log.exists() else 0
+    try:
+        return log.stat().st_size
+    except FileNotFoundError:
+        return 0
 
 
 def _read_from_offset(log: Path, start: int) -> bytes:

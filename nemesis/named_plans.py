@@ -24,6 +24,9 @@ QUIET = (0.1, 0.15, 0.25, 0.25, 0.4, 0.6)
 SHORT_QUIET = (0.02, 0.04, 0.04, 0.07, 0.1)
 """The same after a fault that causes neither a failover nor a restart, and so needs no recovery."""
 
+EVENT = "event"
+"""The plan that is drawn only while a declared event has not happened."""
+
 Load = Literal["any", "busy", "backlog"]
 """A busy system always has requests in flight. A backlog of writes takes the highest load."""
 
@@ -37,8 +40,7 @@ class Pick:
     """What follows the kind in `--nemesis`, or "-" for nothing. By default, the kind's usual forms."""
     counts: Sequence[int] = (1,)
     """How many of the kinds to take. Without a 0 here, the plan needs one of them."""
-    at: Literal["election", "action", "log"] | None = None
-    """The trigger. With "log", the fault joins an earlier plan under which a node logged an event."""
+    at: Literal["election", "action"] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +71,7 @@ _MAINTENANCE = Pick("maintenance", counts=(0, 1))
 _MEMBERSHIP = Pick("membership", counts=(0, 1))
 _ACTION = Pick("maintenance membership")
 _COMPANION = Pick("network clock disk processor syscall crash-point membership", counts=(0, 1))
-_CALLS = "{0} {0}:hold-kill {0}:hold-kill:write {0}:sync:rename".format
+_CALLS = "{0} {0}:hold-kill {0}:hold-kill:write {0}:sync:rename:unlink:mkdir".format
 _HOLDS = " ".join(f"held=true+links={links}" for links in ("to-one", "from-one", "one", "leader"))
 _LOST: tuple[Anomaly] = ("lost write",)
 _MOSTLY_LOST = (*_LOST * 3, None)
@@ -131,7 +133,10 @@ NAMED_PLANS: Mapping[str, NamedPlan] = {
     # The first leader wakes up when no other node leads, and must notice that it has been deposed.
     "paused-leaders": NamedPlan(
         1, [Pick("pause", "successive")], [1.0], [0.25], aims=_LOST, suits="slow failovers"),
-    "event": NamedPlan(2, [Pick(_ISOLATING, "one", at="log")], gaps=QUIET[:2]),
+    # Most rare work follows a threshold, an operator's action or a long absence, so this plan has all three.
+    EVENT: NamedPlan(
+        4, [Pick("kill partition", "one"), Pick("maintenance membership", counts=(0, 1, 2, 2, 2))],
+        LONG[1:], QUIET[2:], loads=["busy"], turns=4),
     "election": NamedPlan(1, [Pick(_ISOLATING, counts=(1, 2), at="election")], gaps=QUIET[4:]),
     "none": NamedPlan(2, []),
 }

@@ -12,6 +12,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness import limits
 from splitbrain.harness.faults.kinds import CRASH_POINT, PARTITION, PAUSE, get_fault_kind
 from splitbrain.harness.faults.plan import (
+    OPTIONAL,
     RELATIVE_ROLES,
     ROLES,
     FaultPlan,
@@ -84,6 +85,8 @@ def compute_own_timing(plan: FaultPlan, fault: PlannedFault, timing: FaultTiming
     variants = tuple("held-one" if (fault.kind, v) == (PAUSE.name, "held") else v for v in fault.variants)
     if fault.all_victims and fault.kind in (PARTITION.name, CRASH_POINT.name):
         variants += ("one",)  # their other targets choose further nodes
+    if fault.trigger.at and fault.trigger.at.is_armed:
+        timing = replace(timing, place=fault.trigger.at.text)
     timing = replace(timing, targets=variants, narrows=True)
     if not _is_exact(fault):
         duration = fault.duration or timing.duration
@@ -105,16 +108,18 @@ def compose_tracks(
     for one in sorted(scheduled, key=lambda one: one.position):
         fault = _inherit_moment(plan, one.fault)
         label = f"{one.package.name} " + (f"'{fault.name}'" if fault.name else f"#{one.position + 1}")
+        label = OPTIONAL * fault.is_optional + label
         aimed[label] = AimedFault(fault, one.package.nemesis, fault.duration if _is_exact(fault) else None)
         tracks.append(_build_track(replace(one, fault=fault), label))
         if fault.trigger == Trigger() and not fault.times:
             spare[label] = _build_fallback(tracks[-1], fault)
+    required = [frozenset({label}) for label, one in aimed.items() if not one.fault.is_optional]
     return replace(
         whole,
         capabilities=whole.capabilities.union(*(one.package.capabilities for one in scheduled)),
         nemesis=PlanNemesis(aimed),
         generator=TriggeredSchedule(tuple(tracks)),
-        asked=tuple(frozenset({label}) for label in aimed),
+        asked=(*required, *[frozenset(aimed)] * (len(required) < len(aimed))),
         spare=spare,
         skipped={
             **skipped,

@@ -3,7 +3,7 @@
 Rules
 -----
 1. A draw is a named plan, a combination of two, or a named plan with one field of one fault changed.
-2. Each fault keeps its own timing and trigger, and a plan has one fault of a kind.
+2. Each fault keeps its own timing and trigger, and a draw has one fault of a kind.
 3. The more faults take nodes out, the longer are their gaps, so that the cluster still serves.
 """
 
@@ -20,7 +20,16 @@ from splitbrain.harness.faults.kinds import CLOCK, MAINTENANCE, MEMBERSHIP, UPGR
 from splitbrain.harness.faults.plan import FaultPlan, Place, PlannedFault, Trigger
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.nemesis.maintenance import OPERATION, SHRINKING
-from splitbrain.nemesis.named_plans import BRIEF, LONG, NAMED_PLANS, QUIET, SHORT_QUIET, NamedPlan, Pick
+from splitbrain.nemesis.named_plans import (
+    BRIEF,
+    EVENT,
+    LONG,
+    NAMED_PLANS,
+    QUIET,
+    SHORT_QUIET,
+    NamedPlan,
+    Pick,
+)
 from splitbrain.nemesis.schedule import CONSTANT, LEADER
 from splitbrain.nemesis.sequences import SUCCESSIVE
 
@@ -37,6 +46,8 @@ _SECOND_PLAN_GAP = 0.5
 _JITTERS_SECONDS = (0.0, 0.003, 0.02, 0.1, 0.5)
 """The longest delay from a trigger to its fault. Some work takes a millisecond, and some a second."""
 _OPERATIONS_MAX = 3
+_TIMES_AT_PLACE = 3
+"""How often a fault hits a learned line. After that, nodes get past it to the trial's other places."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,8 +66,12 @@ class FaultSpace:
     """For each operation, a text that a node logs as it begins it."""
     interruptions: Mapping[str, int] = field(default_factory=dict)
     """For each operation, the number of runs that have aimed a fault at it."""
-    causes: Mapping[str, FaultPlan] = field(default_factory=dict)
-    """For texts that a node has logged, the plan of that run."""
+    uses: Mapping[str, int] = field(default_factory=dict)
+    """For each operation, the number of runs that had it."""
+    lacks_events: bool = False
+    """Whether a declared event has yet to happen."""
+    unreliable: Collection[str] = ()
+    """The kinds that often have no effect. They are optional, and get a second plan."""
 
 
 class DrawnPlan(msgspec.Struct, frozen=True):
@@ -95,6 +110,8 @@ class PlanSampler:
         position = self._random.random() if quantile is None else quantile
         first = self.draw_named(tickets[int(position * len(tickets))])
         faults = first.plan.faults
+        if all(fault.is_optional for fault in faults):
+            chance = 1.0
         if faults and chance < _CHANGE_CHANCE:
             return DrawnPlan(FaultPlan(self._change_one_field(faults)), (*first.names, "change"))
         if faults and chance > 1 - _COMBINE_CHANCE and (tickets := self._list_tickets(first.plan.kinds)):
@@ -108,6 +125,28 @@ class PlanSampler:
         if name == "swarm":
             return DrawnPlan(FaultPlan(mixture="swarm"), (name,))
         return DrawnPlan(FaultPlan(self._draw_faults(NAMED_PLANS[name], ())), (name,))
+
+    def extend_plan(self, plan: FaultPlan, aimed: Sequence[PlannedFault]) -> FaultPlan:
+        """Return `plan`, by chance with one field changed, and the `aimed` faults. All are optional."""
+        random, faults, added = self._random, plan.faults, []
+        for fault in aimed:
+            place, gap, times = fault.trigger.at, QUIET[0], None
+            assert place is not None
+            if place.is_armed:
+                rivals = [one for one in faults if one.kind == fault.kind]
+                duration = max([LONG[0], *((one.duration or 0) / self._unit for one in rivals)])
+                # Faults of one kind take turns, so a rival stays only if nothing else would be tested.
+                if any(one.every and one not in rivals for one in faults):
+                    faults = tuple(one for one in faults if one not in rivals)
+            else:
+                duration = random.choice(BRIEF * 2 * get_fault_kind(fault.kind).kills + LONG[:3])
+                place, times = replace(place, jitter=random.choice(_JITTERS_SECONDS[:4])), _TIMES_AT_PLACE
+            every, duration = _round((duration + gap) * self._unit), _round(duration * self._unit)
+            timed = replace(fault, every=every, duration=duration, is_irregular=True, times=times)
+            added.append(replace(timed, trigger=Trigger(at=place)))
+        if any(one.every and one.duration for one in faults) and random.random() < 2 * _CHANGE_CHANCE:
+            faults = self._change_one_field(faults)
+        return FaultPlan(tuple(replace(one, is_optional=True) for one in (*faults, *added)))
 
     def draw_timing(self, kinds: Sequence[str], row: NamedPlan, extra_gap: float = 0) -> tuple[float, float]:
         """Return an interval and a duration in seconds, for faults of these kinds in one run."""
@@ -135,6 +174,7 @@ class PlanSampler:
             name
             for name, row in NAMED_PLANS.items()
             if name not in space.excluded and space.nodes >= row.nodes_min and (row.picks or not taken)
+            if name != EVENT or (space.lacks_events and not taken)
             if all(0 in pick.counts or self._list_kinds(pick, taken) for pick in row.picks)
             for _ in range(row.weight * (_SUITED_FACTOR if row.suits in suited else 1))
         ]
@@ -142,18 +182,13 @@ class PlanSampler:
     def _list_kinds(self, pick: Pick, taken: Collection[str]) -> list[str]:
         if not self._has_leader and (pick.at == "election" or pick.forms == SUCCESSIVE):
             return []
-        if pick.at == "log" and (taken or not self._space.causes):
-            return []
         return [kind for kind in pick.kinds.split() if kind in self._kinds and kind not in taken]
 
     def _draw_faults(self, row: NamedPlan, taken: Sequence[str], gap: float = 0) -> tuple[PlannedFault, ...]:
         faults: list[PlannedFault] = []
-        cause, line = FaultPlan(), ""
+        line = ""
         for pick in row.picks:
             kinds = self._list_kinds(pick, taken)
-            if kinds and pick.at == "log":
-                line, cause = self._random.choice([*self._space.causes.items()])
-                kinds = [kind for kind in kinds if kind not in cause.kinds]
             for _ in range(min(self._random.choice(pick.counts), len(kinds))):
                 [kind] = self._random.choices(kinds, [*map(self._compute_weight, kinds)])
                 kinds.remove(kind)
@@ -162,10 +197,11 @@ class PlanSampler:
                     line = self._space.moments.get(faults[-1].variants[0], "")
                 else:
                     faults.append(self._draw_fault(kind, pick, line))
-        if UPGRADE.name in self._space.kinds and UPGRADE.name not in (*taken, *cause.kinds):
+        if UPGRADE.name in self._space.kinds and UPGRADE.name not in taken:
             faults.append(PlannedFault(UPGRADE.name))
         every, duration = self.draw_timing([*taken, *(fault.kind for fault in faults)], row, gap)
-        return cause.faults + tuple(
+        faults = [replace(one, is_optional=one.kind in self._space.unreliable) for one in faults]
+        return tuple(
             one if CONSTANT in one.words else replace(one, every=every, duration=duration, is_irregular=True)
             for one in faults
         )
@@ -189,7 +225,7 @@ class PlanSampler:
             return fault
         # A fault at a call waits for that call, and would miss it after a delay.
         jitter = self._random.choice(_JITTERS_SECONDS) * get_fault_kind(kind).isolates_nodes
-        uses_line = line and (pick.at == "log" or self._random.random() < 3 / 4)
+        uses_line = line and self._random.random() < 3 / 4
         place = Place("log", line, jitter) if uses_line else Place(pick.at, jitter=jitter)
         return replace(fault, trigger=Trigger(at=place))
 
@@ -197,6 +233,9 @@ class PlanSampler:
         random, space = self._random, self._space
         if any(pick.at for pick in row.picks):
             return (min(self._works, key=lambda x: space.interruptions.get(x, 0) + random.expovariate(1)),)
+        if row is NAMED_PLANS[EVENT]:
+            ranked = sorted(self._works, key=lambda one: space.uses.get(one, 0) + random.expovariate(1))
+            return tuple(ranked[:_OPERATIONS_MAX])
         # The removal of a failed server seldom has an effect, so it is never the only operation.
         possible = space.operations if space.nodes > 1 and len(row.picks) > 1 else self._works
         others = random.choices(possible, k=random.randrange(_OPERATIONS_MAX))
@@ -204,7 +243,7 @@ class PlanSampler:
 
     def _change_one_field(self, faults: Sequence[PlannedFault]) -> tuple[PlannedFault, ...]:
         """Return `faults`, one of them with another duration, gap, victim or kind."""
-        old = self._random.choice([fault for fault in faults if fault.every])
+        old = self._random.choice([fault for fault in faults if fault.every and fault.duration])
         assert old.every and old.duration
         duration, gap = (self._random.choice(times) * self._unit for times in (BRIEF + LONG, QUIET))
         changes = [

@@ -1,7 +1,8 @@
-"""`syscall` holds or kills at one write, sync or rename of a file. `syscall-error` makes that call fail.
+"""`syscall` holds or kills at one write, sync, rename, unlink or mkdir. `syscall-error` makes it fail.
 
 The nemesis knows nothing about the system. It draws among the pairs of a call and a class of files that the
-nodes have really made. Each pair is equally likely, however rare it is, until its faults miss.
+nodes have really made. Each pair is equally likely, however rare it is, until its faults miss. A plan
+may name pairs instead, as in at="call:recovery sync wal/#.log". They then take turns.
 
 A fault has one of three phases:
 
@@ -17,10 +18,11 @@ from __future__ import annotations
 
 import asyncio
 import math
+import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from itertools import product
+from itertools import cycle, filterfalse, product
 from random import Random
 from typing import Any
 
@@ -28,6 +30,7 @@ import msgspec
 
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import SYSCALL, SYSCALL_ERROR, FaultKind
+from splitbrain.harness.faults.places import note_places
 from splitbrain.harness.faults.values import SyscallFaultValue
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Package
@@ -59,6 +62,9 @@ ACTIONS = ("hold-kill", "hold-kill", "hold-kill", "kill", "hold")
 
 _HOLD_SECONDS = {"hold-kill": (0.005, 0.02, 0.05, 0.2), "hold": (0.02, 0.2, 1.0, 3.0)}
 """The other threads need time to get ahead of a held one, but in a long hold they may save its data too."""
+_USUAL_CALLS: tuple[Call, ...] = ("write", "sync", "rename")
+"""The calls that are worth waiting for although no node has made them yet, and that fail by default."""
+_PLACE = re.compile(rf"(?:({'|'.join(PHASES)}) )?({'|'.join(CAPABILITY_BY_CALL)}) (.{{1,4096}})")
 _ORDINAL_MAX = 100
 _SETUP_CALLS_MAX = 10
 """A call that each node has made more often than this before the first fault is part of its steady work."""
@@ -74,7 +80,9 @@ class SyscallNemesis:
     needs its own instance.
     """
 
-    def __init__(self, kind: FaultKind, calls: Sequence[Call], catch_up_seconds: float) -> None:
+    def __init__(
+        self, kind: FaultKind, calls: Sequence[Call], catch_up_seconds: float, places: Sequence[str] = ()
+    ) -> None:
         """Create a nemesis whose faults each hit one of `calls`, such as "write" or "sync", chosen at random.
 
         `catch_up_seconds` applies to faults in the phase "catch-up". The node is kept down for that long, so
@@ -84,6 +92,10 @@ class SyscallNemesis:
         self._kind = kind
         self._calls = calls
         self._catch_up_seconds = catch_up_seconds
+        self._places = cycle([_PLACE.findall(place)[0] for place in places])
+        """The phase, call and file of each place that the plan names."""
+        self._phase = RUNNING
+        self._noted: set[str] = set()
         self._plans: dict[str, SyscallFaultValue] = {}
         """The active fault of each node."""
         self._down_after_fault: set[str] = set()
@@ -117,9 +129,12 @@ class SyscallNemesis:
         else:
             surveys = await asyncio.gather(*map(cluster.count_file_calls, environment.cluster.nodes))
             counts = [count for survey in surveys for count in survey]
-            plan = self._draw_fault_plan(
-                environment, nodes, given[1], given[2] if counts else RUNNING, counts
-            )
+            self._note_reached_places(environment, counts)
+            phase, *pair = next(self._places, ("",))
+            self._phase = phase or (given[2] if counts else RUNNING)
+            if phase == CATCH_UP and len(nodes) == len(environment.cluster.nodes):
+                nodes = [environment.random.choice(nodes)]  # the others must get ahead
+            plan = self._draw_fault_plan(environment, nodes, given[1], self._phase, counts, pair)
             if not counts and "write" in self._calls:
                 note["unwritten"] = nodes
         await asyncio.gather(*(self._arm_fault(environment, cluster, node, plan) for node in nodes))
@@ -130,6 +145,18 @@ class SyscallNemesis:
             **note,
         }
 
+    def _note_reached_places(self, environment: Environment, counts: Sequence[FileCallCount]) -> None:
+        """Note the calls since the first fault. A rare one is attributed to a catch-up if there was one."""
+        running = self._count_calls_in_phase(counts, RUNNING) - self._before_first_fault
+        reached = set()
+        for phase, pairs in ((RUNNING, running), (RECOVERY, self._count_calls_in_phase(counts, RECOVERY))):
+            for pair in pairs:
+                is_catch_up = self._phase == CATCH_UP and not self._before_first_fault[pair]
+                reached.add(_format_place(CATCH_UP if is_catch_up else phase, *pair))
+        cluster = environment.cluster
+        note_places(cluster.get_log_path(cluster.nodes[0]), reached=reached - self._noted)
+        self._noted |= reached
+
     def _draw_fault_plan(
         self,
         environment: Environment,
@@ -137,6 +164,7 @@ class SyscallNemesis:
         action: Any,
         phase: str,
         counts: Sequence[FileCallCount],
+        pair: Sequence[Any] = (),
     ) -> SyscallFaultValue:
         """Choose at random the details of a fault on `nodes`.
 
@@ -146,7 +174,7 @@ class SyscallNemesis:
         """
         random, cluster = environment.random, environment.cluster
         totals = self._count_calls_in_phase(counts, phase)
-        call, file = self._draw_call_and_file(totals, phase, len(cluster.nodes), random)
+        call, file = pair or self._draw_call_and_file(totals, phase, len(cluster.nodes), random)
         # The node must be likely to make so many calls while the fault lasts.
         processes = len(cluster.exits) + (0 if phase == RECOVERY else len(cluster.nodes))
         per_process = totals[call, file] / max(1, processes)
@@ -169,7 +197,8 @@ class SyscallNemesis:
         """Choose a system call and a class of files, given how often the nodes have made each in `phase`."""
         seen = sorted(pair for pair in totals if pair[0] in self._calls)
         # A call that no node has made yet, such as the rename of a first snapshot, gets its share too.
-        unseen = [(call, ANY_FILE) for call in self._calls if all(call != other for other, _ in seen)]
+        usual = [call for call in self._calls if call in _USUAL_CALLS] or self._calls
+        unseen = [(call, ANY_FILE) for call in usual if all(call != other for other, _ in seen)]
         weights = {pair: 1 / (1 + self._misses[(*pair, phase != RUNNING)]) for pair in [*seen, *unseen]}
         if phase != RECOVERY:
             # A set-up may write dozens of files that are never touched again, so they get one share in all.
@@ -259,6 +288,9 @@ class SyscallNemesis:
         for node, plan in plans.items():
             key = plan.call, plan.file, plan.absence is not None
             self._misses[key] = 0 if node in fired else self._misses[key] + 1
+            if node in fired:
+                place = _format_place(self._phase, plan.call, plan.file)
+                note_places(environment.cluster.get_log_path(node), hit=[place])
         if self._kind.safety_only:  # a node may exit long after its error
             last_exits = {exit_.node: exit_ for exit_ in environment.cluster.exits}
             own |= {node for node in self._ever_hit & last_exits.keys() if not last_exits[node].expected}
@@ -273,6 +305,10 @@ class SyscallNemesis:
             "fired": fired,
             "missed": [node for node in plans if node not in fired],
         }
+
+
+def _format_place(phase: str, call: Call, file: str) -> str:
+    return f"call:{phase} {call} {file}"
 
 
 def _describe_plan(plan: SyscallFaultValue) -> str:
@@ -309,15 +345,22 @@ def _build_package(
     for name in timing.targets:
         if name not in known:
             raise UnknownTarget(f"no target {name!r}; there are {', '.join(known)}")
+    places = timing.place.split("|") if timing.place else []
+    for place in filterfalse(_PLACE.fullmatch, places):
+        raise UnknownTarget(
+            f'no call {place[:80]!r}; `at` takes a call and a file, as in "call:sync wal/#.log", and the '
+            f"calls are {', '.join(CAPABILITY_BY_CALL)}"
+        )
 
     def select_requested_targets(possible: Sequence[Any], default: Sequence[Any] = ()) -> Sequence[Any]:
         return [one for one in possible if one in timing.targets] or default or possible
 
-    calls = select_requested_targets([*CAPABILITY_BY_CALL])
+    calls = select_requested_targets([*CAPABILITY_BY_CALL], _USUAL_CALLS * kind.safety_only)
+    calls = [_PLACE.findall(place)[0][1] for place in places] or calls
     choices = product(
         select_requested_targets(victims, ("leader", "one", "one", "all")),
         select_requested_targets(actions),
-        select_requested_targets(PHASES, (RUNNING, RUNNING, RUNNING, RECOVERY)),
+        select_requested_targets(PHASES, (RUNNING,) if places else (RUNNING, RUNNING, RUNNING, RECOVERY)),
     )
     specifications = [list(choice) for choice in choices]
     schedule = schedule_faults(kind.name, specifications, replace(timing, targets=()), random)
@@ -334,7 +377,7 @@ def _build_package(
     return build_package_of_kind(
         name=kind.name,
         capabilities=frozenset({"kill", *(CAPABILITY_BY_CALL[call] for call in calls)}),
-        nemesis=SyscallNemesis(kind, calls, catch_up_seconds=round(shortest_ns / 2e9, 3)),
+        nemesis=SyscallNemesis(kind, calls, round(shortest_ns / 2e9, 3), places),
         generator=schedule,
         colour="#8c510a",
     )

@@ -25,13 +25,19 @@ class PlaceNote(msgspec.Struct, omit_defaults=True):
     """The size of the log when the first fault began. No fault can wait for the lines before that."""
 
 
-def note_places(
-    log: Path, *, reached: Iterable[str] = (), hit: Iterable[str] = (), log_size: int | None = None
-) -> None:
-    """Append a note for the node that writes `log`. A run does not depend on it, so errors are ignored."""
-    note = PlaceNote(sorted(reached), sorted(hit), log_size)
-    if note != PlaceNote() and log.is_file():
-        with suppress(OSError), log.with_name(_FILE).open("ab") as file:
+def note_places(log: Path, *, reached: Iterable[str] = (), hit: Iterable[str] = ()) -> None:
+    """Note places of the node that writes `log`."""
+    _append(log, PlaceNote(sorted(reached), sorted(hit)))
+
+
+def note_log_size(log: Path) -> None:
+    with suppress(OSError):
+        _append(log, PlaceNote(log_size=log.stat().st_size))
+
+
+def _append(log: Path, note: PlaceNote) -> None:
+    if note != PlaceNote():
+        with suppress(OSError), log.with_name(_FILE).open("ab") as file:  # no verdict depends on it
             file.write(msgspec.json.encode(note) + b"\n")
 
 

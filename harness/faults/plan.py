@@ -15,6 +15,11 @@ ROLES = ("leader", "next-leader", "follower", "one", "minority", "majority", "al
 SAME, SUCCESSOR = RELATIVE_ROLES = ("same", "successor")
 """The victims of the fault that this one follows, and the next leader that is not among them."""
 
+ARMING_KINDS = {"call": ("syscall", "syscall-error"), "function": ("goroutine",)}
+"""The places that pass too quickly to be awaited, each with the kinds of fault that arm themselves there."""
+OPTIONAL = "optional "
+"""The prefix of an optional fault's label in histories and records."""
+
 
 class NemesisError(Exception):
     """The error for a nemesis that is unknown, or that the world does not support. The message lists the
@@ -35,9 +40,9 @@ class InvalidFault(NemesisError):
 class Place(msgspec.Struct, frozen=True):
     """An event in the system that can be recognised from outside, and reached again."""
 
-    event: Literal["election", "action", "log"]
+    event: Literal["election", "action", "log", "call", "function"]
     text: str = ""
-    """What the line in the log contains."""
+    """What the line in the log contains, or the calls or functions, joined by "|"."""
     jitter: float = 0.0
     """The longest random delay from the event to the fault."""
 
@@ -45,6 +50,14 @@ class Place(msgspec.Struct, frozen=True):
     def label(self) -> str:
         """The name of the event in histories and reports."""
         return f"{self.event}:{self.text}" if self.text else self.event
+
+    @property
+    def is_armed(self) -> bool:
+        return self.event in ARMING_KINDS
+
+    @property
+    def alternatives(self) -> list[str]:
+        return self.text.split("|") if self.is_armed else [self.text]
 
 
 class Trigger(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,6 +111,8 @@ class PlannedFault(msgspec.Struct, frozen=True):
     is_pooled: bool = False
     """Whether this is a plain item of `--nemesis`, which has only a kind and at most one of `words`. Such
     items of one kind share a schedule, which draws from their words."""
+    is_optional: bool = False
+    """Whether the run can pass without this fault, provided that another one took effect."""
 
     @property
     def words(self) -> tuple[str, ...]:
@@ -118,7 +133,7 @@ class PlannedFault(msgspec.Struct, frozen=True):
         place = self.trigger.at
         return (
             place.label
-            if place and place.event != "election"
+            if place and place.event != "election" and not place.is_armed
             else SUCCESSOR * (SUCCESSOR in self.all_victims)
         )
 
@@ -152,7 +167,8 @@ class FaultPlan(msgspec.Struct, frozen=True):
 
     @property
     def places(self) -> tuple[Place, ...]:
-        found = (self.moment, *(fault.trigger.at for fault in self.faults))
+        """The places that the run must reach."""
+        found = (self.moment, *(fault.trigger.at for fault in self.faults if not fault.is_optional))
         return tuple(dict.fromkeys(place for place in found if place is not None))
 
     def list_words(self, kind: str) -> tuple[str, ...]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.plan import RELATIVE_ROLES, InvalidFault, PlannedFault
+from splitbrain.harness.faults.plan import ARMING_KINDS, RELATIVE_ROLES, InvalidFault, PlannedFault
 
 
 def check_faults(faults: Sequence[PlannedFault]) -> None:
@@ -37,8 +37,10 @@ def _iter_mistakes(
     if fault.links and fault.victims:
         yield "target", "a fault has either a target or links; remove one"
     for key, value in (("timeout", trigger.timeout), ("seen_on", trigger.seen_on)):
-        if value and (trigger.at is None or trigger.at.event == "election"):
+        if value and (trigger.at is None or trigger.at.event == "election" or trigger.at.is_armed):
             yield key, f"`{key}` applies to a line in a log or to an action; remove it, or set `at`"
+    if trigger.at and trigger.at.is_armed and fault.kind not in (able := ARMING_KINDS[trigger.at.event]):
+        yield "at", f"{fault.kind} cannot hit a {trigger.at.event}; use the kind {' or '.join(able)}"
     if trigger.at and trigger.at.event == "action" and actions <= kind.operator_action:
         yield "at", "the plan has no operator's action; add a fault of the kind maintenance or membership"
     if fault.every and fault.duration and fault.duration >= fault.every:

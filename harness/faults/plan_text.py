@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.plan import (
+    ARMING_KINDS,
     FaultPlan,
     InvalidFault,
     Links,
@@ -32,7 +33,7 @@ from splitbrain.harness.faults.plan_rules import check_faults
 
 KEYS = (
     *("kind", "name", "target", "variant", "between", "from", "to"),
-    *("start", "during", "after", "at", "seen_on", "timeout", "duration", "every", "times"),
+    *("start", "during", "after", "at", "seen_on", "timeout", "duration", "every", "times", "optional"),
 )
 
 _ALONE = ("none", "all", "swarm")
@@ -76,9 +77,12 @@ def read_faults(tables: Sequence[Mapping[str, Any]]) -> FaultPlan:
     return FaultPlan(faults)
 
 
-def parse_place(text: str) -> Place:
-    """Parse a value of `--moment`, such as "log+0.05:TEXT". Raises NemesisError."""
-    found: Any = re.fullmatch(r"(election|action|log)(?:\+(\d{1,3}(?:\.\d+)?))?(?::(.+))?", text, re.DOTALL)
+def parse_place(text: str, *, may_arm: bool = False) -> Place:
+    """Parse `--moment`, such as "log+0.05:TEXT", or with `may_arm` a plan's `at`. Raises NemesisError."""
+    found: Any = re.fullmatch(rf"({'|'.join(ARMING_KINDS)}):(.+)", text)
+    if found and may_arm:
+        return Place(found[1], found[2])
+    found = re.fullmatch(r"(election|action|log)(?:\+(\d{1,3}(?:\.\d+)?))?(?::(.+))?", text, re.DOTALL)
     if found is None or (found[1] == "log") != bool(found[3]):
         raise NemesisError(
             f"no moment {text!r}; there are election, action, and log:TEXT for a line in a log "
@@ -112,6 +116,7 @@ def format_fault(fault: PlannedFault) -> str:
         "every": "~" * fault.is_irregular + _format_number(fault.every),
         "duration": _format_number(fault.duration),
         "times": _format_number(fault.times),
+        "optional": "true" * fault.is_optional,
     }
     pairs = (f"{key}={v if re.fullmatch(_BARE, v) else json.dumps(v)}" for key, v in keys.items() if v)
     return f"{':'.join((fault.kind, *roles, *fault.variants))}[{' '.join(pairs)}]"
@@ -193,6 +198,7 @@ def _read_fault(position: int, table: Mapping[str, Any]) -> PlannedFault:
         every=read("every", lambda v: _read_seconds(v.removeprefix("~") if isinstance(v, str) else v)),
         is_irregular=str(table.get("every")).startswith("~"),
         times=read("times", _read_count),
+        is_optional=bool(read("optional", _read_flag)),
     )
 
 
@@ -237,7 +243,7 @@ def _read_place(value: Any) -> Place:
     if isinstance(value, dict) and isinstance(value.get("log"), str) and value.keys() <= {"log", "jitter"}:
         value = format_place(Place("log", value["log"], _read_delay(value.get("jitter", 0))))
     if isinstance(value, str) and convert_to_seconds(value) is None:
-        return parse_place(value)
+        return parse_place(value, may_arm=True)
     raise NemesisError('expected "election", "action" or { log = "TEXT" }; for a time, use the key `start`')
 
 
@@ -250,6 +256,12 @@ def _read_seconds(value: Any) -> float:
     if 0 < seconds < _SECONDS_MAX:
         return seconds
     raise NemesisError(f'expected a time above 0, such as "250ms", "10s" or "2min", not {value!r:.80}')
+
+
+def _read_flag(value: Any) -> bool:
+    if isinstance(value, bool) or value in ("true", "false"):
+        return value in (True, "true")
+    raise NemesisError(f"expected true or false, not {value!r:.80}")
 
 
 def _read_count(value: Any) -> int:

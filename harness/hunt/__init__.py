@@ -3,6 +3,7 @@
 space       what the trials can draw from, given the system, the world and the user's options
 trials      from a seed to a trial, whose faults `nemesis.sampler` draws
 experience  what earlier trials mean for a draw
+places      learns the places that trials reach, and chooses those at which the next trial aims
 session     runs the trials and shows their progress
 nightly     the hunts of a night's plan
 obstacles   when a hunt stops because its trials do not start

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from random import Random
 
+from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.faults.plan_text import format_plan, parse_plan
 from splitbrain.harness.hunt.speed import count_speed_factor_halvings, is_awaiting_first_result
 from splitbrain.harness.index.hunt import read_plan
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.night import EntryRecord
+from splitbrain.nemesis.named_plans import EVENT
 
 WEIGHT_MIN = 0.25
 """A choice that always fails may still hide another bug."""
@@ -19,12 +21,24 @@ UNTRIED_PAIR_BONUS = 0.5
 """Many bugs need one workload with one fault, so a hunt should cover such pairs before it repeats them."""
 UNTRIED_WEIGHT = 4.0
 """A slow system gets about 20 trials in ten minutes, and independent draws would leave out common faults."""
+FUTILE_TRIALS = 3
+"""A kind of fault is no longer drawn after so many trials without an effect, unless it ever had one."""
+
+_EVENT_TRIALS_MAX = 12
+"""The most trials that seek missing events. This version of the system may never log them."""
 
 
 def list_fault_labels(plan: FaultPlan) -> list[str]:
     """Return the names under which the plan's faults are counted, such as "kill:leader"."""
     labels = ([f"{one.kind}:{word}" for word in one.words] or [one.kind] for one in plan.faults)
     return [label for some in labels for label in some] or [format_plan(plan)]
+
+
+def _list_features(entry: EntryRecord) -> list[str]:
+    """Return the choices on which a failure may depend: plans, settings, and faults under the workload."""
+    labels = list_fault_labels(read_plan(entry))
+    settings = [word for word in entry.options if word.startswith("--setting=")]
+    return [*entry.plan_names[:1], *settings, *labels, *(f"{entry.workload} {one}" for one in labels)]
 
 
 class TrialStatistics:
@@ -52,6 +66,9 @@ class TrialStatistics:
         """The options that trials have had, by workload and fault label."""
         self._has_appeared: dict[str, bool] = {}
         """For each log text at which a trial aimed, whether any such trial saw it."""
+        self._effective: Counter[str] = Counter()
+        self._idle: Counter[str] = Counter()
+        """The number of trials in which each kind of fault had no effect."""
         known: set[str] = set()
         for entry in entries:
             plan = read_plan(entry)
@@ -63,7 +80,14 @@ class TrialStatistics:
                 self._drawn_options[entry.workload, name].update(entry.options)
             for run in entry.trial_runs[:1]:
                 assert run.trial is not None
-                choices = {entry.workload, *plan.kinds}
+                choices = {entry.workload, *plan.kinds, *_list_features(entry)}
+                effective = {name.partition(":")[0] for name in run.trial.faults}
+                self._effective.update(effective)
+                if run.outcome not in FAILED and not run.trial.problems:  # the run was not cut short
+                    # A fault that waits for a place says more about the place than about its kind.
+                    free = [one for one in plan.faults if not (one.trigger.at or plan.moment)]
+                    suspects = {one.kind for one in free if one.is_optional or run.outcome == "unknown"}
+                    self._idle.update(suspects - effective)
                 self._tried.update(choices)
                 if run.outcome in FAILED:
                     if known.issuperset(run.trial.symptoms):
@@ -81,15 +105,23 @@ class TrialStatistics:
         """
         return not self._has_appeared.get(text, True)
 
-    def choose_trials_with_events(self, events: Mapping[str, str], random: Random) -> dict[str, EntryRecord]:
-        """Return for each text of `events` a trial that logged it, and can take one more fault."""
-        chosen = {}
-        for event, text in events.items():
-            plans = ((entry, read_plan(entry)) for entry in self.trials_by_event.get(event, ()))
-            usable = [one for one, plan in plans if not (plan.is_pooled or plan.places or plan.faults[3:])]
-            if usable and not self.is_log_trigger_unseen(text):
-                chosen[text] = random.choice(usable)
-        return chosen
+    def has_missing_events(self, events: Iterable[str]) -> bool:
+        """Return whether trials have ended without one of `events`, and it is still worth seeking."""
+        is_missing = any(event not in self.trials_by_event for event in events)
+        return is_missing and bool(self._tried) and self.trials_by_plan[EVENT] < _EVENT_TRIALS_MAX
+
+    def is_futile(self, kind: str) -> bool:
+        """Return whether a kind cannot take effect. Operators' actions differ too much to say so."""
+        is_idle = self._idle[kind] >= FUTILE_TRIALS and not self._effective[kind]
+        return is_idle and not get_fault_kind(kind).operator_action
+
+    def is_unreliable(self, kind: str) -> bool:
+        """Return whether a kind of fault had no effect in more than a quarter of its trials."""
+        return 3 * self._idle[kind] > self._effective[kind]
+
+    def compute_trial_weight(self, entry: EntryRecord) -> float:
+        """Return the lowest `compute_novelty_weight` among the features of a drawn trial."""
+        return min(map(self.compute_novelty_weight, _list_features(entry)))
 
     def count_trials(self, fault: str) -> int:
         """Return how many trials have had `fault`, one of `list_fault_labels`."""

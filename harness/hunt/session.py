@@ -13,6 +13,7 @@ from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt import trials
 from splitbrain.harness.hunt.obstacles import StartFailureDetector
+from splitbrain.harness.hunt.places import PlaceSearch
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
 from splitbrain.harness.night.scheduler import Scheduler
@@ -63,7 +64,8 @@ def run_hunt(
         if isinstance(machines, LocalPool):
             machines = stack.enter_context(closing(create_trial_pool(space.workloads, machines.jobs)))
             stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
-        drawn, progress = trials.draw_trials(space, record), _ProgressPrinter(record, print_line)
+        places = PlaceSearch(space, record, root, print_line)
+        drawn, progress = trials.draw_trials(space, record, places), _ProgressPrinter(record, print_line)
         scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
         budget = result.format_duration(scheduler.compute_remaining_seconds())
         print_line(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
@@ -71,6 +73,7 @@ def run_hunt(
             print_line(f"No trial can have {', '.join(missing)}. The result says why.")
         obstacles, indexed = StartFailureDetector(record), time.monotonic()
         for entry in stack.enter_context(closing(scheduler.run_entries())):
+            places.learn(entry)
             if scheduler.compute_remaining_seconds() > 0 and entry.reason_code != OUT_OF_TIME:
                 obstacles.record_trial_or_abort(entry)
             if len(entry.trial_runs) > 1 or time.monotonic() - indexed > _INDEX_SECONDS:

@@ -17,7 +17,6 @@ from splitbrain.harness.execution import find_missing_run_dependency
 from splitbrain.harness.faults.kinds import DISK, KINDS, MAINTENANCE, NETWORK, POWER
 from splitbrain.harness.hunt import speed
 from splitbrain.harness.hunt.experience import TrialStatistics
-from splitbrain.harness.index.hunt import read_plan
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
     REAL_WORLD,
@@ -70,18 +69,15 @@ class TrialSpace:
     rates: Sequence[float] = ()
 
     def build_fault_space(
-        self,
-        nodes: int | None,
-        given: RunOptions,
-        experience: TrialStatistics,
-        models: Mapping[str, EntryRecord],
+        self, nodes: int | None, given: RunOptions, experience: TrialStatistics
     ) -> FaultSpace:
-        """Return what a trial on `nodes` nodes can draw. `models` has trials by a text that they logged."""
+        """Return what a trial on `nodes` nodes can draw."""
+        kinds = [one for one in self.kinds[nodes] if not experience.is_futile(one)] or self.kinds[nodes]
         can_swarm = (
             given.world == SIMULATED_WORLD and POWER.name in self.kinds[nodes] and not given.upgrade_to
         )
         return FaultSpace(
-            kinds={kind: experience.compute_fault_weight(kind) for kind in self.kinds[nodes]},
+            kinds={kind: experience.compute_fault_weight(kind) for kind in kinds},
             failover_seconds=self.fault_seconds,
             nodes=nodes or given.nodes or 5,
             has_leader=self.has_leader,
@@ -92,7 +88,9 @@ class TrialSpace:
             operations=self.operations,
             moments={one: x for one, x in self.moments.items() if not experience.is_log_trigger_unseen(x)},
             interruptions=experience.interruptions,
-            causes={text: read_plan(entry) for text, entry in models.items()},
+            uses={one: experience.count_trials(f"{MAINTENANCE.name}:{one}") for one in self.operations},
+            lacks_events=experience.has_missing_events(self.events),
+            unreliable=[*filter(experience.is_unreliable, kinds)],
         )
 
     @property

@@ -13,11 +13,13 @@ Rules
 6. A trial that could break no promise is drawn again, unless the user's options leave no other.
 7. Later draws depend on the outcomes of earlier trials (`harness.hunt.experience`).
 8. The named plans follow a low-discrepancy sequence, so that even a short hunt gives each its share.
+9. Every third trial aims at learned places, once there are any (`harness.hunt.places`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from random import Random
 from typing import Literal
 
@@ -25,16 +27,18 @@ from msgspec.structs import replace
 
 from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.plan import FaultPlan, PlannedFault
+from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_place, format_plan, parse_plan
 from splitbrain.harness.hunt import speed
 from splitbrain.harness.hunt.experience import TrialStatistics, list_fault_labels
+from splitbrain.harness.hunt.places import AIMED, Aim, PlaceSearch
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index.hunt import read_plan
 from splitbrain.harness.night.plan import PlanError, build_entry
-from splitbrain.harness.options import RunOptions, parse_run_options, resolve
+from splitbrain.harness.options import RunOptions, WrongOption, parse_run_options, resolve
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 from splitbrain.harness.test import Test, Workload, get_traits
+from splitbrain.nemesis.named_plans import EVENT
 from splitbrain.nemesis.sampler import TURNS_MIN, DrawnPlan, PlanSampler
 from splitbrain.nemesis.schedule import CONSTANT
 
@@ -76,23 +80,78 @@ _UNPROMISED_MAX = 3
 """How often a seed draws a trial whose violations would all be `allowed`, before it takes the first."""
 _STYLE_STEP = (5**0.5 - 1) / 2
 """The multiples of the golden ratio, modulo 1, spread evenly however many there are."""
-_OF_MODEL = ("--nodes=", "--concurrency=", "--rate=", "--setting=")
+_AIMED_EVERY = 3
+_REJECTIONS_MAX = 3
+"""How often a trial is drawn again because it is likely to repeat a known failure."""
 
 
-def draw_trials(space: TrialSpace, record: NightRecord) -> Iterator[EntryRecord]:
+def draw_trials(
+    space: TrialSpace, record: NightRecord, places: PlaceSearch | None = None
+) -> Iterator[EntryRecord]:
     """Yield random trials for a hunt until it reaches its trial limit, if it has one. Raises PlanError.
 
     Each draw increments `record.hunt.drawn`.
     """
     hunt = record.hunt
     assert hunt is not None
+    rejections = 0
     while hunt.trials_max is None or len(record.entries) < hunt.trials_max:
         seed = Random(f"{hunt.seed}/trial/{hunt.drawn}").getrandbits(31)
         hunt.drawn += 1
         number, experience = len(record.entries), TrialStatistics(record.entries[-_EXPERIENCE_TRIALS:])
         settings: Settings = "none" if number == 0 else "all" if number == 1 else "some"
         style_quantile = (Random(f"{hunt.seed}/styles").random() + hunt.drawn * _STYLE_STEP) % 1
-        yield draw_trial(space, seed, settings, experience, style_quantile)
+        entry = None
+        if places is not None and settings == "some" and hunt.drawn % _AIMED_EVERY == 0:
+            entry = draw_aimed_trial(space, seed, places, experience)
+        entry = entry or draw_trial(space, seed, settings, experience, style_quantile)
+        if rejections < _REJECTIONS_MAX and Random(seed).random() > experience.compute_trial_weight(entry):
+            rejections += 1
+        else:
+            rejections = 0
+            yield entry
+
+
+def draw_aimed_trial(
+    space: TrialSpace, seed: int, places: PlaceSearch, experience: TrialStatistics
+) -> EntryRecord | None:
+    """Draw a trial with faults at the learned places whose turn it is, or return None if none can run."""
+    random = Random(f"{seed}/places")
+    for _ in range(_ATTEMPTS_IN_STYLE):
+        if (aim := places.choose(space, random)) is None:
+            break
+        with suppress(PlanError, WrongOption, NemesisError):  # the adapter may have changed since the route
+            options = parse_run_options(_list_aimed_options(space, aim, experience, random))
+            entry = build_entry(options, aim.route.workload, seed)
+            entry.plan_names = [AIMED]
+            test = assembly.build_test(resolve.build_test_record(options, entry.workload, entry.nemesis))
+            if _has_unsupported_power_cuts(read_plan(entry), test):
+                space = space.copy_without_power_cuts()
+            elif entry.state == "planned" and (test.promise is None or test.promise.given):
+                return entry
+    return None
+
+
+def _list_aimed_options(
+    space: TrialSpace, aim: Aim, experience: TrialStatistics, random: Random
+) -> list[str]:
+    route, given = aim.route, parse_run_options(space.fixed, "hunt")
+    sampler = PlanSampler(space.build_fault_space(route.nodes, given, experience), random)
+    return [
+        *([f"--nodes={route.nodes}"] if route.nodes else []),
+        f"--concurrency={route.concurrency}",
+        f"--rate={route.rate:g}",
+        f"--time-limit={route.seconds:g}",
+        *(f"--setting={name}={value}" for name, value in route.settings.items()),
+        *_draw_speed(space, experience, given.rate or route.rate, random),
+        *space.fixed,
+        f"--nemesis={format_plan(sampler.extend_plan(parse_plan(route.plan), aim.faults))}",
+    ]
+
+
+def _draw_speed(space: TrialSpace, experience: TrialStatistics, rate: float, random: Random) -> Iterator[str]:
+    if space.highest_speed > 1 and experience.may_speed_up:
+        yield f"--speed={speed.draw_speed(space.highest_speed, experience.slowdowns, rate, random)}"
 
 
 def draw_trial(
@@ -152,13 +211,9 @@ class _TrialDraw:
     ) -> None:
         self._space, self._given, self._experience, self._random = space, given, experience, random
         self._nodes = random.choice(space.nodes)
-        models = experience.choose_trials_with_events(space.events, random)
-        self._sampler = PlanSampler(space.build_fault_space(self._nodes, given, experience, models), random)
+        self._sampler = PlanSampler(space.build_fault_space(self._nodes, given, experience), random)
         self.drawn = self._draw_plan(quantile, plan_name)
         self._plan, row = self.drawn.plan, self.drawn.row
-        is_repeat = self._plan.places and any(pick.at == "log" for pick in row.picks)
-        self._model = models.get(self._plan.places[0].text) if is_repeat else None
-        """An earlier trial that reached the trigger. Its workload, size, load and settings are reused."""
         if row.needs_spare_nodes:
             self._nodes = max(space.nodes, key=lambda count: count or 0)
         turn = sum(experience.trials_by_plan[name] for name in self.drawn.names[:1])
@@ -166,7 +221,7 @@ class _TrialDraw:
         # A trial without faults can find only races. A high load must not last through long faults.
         is_short = 0 < max(TURNS_MIN, row.turns) * max(self.drawn.intervals) <= TIME_LIMIT_SECONDS
         self._is_high = self._plan.is_empty or (is_short and random.random() < _HIGH_LOAD_CHANCE)
-        self.workload_name = self._model.workload if self._model else self._draw_workload()
+        self.workload_name = self._draw_workload()
         self._workload = assembly.find_workload(self.workload_name)
 
     def draw_options(self, settings: Settings) -> list[str]:
@@ -179,19 +234,13 @@ class _TrialDraw:
         # The default time limit has room for a plan that the user has timed.
         seconds = self._draw_time_limit() if self.drawn.names or plan.is_pooled else None
         words += [f"--time-limit={seconds:g}"] if seconds else []
-        if self._model is None:
-            words += [f"--nodes={self._nodes}"] if self._nodes else []
-            words += [*self._draw_load(seconds or TIME_LIMIT_SECONDS), *self._draw_settings(settings)]
-        else:
-            words += [
-                one for one in self._model.options if one.startswith(_OF_MODEL) and one not in space.fixed
-            ]
+        words += [f"--nodes={self._nodes}"] if self._nodes else []
+        words += self._draw_load(seconds or TIME_LIMIT_SECONDS)
+        words += self._draw_settings("all" if EVENT in self.drawn.names else settings)
         if settings != "some":  # the first two trials show whether the system starts at all
             return words
-        if space.highest_speed > 1 and self._experience.may_speed_up:
-            rate = given.rate or parse_run_options(words).rate or Workload.rate
-            factor = speed.draw_speed(space.highest_speed, self._experience.slowdowns, rate, self._random)
-            words.append(f"--speed={factor}")
+        rate = given.rate or parse_run_options(words).rate or Workload.rate
+        words += _draw_speed(space, self._experience, rate, self._random)
         # An anomaly could pass for an allowed stale read.
         modes = [
             one for one in space.read_modes.get(self.workload_name, ()) if one != "stale" or not self._aim

@@ -8,9 +8,13 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from splitbrain.harness.faults.kinds import MAINTENANCE
+from splitbrain.harness.faults.places import read_notes
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.night.log_templates import read_templates
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.night import TrialRecord
 from splitbrain.harness.store.signatures import list_failure_signatures
@@ -20,26 +24,37 @@ _RECORDS = ("test.json", "verdicts.json")
 
 
 def collect_statistics(directory: Path, results: Results, events: Mapping[str, str]) -> TrialRecord:
-    """Collect the symptoms, fault counts and log events of a hunt's finished run.
+    """Collect the symptoms, fault counts, log events and places of a hunt's finished run.
 
     `events` maps each event's name to the text to search for in the nodes' logs.
     """
     faults: Counter[str] = Counter()
-    aimed = 0
+    moments: list[str] = []
     for fault in list_effective_faults(History.read(directory / "history.jsonl")):
         value = fault.value if isinstance(fault.value, dict) else {}
         is_work = fault.kind == MAINTENANCE.name and "condition" in value
         faults[f"{fault.kind}:{value['condition']}" if is_work else fault.kind] += 1
-        aimed += "moment" in value and not value.get("missed")
+        if "moment" in value and not value.get("missed"):
+            moments.append(value["moment"])
     happened: set[str] = set()
-    for log in directory.glob("nodes/*/log") if events else ():
+    reached, hit = set[str](), {*moments}
+    for log in directory.glob("nodes/*/log"):
         with suppress(OSError):
             text = log.read_bytes()
             happened.update(name for name, line in events.items() if line.encode() in text)
+            for note in read_notes(log):
+                reached.update(note.reached)
+                hit.update(note.hit)
+                if note.log_size is not None:
+                    declared = {one for one in events.values() if text.find(one.encode(), note.log_size) >= 0}
+                    reached.update(f"log:{one}" for one in read_templates(log, note.log_size) | declared)
     return TrialRecord(
         symptoms=list_failure_signatures(results),
         faults=dict(faults),
-        aimed=aimed,
+        aimed=len(moments),
+        reached=sorted(reached),
+        hit=sorted(hit),
+        log_findings=[replace(one, excerpt="") for one in results.log_findings],
         events=sorted(happened),
         problems=sorted({one.code for one in results.problems if one.code}),
     )

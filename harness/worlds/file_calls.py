@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-Call = Literal["write", "sync", "rename"]
+Call = Literal["write", "sync", "rename", "unlink", "mkdir"]
 """A family of system calls. For example, "sync" is fsync, fdatasync and sync_file_range."""
 
 Action = Literal["hold", "hold-kill", "kill", "EIO", "ENOSPC"]
@@ -20,7 +20,14 @@ Action = Literal["hold", "hold-kill", "kill", "EIO", "ENOSPC"]
 
 ERROR_ACTIONS = ("EIO", "ENOSPC")
 
-CAPABILITY_BY_CALL: dict[Call, str] = {"write": "write trap", "sync": "sync trap", "rename": "rename trap"}
+CAPABILITY_BY_CALL: dict[Call, str] = {
+    "write": "write trap",
+    "sync": "sync trap",
+    "rename": "rename trap",
+    "unlink": "rename trap",
+    "mkdir": "rename trap",
+}
+"""The calls that change a directory are rare and cheap to watch, so they share one capability."""
 SYSCALL_CAPABILITIES = frozenset(CAPABILITY_BY_CALL.values())
 
 ANY_FILE = "*"

@@ -54,7 +54,7 @@ class FaultChooser:
         experience: TrialStatistics,
         random: Random,
     ) -> None:
-        faults = space.build_fault_space(nodes, parse_run_options(space.fixed, "hunt"), experience, {})
+        faults = space.build_fault_space(nodes, parse_run_options(space.fixed, "hunt"), experience)
         faults = replace(faults, excluded=(*faults.excluded, "swarm"), nodes=faults.nodes if has_peers else 1)
         self._space, self.sampler = space, PlanSampler(faults, random)
 

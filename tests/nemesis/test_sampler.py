@@ -36,7 +36,7 @@ SPACE = FaultSpace(
     excluded=["swarm"],
     operations=["vacuum", "backup", "remove-peer"],
     moments={"vacuum": 'begins "vacuum", [1]'},
-    causes={"synced": parse_plan("kill:one[every=~4 duration=2]")},
+    lacks_events=True,
 )
 SWEEP = SweepPlan(workloads=("register",), nodes=3, servers=3, rate=10.0, time_limit=8.0, draws_plans=True)
 

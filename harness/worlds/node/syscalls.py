@@ -66,6 +66,11 @@ _SYSCALLS = {
     82: _SyscallSignature("rename", "rename", None, 1),
     264: _SyscallSignature("renameat", "rename", 2, 3),
     316: _SyscallSignature("renameat2", "rename", 2, 3),
+    84: _SyscallSignature("rmdir", "unlink", None, 0),
+    87: _SyscallSignature("unlink", "unlink", None, 0),
+    263: _SyscallSignature("unlinkat", "unlink", 0, 1),
+    83: _SyscallSignature("mkdir", "mkdir", None, 0),
+    258: _SyscallSignature("mkdirat", "mkdir", 0, 1),
 }
 """The calls that can be watched, by their number on x86-64."""
 _SOCKET_WRITES = ("write", "writev")
@@ -317,7 +322,7 @@ class SyscallSupervisor:
         with self._lock:
             file = _classify_file(path)
             fault = self._count_call_and_match_fault(syscall.call, file)
-            if syscall.call == "rename":
+            if syscall.path is not None:
                 self._lookups.clear()
             elif self._has_high_descriptors and arguments[0] >= descriptors.FIRST_HIGH:
                 self._cache_lookup(site, syscall.call, file)

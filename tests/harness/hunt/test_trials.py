@@ -350,7 +350,7 @@ def test_most_crash_loops_have_many_steady_writers():
     drawn = [draw_trial(space, seed, plan_name="crash-loop") for seed in range(15)]
     assert all("kill" in read_plan(trial).list_words("syscall") for trial in drawn)
     heavy = [trial.workload for trial in drawn if "--concurrency=24" in trial.options]
-    assert 7 < len(heavy) < 15 and set(heavy) == {"append", "set"}
+    assert 7 < len(heavy) < 15 and set(heavy) == {"append", "lifecycle", "set"}
 
 
 def test_settings_with_which_the_system_promises_nothing_are_seldom_drawn(declare):
@@ -379,7 +379,7 @@ def test_a_workload_is_preferred_for_a_fault_that_it_has_not_met(trials):
 
 def test_stalls_holds_and_swarms_are_drawn_only_where_the_world_allows():
     def list_excluded(space, world):
-        return {*space.build_fault_space(3, parse_run_options([world]), TrialStatistics(), {}).excluded}
+        return {*space.build_fault_space(3, parse_run_options([world]), TrialStatistics()).excluded}
 
     space = build_trial_space([*SIMULATED, "--workload=set"])
     assert list_excluded(space, "--world=sim") == {"stall", "held-pause", "held-messages"}
@@ -405,14 +405,44 @@ def test_a_short_hunt_leaves_no_workload_out():
         assert min(sum(entry.workload == name for entry in entries) for name in names) >= 2
 
 
-def test_faults_aim_at_an_event_with_the_faults_and_settings_that_made_it_happen(declare):
+def test_trials_seek_a_declared_event_with_all_settings_until_it_has_happened(declare):
     declare(settings=None, search_space=SearchSpace([Setting("batch", ["1"])], events={"sync": "synced"}))
     space = build_trial_space([*OWN, "--workload=set"])
-    model = judged(draw_trial(space, 0, "all", plan_name="outage"), events=["sync"])
-    for trial in (aimed := draw_named(space, "event", 4, [model])):
-        assert moment_of(trial) == "log:synced" and "--setting=batch=1" in trial.options
-        assert read_plan(trial).faults[0] == read_plan(model).faults[0]
-    assert not any(map(moment_of, draw_named(space, "event", 2, [model, judged(aimed[0])])))
+
+    def seek(events):
+        statistics = TrialStatistics([judged(draw_trial(space, 0), events=events)])
+        drawn = (draw_trial(space, n, "some", statistics, n / 30) for n in range(30))
+        return [trial for trial in drawn if "event" in trial.plan_names]
+
+    assert {"--setting=batch=1" in trial.options for trial in seek([])} == {True}
+    assert not seek(["sync"])
+
+
+def test_a_kind_without_effect_becomes_optional_and_then_is_not_drawn(declare):
+    declare()
+    space = build_trial_space([*OWN, "--workload=set"])
+    idle = judged(replace(draw_trial(space, 0), nemesis="kill[]"))
+    idle.runs[0].outcome = "unknown"
+
+    def list_kills(entries):
+        plans = (read_plan(draw_trial(space, n, "some", TrialStatistics(entries))) for n in range(20))
+        return [fault for plan in plans for fault in plan.faults if fault.kind == "kill"]
+
+    assert {fault.is_optional for fault in list_kills([idle])} == {True}
+    assert not list_kills([idle] * 3)
+
+
+def test_a_setting_that_only_repeats_a_known_failure_is_drawn_less(declare):
+    declare(settings=None, search_space=SearchSpace([Setting("batch", ["1"])]))
+    space = build_trial_space([*OWN, "--workload=set"])
+
+    def count(symptoms):
+        record = create_hunt_record(space, 60.0, 0, trials_max=60)
+        for entry in draw_trials(space, record):
+            record.entries.append(judged(entry, *symptoms * ("--setting=batch=1" in entry.options)))
+        return sum("--setting=batch=1" in entry.options for entry in record.entries)
+
+    assert 0 < count(["Lost"]) < 0.85 * count([])
 
 
 def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):

@@ -61,6 +61,8 @@ directory = os.open("data/wal", os.O_RDONLY)
 file = os.open(b"data/wal/00af1.tmp", os.O_WRONLY | os.O_CREAT)
 os.write(file, b"a"), os.pwrite(file, b"b", 1), os.writev(file, [b"c"]), os.pwritev(file, [b"d"], 3)
 os.fsync(file), os.fdatasync(file)
+os.mkdir("old", dir_fd=directory), os.rmdir("link/old")
+os.mkdir("link/old"), os.rmdir("old", dir_fd=directory)
 os.rename("00af1.tmp", "1.log", src_dir_fd=directory, dst_dir_fd=directory)
 os.rename("link/1.log", os.getcwd() + "/link/2.log")
 os.unlink("link/2.log"), os.fsync(file)
@@ -82,6 +84,10 @@ def test_every_form_of_a_call_is_counted_for_its_file(user: str | None, tmp_path
             assert [(one.status, one.expected) for one in cluster.exits] == [("exit status 0", False)]
             counts = await cluster.count_file_calls("n1")
             assert {(one.call, one.file): one.at_startup + one.later for one in counts} == {
+                ("mkdir", "wal"): 1,
+                ("unlink", "wal/#.log"): 1,
+                ("mkdir", "wal/old"): 2,
+                ("unlink", "wal/old"): 2,
                 ("write", "wal/#.tmp"): 4,
                 ("sync", "wal/#.tmp"): 2,
                 ("rename", "wal/#.log"): 2,
