@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import re
 import signal
 import subprocess
 import sysconfig
 import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
+from typing import IO
 
 from benchmarks.known_bugs.releases import Release
 from benchmarks.known_bugs.results import Failure, Result
@@ -24,6 +26,7 @@ from splitbrain.harness.store import night
 SPLITBRAIN = (str(Path(sysconfig.get_path("scripts"), "splitbrain")),)
 
 _POLL_SECONDS = 2.0
+_Output = IO[bytes] | int | None
 
 
 class HuntError(Exception):
@@ -31,9 +34,13 @@ class HuntError(Exception):
 
 
 class Hunt:
-    """The hunt on one release. Its directory is a store that has no other hunt."""
+    """The hunt on one release. Its directory is a store that has no other hunt.
 
-    def __init__(self, release: Release, directory: Path, budget: str) -> None:
+    With `checkout`, the splitbrain of that source tree runs instead of the installed one.
+    """
+
+    def __init__(self, release: Release, directory: Path, budget: str, checkout: Path | None = None) -> None:
+        self._checkout = checkout
         self._release = release
         self._directory = directory
         self._budget = budget
@@ -41,17 +48,17 @@ class Hunt:
 
     @property
     def is_finished(self) -> bool:
-        record = self._read_record()
+        record = self.read_record()
         return record is not None and record.finished is not None
 
     @property
     def headline(self) -> str:
-        record = self._read_record()
+        record = self.read_record()
         return "" if record is None else summarize(record).headline
 
-    def run(self) -> int:
+    def run(self, *options: str, output: IO[bytes] | None = None) -> int:
         """Spend the whole budget, and return the hunt's exit code, or 128 plus the signal that killed it."""
-        with self._start() as process:
+        with self._start(*options, stdout=output, stderr=output) as process:
             code = process.wait()
         return code if code >= 0 else 128 - code
 
@@ -97,9 +104,9 @@ class Hunt:
             while is_running:
                 time.sleep(_POLL_SECONDS)
                 is_running = process.poll() is None
-                for one in (self._read_record() or record).entries:
+                for one in (self.read_record() or record).entries:
                     for run in one.trial_runs:
-                        if run.folder is not None and run.folder not in seen:
+                        if run.folder is not None and run.folder not in seen and not run.script:
                             seen.add(run.folder)
                             directory = self._directory / run.folder
                             self._check_version(directory)
@@ -108,6 +115,32 @@ class Hunt:
             raise HuntError(
                 f"the repeats on {self._release} ended early, with exit code {process.returncode}"
             )
+
+    def run_once(self, failure: Failure) -> Path:
+        """Repeat a failure's run unless the store has one, and return the directory. Raises HuntError."""
+        self._directory.mkdir(parents=True, exist_ok=True)
+        latest, log = self._directory / "latest", self._directory / "output.txt"
+        if not (latest / "verdicts.json").exists():
+            arguments = ["test", *self._release.options, *self._rename_settings(failure.options)]
+            if (script := Path(failure.run, night.FAULT_SCRIPT)).exists():
+                agent = [one for one in self._release.options if one.startswith("--agent=")]
+                arguments = ["replay", str(script), "--trust", "--budget=1s", *agent]
+            with log.open("wb") as output, self._spawn(arguments, output, output) as process:
+                process.wait()
+        if not (latest / "verdicts.json").exists():
+            raise HuntError(f"a run on {self._release} has no result; see {log}")
+        self._check_version(latest.resolve())
+        return latest.resolve()
+
+    def list_failures(self, row: Row) -> Iterator[Failure]:
+        """Yield the runs that have reported the row's symptom, the earliest first. Raises HuntError."""
+        for seconds, directory, options in sorted(self._list_reported_runs()):
+            if directory not in self._results:
+                self._check_version(Path(directory))
+                self._results[directory] = store.read_results(Path(directory))
+            evidence = row.find_symptom(self._results[directory])
+            if evidence is not None and row.has_trigger(options) and row.is_logged_in(Path(directory)):
+                yield Failure(seconds=seconds, options=options, evidence=evidence, run=directory)
 
     def _rename_settings(self, options: Sequence[str]) -> Sequence[str]:
         """Give each setting in `options` the name, among its aliases, that this release accepts."""
@@ -123,36 +156,43 @@ class Hunt:
                 options = [re.sub(old, f"--setting={new}=", word) for word in options]
         return options
 
-    @contextmanager
-    def _start(self, stdout: int | None = None) -> Iterator[subprocess.Popen[bytes]]:
-        """Start or resume the hunt, and interrupt it at the end of the block."""
-        options: Sequence[str] = [*self._release.options, f"--budget={self._budget}"]
-        if self._read_record() is not None:
+    def _start(
+        self, *extra: str, stdout: _Output = None, stderr: _Output = None
+    ) -> AbstractContextManager[subprocess.Popen[bytes]]:
+        """Start or resume the hunt."""
+        options = [*self._release.options, f"--budget={self._budget}", *extra]
+        if self.read_record() is not None:
             options = ["--resume", "--trust"]
+        return self._spawn(["hunt", *options], stdout, stderr)
+
+    @contextmanager
+    def _spawn(
+        self, arguments: Sequence[str], stdout: _Output, stderr: _Output
+    ) -> Iterator[subprocess.Popen[bytes]]:
+        """Start splitbrain, and interrupt it at the end of the block."""
+        environment = os.environ | ({"PYTHONPATH": str(self._checkout)} if self._checkout else {})
         # In its own session, the hunt gets one SIGINT from here, and no second one from the terminal.
-        command = [*SPLITBRAIN, "hunt", *options, f"--store={self._directory}"]
-        with subprocess.Popen(command, stdout=stdout, start_new_session=True) as process:
+        command = [*SPLITBRAIN, *arguments, f"--store={self._directory}"]
+        with subprocess.Popen(
+            command, stdout=stdout, stderr=stderr, cwd=self._checkout, env=environment, start_new_session=True
+        ) as process:
             try:
                 yield process
             finally:
                 process.send_signal(signal.SIGINT)
                 process.wait()
 
-    def _read_record(self) -> night.NightRecord | None:
+    def read_record(self) -> night.NightRecord | None:
         return next(map(night.read, night.list_nights(self._directory)), None)
 
     def _take_failures(self, waiting: dict[Row, Result]) -> Iterator[tuple[Row, Failure]]:
         """Yield the failures of the rows in `waiting`, and remove those rows."""
-        for seconds, directory, options in sorted(self._list_failed_runs()):
-            if directory not in self._results:
-                self._check_version(Path(directory))
-                self._results[directory] = store.read_results(Path(directory))
-            for row, result in list(waiting.items()):
-                may_count = row.has_trigger(options) and row.is_logged_in(Path(directory))
-                evidence = row.find_symptom(self._results[directory]) if may_count else None
-                if evidence is not None and all(one.options != options for one in result.rejected):
+        for row, result in list(waiting.items()):
+            for failure in self.list_failures(row):
+                if all(one.options != failure.options for one in result.rejected):
                     del waiting[row]
-                    yield row, Failure(seconds=seconds, options=options, evidence=evidence, run=directory)
+                    yield row, failure
+                    break
 
     def _check_version(self, run: Path) -> None:
         """Raise HuntError if the system in a run reported another version than the release's."""
@@ -160,14 +200,15 @@ class Hunt:
         if version and not re.search(rf"(?<![\d.]){re.escape(self._release.version)}(?!\d)", version):
             raise HuntError(f"{run} tested version {version}, not {self._release}")
 
-    def _list_failed_runs(self) -> Iterator[tuple[float, str, list[str]]]:
-        """Yield the time of the verdict, the directory and the options of each failed trial or rerun."""
-        record = self._read_record()
+    def _list_reported_runs(self) -> Iterator[tuple[float, str, list[str]]]:
+        """Yield the time, directory and options of each run with a failure or finding."""
+        record = self.read_record()
         own = {option.partition("=")[0] for option in self._release.options}
         for entry in record.entries if record else ():
             options = [one for one in entry.command[2:] if one.partition("=")[0] not in own]
             seconds = entry.judged_seconds
             for position, run in enumerate(entry.trial_runs):
                 seconds += (run.seconds or 0.0) if position else 0.0  # a rerun follows the last run at once
-                if run.folder is not None and run.outcome in store.FAILED:
+                has_findings = run.trial is not None and bool(run.trial.log_findings)
+                if run.folder is not None and (run.outcome in store.FAILED or has_findings):
                     yield seconds, str(self._directory / run.folder), options

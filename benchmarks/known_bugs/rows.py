@@ -29,11 +29,11 @@ class Row:
     unless: str = ""
     """Like `symptom`, for a sign that another bug has caused the symptom."""
     logged: str = ""
-    """A text that the bug's code path logs, if both releases have another bug with the same symptom."""
+    """A regular expression for what the bug's code path logs, if other bugs have the same symptom."""
 
     def is_logged_in(self, run: Path) -> bool:
         return not self.logged or any(
-            self.logged.encode() in log.read_bytes() for log in run.glob("nodes/*/log")
+            re.search(self.logged.encode(), log.read_bytes()) for log in run.glob("nodes/*/log")
         )
 
     def has_trigger(self, options: Sequence[str]) -> bool:
@@ -48,7 +48,10 @@ class Row:
 
 
 def describe_failures(results: Results) -> Iterator[str]:
-    """Yield "checker/kind: summary" for each violation, and "problem/kind: message" for each problem."""
+    """Yield a line for each violation, problem and logged error that a run has reported.
+
+    Their forms are "checker/kind: summary", "problem/kind: message" and "logged/kind: title".
+    """
     for verdict in results.verdicts:
         if verdict.valid == "invalid":
             for evidence in verdict.evidence:
@@ -56,17 +59,21 @@ def describe_failures(results: Results) -> Iterator[str]:
                 yield f"{verdict.checker}/{kind}: {evidence.summary}"
     for problem in results.problems:
         yield f"problem/{problem.kind}: {problem.message}"
+    for error in results.log_findings:
+        yield f"logged/{error.kind}: {error.title}"
 
 
-def _row(
+def build_row(
     number: int, title: str, source: str, versions: str, symptom: str, trigger: str = "", **signs: str
 ) -> Row:
+    """Build a row from `versions` of the form "SYSTEM AFFECTED FIXED"."""
     system, affected, fixed = versions.split()
     return Row(
         number, title, source, Release(system, affected), Release(system, fixed), symptom, trigger, **signs
     )
 
 
+_row = build_row
 _ETCD = "https://github.com/etcd-io/etcd"
 _NATS = "https://github.com/nats-io/nats-server"
 _ZOOKEEPER = "https://github.com/apache/zookeeper"
