@@ -477,6 +477,8 @@ class Test:
     user has asked for a shorter run or for shorter faults."""
     collects_evidence: bool = True
     """False for a stored run whose release did not collect the evidence for a pass."""
+    known_symptoms: frozenset[str] = frozenset()
+    """The failures that a hunt has already reported. The run need not wait long to confirm them."""
 
     def __post_init__(self) -> None:
         accept_old_names(self.system, System)

@@ -80,12 +80,28 @@ def add_stored_run(document: Document, directory: Path) -> None:
 def add_night(document: Document, record: NightRecord, root: Path) -> None:
     """Add the runs of a night or a hunt, and its entries that did not run."""
     from splitbrain.harness.index.hunt import summarize
+    from splitbrain.harness.options.stored import suggest_trust_flag
 
     document["index"] = str(root / "index.html")
     if record.hunt is not None:
         summary = summarize(record)
-        names = ("outcome", "headline", "untried_promises", "untried_faults", "left_out")
-        document.setdefault("hunts", []).append({name: getattr(summary, name) for name in names})
+        names = ("outcome", "headline", "untried_promises", "untried_faults", "left_out", "places")
+        hunt = {name: getattr(summary, name) for name in names}
+        fields = ("name", "title", "evidence", "consequences", "others", "reruns", "repeats")
+        hunt["failures"] = [
+            {
+                **{name: getattr(one, name) for name in fields},
+                "trials": len(one.trials),
+                "run": root / str(one.example_run_directory),
+                "command": one.format_best_command(root, suggest_trust_flag(root, record.hunt.options)),
+            }
+            for one in summary.failures
+        ]
+        hunt["log_findings"] = [
+            {"error": one.error, "trials": one.trial_count, "run": root / one.run, "log": root / one.log}
+            for one in summary.log_findings
+        ]
+        document.setdefault("hunts", []).append(hunt)
     document.setdefault("runs", [])
     for entry in record.entries:
         for run in entry.runs:

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import index, store
+from splitbrain.harness import index, registry, store
 from splitbrain.harness.cli._output import (
     INTERRUPTED,
     print_error,
@@ -35,8 +35,7 @@ from splitbrain.harness.options import SIMULATED_WORLD, WrongOption
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.scenarios import scenario
-from splitbrain.harness.scenarios.fault_script import FaultScript
-from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
+from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.shrinking import candidates, script_extraction
 from splitbrain.harness.shrinking.script_formatting import format_script, format_script_as_pytest_test
 from splitbrain.harness.shrinking.script_injection import build_script_test
@@ -55,7 +54,7 @@ from splitbrain.harness.shrinking.search import (
     run_search,
 )
 from splitbrain.harness.store import night, paths
-from splitbrain.harness.store.spec import PLACEMENT_FIELDS
+from splitbrain.harness.systems import get_unknown_setting_error, is_setting
 from splitbrain.harness.trust import search_path
 
 BUDGET_SECONDS = 600.0
@@ -196,28 +195,8 @@ def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path)
     if record.nemesis == SCRIPT:
         raise WrongOption(f"{directory}: the run is a scripted test; shorten the test itself")
     symptom = _choose_symptom(options.symptom, symptoms, directory)
-    base = Scenario(
-        **record.get_base_fields() | {"moment": ""},
-        world=record.world,
-        workload=record.workload,
-        nodes=len(record.nodes),
-        names=record.nodes if record.compose else [],
-        placement={name: value for name in PLACEMENT_FIELDS if (value := getattr(record, name)) is not None},
-        rate=record.rate,
-        time_limit=record.time_limit,
-        entropy=record.seed,
-        safety_only=record.judging is not None and record.judging.safety_only,
-        script=FaultScript(symptom),
-    )
     history = History.read(paths.require_safe_path(directory / "history.jsonl"))
-    try:
-        recorded = script_extraction.extract_fault_script_steps(history, record.moment)
-    except (TypeError, ValueError, KeyError, AttributeError) as error:
-        raise BrokenScenario(
-            f"{directory / 'history.jsonl'}: a fault has an unknown form ({error})"
-        ) from error
-    background, recorded = script_extraction.split_off_constant_faults(recorded, record.nemesis)
-    base = msgspec.structs.replace(base, script=FaultScript(symptom, background=background))
+    base, recorded = script_extraction.extract_script(record, history, symptom, directory)
     whole = candidates.copy_with_steps(base, [one.step for one in recorded])
     scenario.validate(whole, directory)
     if not options.trust:
@@ -277,6 +256,29 @@ class _SearchProgressReporter:
 
 
 # --- splitbrain replay --------------------------------------------------------------------------------------
+
+
+def apply_replay_options(options: argparse.Namespace, recorded: Scenario) -> Scenario:
+    """Return the scenario with the user's `--agent` and `--setting`. The agent replaces a planted bug."""
+    extra = dict(recorded.extra)
+    for setting in options.setting:
+        name, _, value = setting.partition("=")
+        if not is_setting(setting):
+            raise WrongOption(f"--setting={setting}: must be NAME=VALUE, or NAME= to remove it")
+        if not value:
+            if extra.pop(name, None) is None:
+                raise WrongOption(
+                    f"--setting={setting}: the scenario has {', '.join(extra) or 'no settings'}"
+                )
+        elif why := get_unknown_setting_error(registry.create_system(recorded.system), setting):
+            raise WrongOption(f"--setting={setting}: {why}")
+        else:
+            extra[name] = value
+    if options.agent is None:
+        return msgspec.structs.replace(recorded, extra=extra)
+    if (options.world or recorded.world) == SIMULATED_WORLD:
+        raise WrongOption("--agent: the simulator runs no program; add --world=netns")
+    return msgspec.structs.replace(recorded, extra=extra, agent=shlex.split(options.agent) or None, bug="")
 
 
 def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> int:

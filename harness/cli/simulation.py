@@ -44,7 +44,7 @@ from splitbrain.harness.options import (
     validate,
 )
 from splitbrain.harness.options.fault_plans import read_plan_text
-from splitbrain.harness.options.numbers import parse_count, parse_seconds
+from splitbrain.harness.options.numbers import parse_count, parse_seconds, validate_shell_command
 from splitbrain.harness.store import EXIT_CODES, StoreError
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.trust import search_path
@@ -111,6 +111,19 @@ def add_simulation_commands(commands: Any) -> None:
     )
     add_store_argument(replay, "--store")
     replay.add_argument("--budget", metavar="TIME", help="how long to repeat a fault script (default: 1min)")
+    replay.add_argument(
+        "--agent",
+        type=validate_shell_command,
+        metavar="COMMAND",
+        help="run this program instead of the recorded one, such as a release with a fix",
+    )
+    replay.add_argument(
+        "--setting",
+        action="append",
+        default=[],
+        metavar="NAME=VALUE",
+        help="change a recorded setting; NAME= removes it",
+    )
     add_limit_option(replay.add_argument)
     add_trust_option(replay, partial(_run_with_scenario_import_path, _run_replay), _TRUST)
 
@@ -341,6 +354,7 @@ def _run_replay(options: argparse.Namespace) -> int:
         scenario = read(options.scenario)
         if not options.trust:
             check_trust(scenario, options.scenario, options.world)
+        scenario = scripts.apply_replay_options(options, scenario)
         world = options.world or scenario.world
         if scenario.script is not None:
             return scripts.replay_script(options, scenario, world)

@@ -83,6 +83,7 @@ def execute_run(
     is_trial: bool = False,
     crowding: CpuLoadMonitor | None = None,
     build_command: Callable[[Path], list[str]] | None = None,
+    review: Callable[[History, Results], bool] = lambda history, results: results.outcome not in store.KEPT,
 ) -> tuple[Path, Results]:
     """Call `execute_run_once`, and return the run's directory and results.
 
@@ -90,7 +91,12 @@ def execute_run(
     again, and the second run is returned.
     """
     run = partial(
-        execute_run_once, soon=soon, stop_on_violation=stop_on_violation, began=began, is_trial=is_trial
+        execute_run_once,
+        soon=soon,
+        stop_on_violation=stop_on_violation,
+        began=began,
+        is_trial=is_trial,
+        review=review,
     )
     directory, results = run(
         record, test, world, root, terminal, crowding=crowding, build_command=build_command
@@ -116,12 +122,14 @@ def execute_run_once(
     is_trial: bool = False,
     crowding: CpuLoadMonitor | None = None,
     build_command: Callable[[Path], list[str]] | None = None,
+    review: Callable[[History, Results], bool] = lambda history, results: results.outcome not in store.KEPT,
 ) -> tuple[Path, Results]:
     """Run the test with a progress display, check its history, and return the run's directory and results.
 
     `soon` lists the workloads of the next runs. Their checkers are compiled in the background.
     `began` is called with the run's directory before the first operation.
-    `is_trial` marks a hunt's run: if it passes, it gets no report or scenario. The caller updates the index.
+    `is_trial` marks a hunt's run, for which the caller updates the index. `review` may complete its results,
+    and returns whether it needs a report and a scenario. By default, it does unless it passed.
     `crowding` measures the CPU load, so that a timeout on an overloaded machine is not blamed on the system.
     `build_command` is called with the run's directory, and its result replaces the record's command.
 
@@ -156,7 +164,7 @@ def execute_run_once(
                     results = check_history_on_shared_machine(
                         history, build_in_process_checkers(test), problems, test.nemesis.safety_only, crowding
                     )
-                if results.outcome in store.KEPT:
+                if not review(history, results):
                     store.write_results(directory, results)
                     return directory, results
             else:

@@ -85,6 +85,11 @@ class Bug:
     """The night in which the bug was declared fixed, or ""."""
 
     @property
+    def evidence(self) -> str:
+        """What the night's first run with the bug has shown of it, or "" if the night has none."""
+        return self.runs[0].get_evidence(self.symptom) if self.runs else ""
+
+    @property
     def is_inconclusive(self) -> bool:
         """Whether the runs were inconclusive, for example because their set-up failed.
 
@@ -106,7 +111,7 @@ def collect_bugs_with_status(nights: Sequence[NightRuns]) -> list[Bug]:
         for symptom in run.symptoms:
             hits[run.system, symptom].append(at)
     judged = np.array([run.outcome in KEPT or run.outcome in FAILED for run in runs], np.bool_)
-    grave = {(run.system, run.symptoms[0]) for run in runs if run.symptoms}  # rule 1
+    grave = {(run.system, cause) for run in runs for cause in run.list_causes()}  # rule 1
     found = []
     for system, symptom in grave:
         mine = np.array(hits[system, symptom], np.int64)
@@ -210,13 +215,15 @@ def _build_bug(
         status = "fixed"
     else:
         status = "not seen" if runs[tries[-1]].night == night.name else "not looked for"
-    mine = [run for run in night.runs if run.system == system and run.symptoms[:1] == (symptom,)]
+    mine = [run for run in night.runs if run.system == system and symptom in run.list_causes()]
     return Bug(
         system=system,
         symptom=symptom,
         status=status,
         runs=mine,
-        signs=list(dict.fromkeys(sign for run in mine for sign in run.symptoms[1:])),
+        signs=list(
+            dict.fromkeys(sign for run in mine for sign in run.symptoms if sign not in run.list_causes())
+        ),
         first=first_run,
         before=runs[tries[begun - 1]] if begun else None,
         last=last_run,

@@ -137,7 +137,7 @@ def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Ite
         for runs in (old, new)
         for series in sorted(both)
         for run in runs[series]
-        for symptom in run.symptoms[:1]
+        for symptom in run.list_causes()
     )
     for symptom in shown:
         where = [s for s in both if any(symptom in run.symptoms for run in [*old[s], *new[s]])]
@@ -147,7 +147,9 @@ def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Ite
             continue
         chance = compute_fisher_p_value(seen, tried, again, tried_again)
         doubt = f", which may be chance ({words.format_percent(chance)})" if chance >= CHANCE else ""
-        yield f"{symptom}: in {seen} of {tried} runs before, in {again} of {tried_again} now{doubt}"
+        runs = (run for series in sorted(where) for run in (*old[series], *new[series]))
+        title = next(words.format_symptom(run, symptom) for run in runs if symptom in run.list_causes())
+        yield f"{title}: in {seen} of {tried} runs before, in {again} of {tried_again} now{doubt}"
 
 
 def _count_runs_with_symptom(runs: _Runs, where: Sequence[tuple[str, ...]], symptom: str) -> tuple[int, int]:

@@ -21,7 +21,7 @@ import msgspec
 
 from splitbrain.harness import old_messages, store
 from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks, formats, paths
-from splitbrain.harness.store.signatures import list_failure_signatures
+from splitbrain.harness.store.signatures import list_failure_signatures, map_former_names
 from splitbrain.harness.store.spec import IDLE
 
 FILE = "runs.jsonl"
@@ -60,6 +60,16 @@ class RunSummary(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
     operations: int = 0
     figures: dict[str, float] = {}
     """The metrics that were measured, by the keys of `FIGURES`."""
+    causes: dict[str, str] = {}
+    """For a hunt's run, the symptoms that are no consequence of another one, each with its evidence."""
+    former_names: dict[str, str] = {}
+    """The symptoms that earlier releases called otherwise, by their former names."""
+
+    def list_causes(self) -> tuple[str, ...]:
+        return tuple(self.causes) or self.symptoms[:1]
+
+    def get_evidence(self, symptom: str) -> str:
+        return self.causes.get(symptom, self.said)
 
     @property
     def start_timestamp(self) -> str:
@@ -106,6 +116,8 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
         seconds=round(results.seconds, 3),
         operations=results.operations,
         figures=_extract_metrics_or_empty(results),
+        causes={one.symptom: one.evidence for one in results.failures if not one.follows},
+        former_names=map_former_names(results),
     )
 
 

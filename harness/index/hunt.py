@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -12,59 +11,24 @@ from pathlib import Path
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan
-from splitbrain.harness.options import SIMULATED_WORLD
+from splitbrain.harness.index.failures import FailureGroup as FailureGroup
+from splitbrain.harness.index.failures import LogFindingGroup, build_failure_groups, group_log_findings
+from splitbrain.harness.index.failures import format_duration as format_duration
+from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
-from splitbrain.harness.store.commands import format_short_command
-from splitbrain.harness.store.night import OUT_OF_TIME, RERUNS, STOPPED, EntryRecord, NightRecord, TrialRecord
+from splitbrain.harness.store.night import (
+    OUT_OF_TIME,
+    STOPPED,
+    EntryRecord,
+    NightRecord,
+    PlaceCoverage,
+    TrialRecord,
+)
+from splitbrain.harness.store.signatures import choose_title
 
 _NAMES_SHOWN = 4
 """How many untried promises, and how many untried faults, a headline names."""
-
-
-@dataclass(frozen=True, slots=True)
-class FailureGroup:
-    """A group of a hunt's trials that failed, or were inconclusive, for the same reason."""
-
-    name: str
-    trials: Sequence[EntryRecord]
-    example: EntryRecord
-    """The trial whose reruns repeated the failure most often, or else the first trial."""
-    others: Mapping[str, Sequence[str]]
-    """The other symptoms of these trials and their reruns, each with the directories of its runs."""
-
-    @property
-    def example_run_directory(self) -> str | None:
-        """The directory of a run that shows this group's failure, or None if there is none.
-
-        It is the first run of the group's example trial.
-        """
-        return next((run.folder for run in self.example.trial_runs), None)
-
-    @property
-    def command(self) -> str:
-        return shlex.join(self.example.command)
-
-    @property
-    def description(self) -> str:
-        """A short text about the group, for the summary of the hunt.
-
-        It says how many trials are in the group, when the first one ended, and how often reruns reproduced
-        the failure.
-        """
-        first = min(one.judged_seconds for one in self.trials)
-        reruns = len(self.example.trial_runs) - 1
-        partial = _count_partial_reproductions(self.example)
-        repeats = (
-            f"It repeated in {_count_reproductions(self.example) + partial} of {_pluralize(reruns, 'rerun')}."
-            if reruns
-            else "It was not rerun."
-        )
-        if partial:
-            repeats += f" In {partial} of them, only its other symptoms showed."
-        if 0 < reruns < RERUNS and self.example.world != SIMULATED_WORLD:
-            repeats += " The hunt ended before further reruns."
-        return f"In {_pluralize(len(self.trials), 'trial')}, first after {format_duration(first)}. {repeats}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +55,8 @@ class HuntSummary:
     """For each fault that could be drawn, whether it took effect in a trial that passed or failed."""
     left_out: Mapping[str, str] = field(default_factory=dict)
     """The faults and settings that no trial could have, each with the reason."""
+    log_findings: Sequence[LogFindingGroup] = ()
+    places: PlaceCoverage | None = None
 
     @property
     def untried_promises(self) -> list[str]:
@@ -104,8 +70,8 @@ class HuntSummary:
         """Return a phrase such as "1 of 2 promises and 3 of 4 faults", or "" if all were tried."""
         parts = []
         for names, total in (
-            (self.untried_promises, _pluralize(len(self.promises), "promise")),
-            (self.untried_faults, _pluralize(len(self.fault_kinds), "fault")),
+            (self.untried_promises, pluralize(len(self.promises), "promise")),
+            (self.untried_faults, pluralize(len(self.fault_kinds), "fault")),
         ):
             if names:
                 shown = ", ".join(names[:_NAMES_SHOWN]) + ", …" * (len(names) > _NAMES_SHOWN)
@@ -137,19 +103,21 @@ class HuntSummary:
         total = self.outcomes.total()
         if not total:
             return "No trial has ended, so nothing was tested."
-        failed = sum(len(cause.trials) for cause in self.failures)
-        # The index counts the first symptom of every run as a bug, also that of a rerun.
+        failed = sum(self.outcomes[outcome] for outcome in FAILED)
+        # The index counts each cause of every run as a bug, also that of a rerun.
         runs = (run for cause in self.failures for entry in cause.trials for run in entry.trial_runs)
-        more = {run.trial.first_symptom for run in runs if run.trial and run.outcome in FAILED}
+        more = {name for run in runs if run.trial and run.outcome in FAILED for name in run.trial.causes}
         more -= {cause.name for cause in self.failures}
-        causes = _pluralize(len(self.failures), "cause") + f", and {len(more)} more in reruns" * bool(more)
+        causes = pluralize(len(self.failures), "cause") + f", and {len(more)} more in reruns" * bool(more)
         parts = [
             f"{failed} failed" + f" ({causes})" * bool(failed),
             f"{self.outcomes['valid']} valid",
             *([f"{self.outcomes['allowed']} allowed"] if self.outcomes["allowed"] else []),
             f"{total - self.conclusive_trial_count} without a verdict",
         ]
-        counts = f"{_pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
+        counts = f"{pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
+        if self.log_findings:
+            counts += f" {pluralize(len(self.log_findings), 'error')} in the logs."
         untried = self.describe_untried(with_names=True)
         return f"{counts} Not tried: {untried}." if untried else counts
 
@@ -166,6 +134,7 @@ class HuntSummary:
         for heading, names in self.gaps.items():
             if names and self.outcomes:
                 yield heading, "; ".join(names)
+        yield from self.places.describe() if self.places else ()
 
 
 def format_names_grouped_by_reason(reasons: Mapping[str, str]) -> list[str]:
@@ -200,8 +169,8 @@ def summarize(record: NightRecord) -> HuntSummary:
             continue
         outcome, trial = entry.trial_runs[0].outcome or "unknown", _get_first_run_statistics(entry)
         outcomes[outcome] += 1
-        if outcome not in KEPT:
-            (failures if outcome in FAILED else doubts)[trial.first_symptom].append(entry)
+        for cause in trial.causes if outcome not in KEPT else ():
+            (failures if outcome in FAILED else doubts)[cause].append(entry)
         if outcome != "setup failed":
             for group, name in dict.fromkeys(_list_drawn_parameters(entry)):
                 tried[group][name] += 1
@@ -229,14 +198,16 @@ def summarize(record: NightRecord) -> HuntSummary:
     return HuntSummary(
         record.spent_seconds,
         outcomes,
-        _build_failure_groups(failures),
-        _build_failure_groups(doubts),
+        build_failure_groups(failures),
+        build_failure_groups(doubts),
         tried,
         faults,
         gaps,
         {name: name in judged_workloads for name in workloads},
         {name: name in judged_faults for name in kinds},
         hunt.left_out,
+        group_log_findings(record.entries),
+        hunt.places,
     )
 
 
@@ -244,18 +215,21 @@ def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) 
     """Yield the lines of a hunt's summary for a terminal. `flags` go into the commands that repeat it."""
     yield summary.headline
     for cause in summary.failures:
-        yield from ("", f"FAILED: {cause.name}", f"  {cause.description}")
-        yield f"  {cause.example.summary.strip().splitlines()[0]}"
-        directory = root / str(cause.example_run_directory)
-        yield f"  report: {directory / 'report.html'}"
-        yield f"  again:  {format_short_command(cause.example.command, directory, flags)}"
+        yield from ("", f"FAILED: {cause.title}", f"  {cause.description}")
+        details = (cause.evidence, cause.describe_consequences())
+        yield from (f"  {line}" for line in details if line not in ("", cause.title))
+        yield f"  report: {root / str(cause.example_run_directory) / 'report.html'}"
+        yield f"  again:  {cause.format_best_command(root, flags)}"
         for symptom, runs in cause.others.items():
-            yield f"  also, in {_pluralize(len(runs), 'run')}: {symptom} ({root / runs[0] / 'report.html'})"
+            yield f"  also, in {pluralize(len(runs), 'run')}: {symptom} ({root / runs[0] / 'report.html'})"
+    for finding in summary.log_findings:
+        yield from ("", f"LOGGED: {finding.error.title}", f"  {finding.description}")
+        yield f"  log:    {root / finding.log}:{finding.error.line}"
+        yield f"  report: {root / finding.run / 'report.html'}"
     for cause in summary.doubts:
-        yield from ("", f"No verdict in {_pluralize(len(cause.trials), 'trial')}: {cause.name}")
-        yield from (
-            f"  {line}" for line in cause.example.summary.strip().splitlines()[:1] if line != cause.name
-        )
+        yield from ("", f"No verdict in {pluralize(len(cause.trials), 'trial')}: {cause.title}")
+        if cause.evidence not in ("", cause.title):
+            yield f"  {cause.evidence}"
         yield (
             f"  report: {root / cause.example_run_directory / 'report.html'}"
             if cause.example_run_directory
@@ -278,18 +252,15 @@ def format_progress_line(record: NightRecord, trial_index: int, run_index: int) 
     run = entry.trial_runs[run_index]
     assert run.trial is not None
     name = f"trial {trial_index + 1}" + f", rerun {run_index}" * bool(run_index)
-    faults = _pluralize(sum(run.trial.faults.values()), "fault")
-    cause = "" if run.outcome in KEPT else f": {'; '.join(run.trial.symptoms)}"
+    faults = pluralize(sum(run.trial.faults.values()), "fault")
+    titles = [choose_title(one.symptom, one.evidence) for one in run.trial.failures if not one.follows]
+    cause = f": {'; '.join(titles or run.trial.symptoms)}" * (run.outcome not in KEPT)
+    if later := sum(bool(one.follows) for one in run.trial.failures):
+        cause += f" (and {pluralize(later, 'likely consequence')})"
     return (
         f"[{format_duration(record.spent_seconds)}/{format_duration(record.budget_seconds)}] {name}: "
         f"{entry.workload}, {_describe_faults(entry)}, {faults}: {run.outcome}{cause}"
     )
-
-
-def format_duration(seconds: float) -> str:
-    """Format a duration as "9:05" or "1:09:05"."""
-    minutes, rest = divmod(round(seconds), 60)
-    return f"{minutes // 60}:{minutes % 60:02}:{rest:02}" if minutes >= 60 else f"{minutes}:{rest:02}"
 
 
 _parse_cached = lru_cache(maxsize=2048)(parse_plan)
@@ -337,49 +308,5 @@ def _get_first_run_statistics(entry: EntryRecord) -> TrialRecord:
     return trial
 
 
-def _count_reproductions(entry: EntryRecord) -> int:
-    """Count the reruns of a failed trial that failed with the same cause."""
-    reruns = [run.trial for run in entry.trial_runs[1:] if run.trial is not None]
-    return sum(_get_first_run_statistics(entry).first_symptom in trial.symptoms for trial in reruns)
-
-
-def _count_partial_reproductions(entry: EntryRecord) -> int:
-    """Count the reruns of a failed trial that lack its cause, but show another of its symptoms."""
-    reruns = [run.trial for run in entry.trial_runs[1:] if run.trial is not None]
-    return sum(
-        (first := _get_first_run_statistics(entry)).first_symptom not in trial.symptoms
-        and not set(first.symptoms).isdisjoint(trial.symptoms)
-        for trial in reruns
-    )
-
-
-def _build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[FailureGroup]:
-    """Turn a mapping from failure causes to trials into `FailureGroup`s, the largest group first."""
-    causes = [
-        FailureGroup(
-            name,
-            some,
-            max(some, key=lambda one: (_count_reproductions(one), len(one.trial_runs))),
-            _group_runs_by_secondary_symptom(name, some),
-        )
-        for name, some in trials.items()
-    ]
-    return sorted(causes, key=lambda cause: -len(cause.trials))
-
-
-def _group_runs_by_secondary_symptom(cause: str, trials: Sequence[EntryRecord]) -> dict[str, list[str]]:
-    """Map each symptom of these trials, other than `cause`, to the directories of the runs that showed it."""
-    others: defaultdict[str, list[str]] = defaultdict(list)
-    for run in (run for entry in trials for run in entry.trial_runs if run.outcome in FAILED):
-        for symptom in run.trial.symptoms if run.trial is not None else ():
-            if symptom != cause:
-                others[symptom].append(str(run.folder))
-    return dict(others)
-
-
 def _format_counts(counts: Counter[str]) -> str:
     return ", ".join(f"{name} ({number:,})" for name, number in sorted(counts.items()))
-
-
-def _pluralize(number: int, thing: str) -> str:
-    return f"{number:,} {thing}{'s' * (number != 1)}"

@@ -27,10 +27,18 @@ def format_junit(view: NightView) -> str:
         suite.set("timestamp", view.nights[-1].start_time.isoformat())
     names: Counter[str] = Counter()
     for run in view.runs:
-        _add_test_case(suite, run, names, is_skipped=run.run in view.unproven_trials)
+        _add_test_case(suite, view, run, names)
     for name, why in _list_skipped_cases(view):
         case = SubElement(suite, "testcase", classname="splitbrain", name=_sanitize_for_xml(name))
         SubElement(case, "skipped", message=_sanitize_for_xml(why))
+    for finding in view.log_findings:  # they pass, as they do in the exit code
+        case = SubElement(
+            suite, "testcase", classname="splitbrain.logs", name=_sanitize_for_xml(finding.error.name)
+        )
+        text = f"{finding.error.title}\n{finding.description}\n{finding.log}:{finding.error.line}"
+        SubElement(case, "system-err").text = _sanitize_for_xml(text)
+    if lines := [f"{heading}: {text}" for one in view.hunts for heading, text in one.coverage_sections]:
+        SubElement(suite, "system-out").text = _sanitize_for_xml("\n".join(lines))
     for attribute, tag in _COUNTS.items():
         suite.set(attribute, str(sum(1 for _ in suite.iter(tag))))
     suite.set("time", f"{sum(run.seconds for run in view.runs):.3f}")
@@ -40,7 +48,7 @@ def format_junit(view: NightView) -> str:
     return ElementTree.tostring(suites, encoding="unicode", xml_declaration=True) + "\n"
 
 
-def _add_test_case(suite: Element, run: RunSummary, names: Counter[str], *, is_skipped: bool) -> None:
+def _add_test_case(suite: Element, view: NightView, run: RunSummary, names: Counter[str]) -> None:
     name = _sanitize_for_xml(words.format_run_label(run))
     names[name] += 1
     if names[name] > 1:  # CI systems merge cases that have the same name
@@ -52,12 +60,21 @@ def _add_test_case(suite: Element, run: RunSummary, names: Counter[str], *, is_s
         name=name,
         time=f"{run.seconds:.3f}",
     )
-    if is_skipped:
+    if run.run in view.unproven_trials:
         SubElement(case, "skipped", message=_sanitize_for_xml(run.said))
     elif run.outcome not in KEPT:
         how = "failure" if run.outcome in FAILED else "error"
-        element = SubElement(case, how, type=run.outcome, message=_sanitize_for_xml("; ".join(run.symptoms)))
-        element.text = _sanitize_for_xml(f"{run.said}\n{run.run}/report.html")
+        message = "; ".join(words.format_symptom(run, one) for one in run.causes or run.symptoms)
+        element = SubElement(case, how, type=run.outcome, message=_sanitize_for_xml(message))
+        lines = [*run.causes.values()] or [run.said]
+        lines += [
+            f"Then: {one}"
+            for one in run.symptoms
+            if run.causes and one not in run.causes and how == "failure"
+        ]
+        report = f"{run.run}/report.html"
+        lines.append(run.run if run.causes and not (view.store.root / report).exists() else report)
+        element.text = _sanitize_for_xml("\n".join(lines))
 
 
 def _list_skipped_cases(view: NightView) -> Iterator[tuple[str, str]]:

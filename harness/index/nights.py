@@ -111,7 +111,11 @@ def read_store(root: Path, kept: RunSummaryFile | None = None) -> StoreSnapshot:
         except OSError as error:
             raise store.make_unwritable_error(root / digests.FILE, error) from error
     nights: dict[str, NightRuns] = {}
-    for one in sorted([*known.values(), *new], key=lambda one: one.start_timestamp):
+    runs = sorted([*known.values(), *new], key=lambda one: one.start_timestamp)
+    renamed = {(one.system, old): name for one in reversed(runs) for old, name in one.former_names.items()}
+    for one in runs:
+        if renamed and one.symptoms and not (one.former_names or one.causes):
+            one.symptoms = tuple(dict.fromkeys(renamed.get((one.system, old), old) for old in one.symptoms))
         if one.night not in nights:
             nights[one.night] = NightRuns(one.night)
         nights[one.night].runs.append(one)

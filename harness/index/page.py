@@ -54,7 +54,11 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
         tone=tone,
         why=why,
         up=up,
-        open=[(bug, suggest_command(root, bug)) for bug in shown],
+        open=[
+            (bug, group, suggest_command(root, bug, group))
+            for bug in shown
+            for group in [view.find_failure_group(bug.system, bug.symptom)]
+        ],
         silent=[bug for bug in view.bugs if bug.status not in words.OPEN and bug.status != "fixed"],
         fixed=[bug for bug in fixed if bug.fixed_in in late],
         earlier=[bug for bug in fixed if bug.fixed_in not in late],

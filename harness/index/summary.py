@@ -34,11 +34,15 @@ def _format_markdown_lines(view: NightView) -> Iterator[str]:
                 f"\n**{escape_markdown(words.format_bug_title(bug))}.** "
                 f"{escape_markdown(words.describe_bug_history(bug))}"
             )
+    for finding in view.log_findings:
+        place = escape_markdown(f"{finding.log}:{finding.error.line}")
+        yield f"\n**Logged: {escape_markdown(finding.error.title)}.** {finding.description} {place}"
     if view.hunt is not None:
         yield ""
         for cause in view.hunt.failures:
             others = f" Also: {escape_markdown('; '.join(cause.others))}." if cause.others else ""
-            yield f"- **{escape_markdown(cause.name)}.** {cause.description}{others}"
+            others += f" {escape_markdown(cause.describe_consequences())}." * bool(cause.consequences)
+            yield f"- **{escape_markdown(cause.title)}.** {cause.description}{others}"
         yield from (f"- {heading}: {escape_markdown(text)}" for heading, text in view.hunt.coverage_sections)
         if rows := view.hunt.left_out_rows:
             yield "\n| Left out | Reason |\n|---|---|"
@@ -52,9 +56,9 @@ def _format_bug(view: NightView, bug: Bug) -> Iterator[str]:
         f"\n**{escape_markdown(words.format_bug_title(bug))}.** "
         f"{escape_markdown(words.describe_bug_history(bug))}"
     )
-    if bug.runs and bug.runs[0].said:
-        yield f"\n> {escape_markdown(bug.runs[0].said)}"
-    step = suggest_command(view.store.root, bug)
+    if bug.evidence:
+        yield f"\n> {escape_markdown(bug.evidence)}"
+    step = suggest_command(view.store.root, bug, view.find_failure_group(bug.system, bug.symptom))
     if step is not None:
         yield f"\n{step.title}:\n"
         yield from (f"    {line}" for line in step.command.splitlines())

@@ -12,8 +12,10 @@ from splitbrain.harness import store
 from splitbrain.harness.index import figures, grid, hunt, nights
 from splitbrain.harness.index.bugs import Bug, collect_bugs_with_status
 from splitbrain.harness.index.digests import RunSummary
+from splitbrain.harness.index.failures import FailureGroup, LogFindingGroup
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import OutcomeGrid
+from splitbrain.harness.index.hunt import HuntSummary
 from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedRun
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
@@ -25,6 +27,8 @@ from splitbrain.harness.systems.described import is_system_file
 
 SCENARIO = "scenario.json"
 """The name of the scenario file in the directory of a simulated run."""
+_TRUST_ADVICE = " (if you made this run or trust its commands and settings, add --trust)"
+"""The store may be a stranger's, so the command that is copied does not have the option."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +53,18 @@ class NightView:
     unproven_trials: frozenset[str] = frozenset()
     """The directories of the trials that lack the evidence for a pass. They are no findings: the hunt drew
     their options."""
+    hunts: Sequence[HuntSummary] = ()
+    """The results of `hunt` or of the `planned_hunts`."""
+
+    @property
+    def log_findings(self) -> list[LogFindingGroup]:
+        return [finding for one in self.hunts for finding in one.log_findings]
+
+    def find_failure_group(self, system: str, symptom: str) -> FailureGroup | None:
+        """Return the trials of the night's hunts that have this cause, or None if there are none."""
+        groups = (group for one in self.hunts for group in one.failures if group.name == symptom)
+        own = {run.run for run in self.runs if run.system == system}
+        return next((group for group in groups if group.example_run_directory in own), None)
 
     @property
     def runs(self) -> Sequence[RunSummary]:
@@ -85,6 +101,7 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         run.run for run in runs if run.run in trials and run.symptoms[:1] == (LACKS_EVIDENCE,)
     )
     bugs = collect_bugs_with_status(shown)
+    summaries = [*map(hunt.summarize, hunts)]
     return NightView(
         store=snapshot,
         nights=shown,
@@ -94,7 +111,8 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         grids=grid.build_grids(comparable, planned),
         lines=figures.collect_metric_series(comparable[-figures.SHOWN :]) if comparable else {},
         unjudged=[one for one in snapshot.unjudged if begins <= one.start_timestamp < ends][::-1],
-        hunt=hunt.summarize(planned) if planned is not None and is_hunt else None,
+        hunt=summaries[0] if is_hunt else None,
+        hunts=summaries,
         planned_hunts=planned_hunts,
         unproven_trials=unproven,
     )
@@ -112,13 +130,17 @@ class SuggestedCommand(NamedTuple):
     command: str
 
 
-def suggest_command(root: Path, bug: Bug) -> SuggestedCommand | None:
+def suggest_command(root: Path, bug: Bug, group: FailureGroup | None = None) -> SuggestedCommand | None:
     """Return the most useful command for investigating a bug, or None if all its runs were deleted.
 
-    In order of preference, the command runs the bug's regression test, shrinks its scenario, or repeats its
-    run.
+    In order of preference, the command runs the bug's regression test, replays the script with which a hunt
+    repeated it (`group`), shrinks its scenario, or repeats its run.
     """
     there = [root / run.run for run in [*bug.runs, bug.last] if (root / run.run).is_dir()]
+    replay = group.format_replay_command(root) if group else None
+    if group and replay and not any((folder / TEST).exists() for folder in there):
+        advice = _TRUST_ADVICE * _may_need_trust_flag(root / str(group.example_run_directory))
+        return SuggestedCommand(f"Repeat it, or check a fix with --agent=PROGRAM{advice}", replay)
     for name, title, words in (
         (TEST, "The smallest run that shows it, as a test", ["pytest"]),
         (SCENARIO, "Find the smallest run that shows it", ["splitbrain", "shrink"]),
@@ -128,8 +150,7 @@ def suggest_command(root: Path, bug: Bug) -> SuggestedCommand | None:
         for folder in there:
             if (folder / name).exists():
                 if name == SCENARIO and _may_need_trust_flag(folder):
-                    # The store may be a stranger's, so the command that is copied does not have the option.
-                    title += " (if you made this run or trust its commands and settings, add --trust)"
+                    title += _TRUST_ADVICE
                 return SuggestedCommand(title, shlex.join([*words, shorten_path(folder / name)]))
     for folder in there:
         try:

@@ -18,6 +18,7 @@ from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.report.formatting import pluralize as pluralize
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store.night import NightRecord, State
+from splitbrain.harness.store.signatures import choose_title
 
 BADGES: Mapping[Status, str] = {
     "new": "new",
@@ -49,7 +50,7 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
         [bug for bug in shown if bug.is_inconclusive],
     )
     fresh = [bug for bug in failures if bug.status != "ongoing"]
-    hunts = [view.hunt] if view.hunt is not None else [*map(summarize, view.planned_hunts)]
+    hunts = view.hunts
     tone: Tone
     if fresh:
         word, tone = pluralize(len(fresh), "new bug"), "bad"
@@ -239,7 +240,12 @@ def format_system_version(run: RunSummary) -> str:
 
 def format_bug_title(bug: Bug) -> str:
     """Return a bug's symptom with the software that shows it, such as "Stale reads in etcd 3.4.30"."""
-    return f"{bug.symptom} in {format_system_version(bug.last)}"
+    return f"{format_symptom(bug.last, bug.symptom)} in {format_system_version(bug.last)}"
+
+
+def format_symptom(run: RunSummary, symptom: str) -> str:
+    """Return a symptom of a run for display, unmasked if the run has its evidence."""
+    return choose_title(symptom, run.get_evidence(symptom)) if symptom in run.list_causes() else symptom
 
 
 def format_bug_frequency(failures: int, runs: int) -> str:
@@ -302,8 +308,8 @@ def format_tested_versions(night: NightRuns) -> str:
     return ", ".join(dict.fromkeys(format_system_version(run) for run in night.runs))
 
 
-def format_check_command(view: NightView, one: UncheckedRun) -> str:
-    """Return the `splitbrain check` command line for a run that has no verdict yet."""
+def format_check_command(view: NightView, one: UncheckedRun | RunSummary) -> str:
+    """Return the `splitbrain check` command line for a run that has no verdict or no report."""
     return shlex.join(["splitbrain", "check", shorten_path(view.store.root / one.run)])
 
 

@@ -213,8 +213,7 @@ class Scheduler:
     def _build_trial_context(self) -> TrialContext | None:
         if self.record.hunt is None:
             return None
-        known, directory = sorted(self.record.list_failure_names()), str(self._writer.folder.resolve())
-        return TrialContext(known_causes=known, events=self.record.hunt.events, night=directory)
+        return TrialContext.from_record(self.record, str(self._writer.folder.resolve()))
 
     def _list_entries_that_fit_budget(self) -> list[int]:
         """Return the indices of the entries that have not started and can finish within the remaining time

@@ -11,14 +11,20 @@ Rules
 3. The worker sends each update at once, and waits until `harness.night.scheduler` has recorded it. So a
    killed worker loses only the run that was under way.
 4. Ctrl-C and the end of the budget are not failures. The history so far is checked and reported.
-5. A hunt's trial is one run in any world. If it fails with a symptom that is new to the hunt, it is rerun a
-   few times, and only then are its nodes' disks kept. A run that passes keeps only its records.
+5. A hunt's trial is one run in any world. If it fails with a cause that is new to the hunt, it is rerun a
+   few times, and only then are its nodes' disks kept. Only a run that shows something new gets a report. A
+   run that passes keeps only its records, unless it is among the first with an error in a log.
+6. On real processes, a trial's reruns are fault scripts (`harness.shrinking.reruns`). A script that has
+   repeated the failure is used again, and any other gives way to the next one.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import sys
+import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -28,18 +34,28 @@ from typing import Self
 import msgspec
 
 from splitbrain.harness import assembly, registry, store
-from splitbrain.harness.execution import MissingDependency, copy_record_at_normal_speed, execute_run
-from splitbrain.harness.night import plan, transfer, trial
+from splitbrain.harness.execution import (
+    MissingDependency,
+    copy_record_at_normal_speed,
+    execute_run,
+    execute_run_once,
+)
+from splitbrain.harness.history import History
+from splitbrain.harness.night import causes, plan, transfer, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.scenarios import formatting, scenario
-from splitbrain.harness.shrinking import shrink
+from splitbrain.harness.shrinking import reruns, script_runs, shrink
+from splitbrain.harness.shrinking.script_extraction import extract_script
+from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.simulation import sweep
 from splitbrain.harness.simulation.stored_run import store_run
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord, night
 from splitbrain.harness.store.night import RERUNS, EntryRecord, RunRecord
+from splitbrain.harness.store.records import FailureRecord
+from splitbrain.harness.store.signatures import list_failure_signatures
 from splitbrain.harness.workers import capacity, pool
 from splitbrain.harness.workers.local import LocalPool
 
@@ -47,8 +63,12 @@ SHRINK_SECONDS = 300.0
 """The time limit for shrinking a failure. Other entries are waiting."""
 TRIALS_PER_CORE_MAX = 12
 
+_TRIALS_PER_PROCESS = 20
+"""A worker's later trials find their modules and kernels loaded. Replacing it at times bounds its memory."""
 _SIMULATED_NICENESS = 10
 """On a busy machine, a simulated run gets a tenth of the processor time of a real run."""
+_RUNS_PER_LOG_FINDING = 3
+"""How many passing runs keep their files for one error in the logs."""
 _UPDATE_SECONDS = 2.0
 """How often a sweep reports its progress."""
 
@@ -57,11 +77,34 @@ class TrialContext(msgspec.Struct, kw_only=True):
     """The information about a hunt that a worker needs to run one of its trials."""
 
     known_causes: list[str]
-    """The symptoms of the trials that had failed when this one began."""
+    """The causes of the trials that had not passed when this one began."""
     events: dict[str, str]
     """`HuntRecord.events`."""
     night: str = ""
     """The directory of the hunt's record, which has the later failures. Another machine cannot read it."""
+    known_symptoms: list[str] = []
+    """Those causes, and their consequences."""
+    log_findings: dict[str, int] = {}
+    """How many trials had each error in their logs."""
+
+    @classmethod
+    def from_record(cls, record: night.NightRecord, directory: str, before: str | None = None) -> Self:
+        """Collect what a hunt knows, or what it knew before the run in the directory `before`."""
+        trials = [run.trial for run in record.list_first_runs(before) if run.trial is not None]
+        return cls(
+            known_causes=sorted({name for one in trials for name in one.causes}),
+            events=record.hunt.events if record.hunt else {},
+            night=directory,
+            known_symptoms=sorted({name for one in trials for name in one.symptoms}),
+            log_findings=dict(Counter(error.name for one in trials for error in one.log_findings)),
+        )
+
+    def read_latest(self, before: str | None = None) -> Self:
+        """Return the context with the trials that have ended meanwhile, if the hunt's record can be read."""
+        with suppress(store.StoreError, OSError):
+            if self.night:
+                return self.from_record(night.read(Path(self.night)), self.night, before)
+        return self
 
 
 class EntryJob(pool.Job[EntryRecord], kw_only=True):
@@ -80,6 +123,12 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     @property
     def niceness(self) -> int:
         return _SIMULATED_NICENESS if self.entry.world == SIMULATED_WORLD else 0
+
+    def is_process_reusable(self) -> bool:
+        """Return False if a user's module may have kept state, or a checker that timed out still runs."""
+        entry = self.entry
+        has_user_code = ":" in entry.system + entry.world + entry.workload
+        return not has_user_code and threading.active_count() <= 2  # the second one listens to the pool
 
     def relocate(self, scratch: Path) -> Self:
         return msgspec.structs.replace(self, store=str(scratch / "store"))
@@ -113,6 +162,8 @@ class EntryRunner:
         self._trial = job.trial
         self._needs_normal_speed = False
         """Whether a run at a higher speed has missed a time bound. Reruns then have normal speed."""
+        self._rerun_script: tuple[int, scenario.Scenario] | None = None
+        """The fault script that the next run performs instead of the entry's nemesis, with its number."""
 
     def run(self) -> None:
         """Run the plan entry, rerun it if necessary, and report its final state to the scheduler."""
@@ -151,6 +202,9 @@ class EntryRunner:
         return time.monotonic() < self._deadline
 
     def _make_test_record(self) -> TestRecord:
+        if self._rerun_script is not None:
+            record = self._rerun_script[1].build_test_record(self.entry.world)
+            return msgspec.structs.replace(record, started=store.format_current_time())
         record = resolve.build_test_record(self._options, self.entry.workload, self.entry.nemesis)
         return copy_record_at_normal_speed(record) if self._needs_normal_speed else record
 
@@ -173,13 +227,20 @@ class EntryRunner:
             done.folder = directory.relative_to(self._root.resolve()).as_posix()
             self._send_update(entry)
 
-        test = assembly.build_test(test_record)
+        execute: Callable[..., tuple[Path, Results]] = execute_run
+        if self._rerun_script is None:
+            test = assembly.build_test(test_record)
+        else:
+            done.script, script = self._rerun_script
+            save = partial(script_runs.save_script, script, self._build_replay_command)
+            test, execute = build_script_test(script), partial(execute_run_once, build_command=save)
         world = resolve.build_world(self._options)
         crowding = None
         if self._trial is not None and entry.world != SIMULATED_WORLD:
             crowding = CpuLoadMonitor()
+            test = dataclasses.replace(test, known_symptoms=frozenset(self._trial.known_symptoms))
         try:
-            directory, results = execute_run(
+            directory, results = execute(
                 test_record,
                 test,
                 world,
@@ -188,6 +249,7 @@ class EntryRunner:
                 began=on_run_started,
                 is_trial=self._trial is not None,
                 crowding=crowding,
+                review=partial(self._review_trial, test_record.nodes),
             )
             done.seconds = round(time.monotonic() - began, 3)
             if any(problem.kind == "interrupted" for problem in results.problems):
@@ -211,6 +273,7 @@ class EntryRunner:
         entry = self.entry
         if self._trial is not None:
             done.trial = trial.collect_statistics(directory, results, self._trial.events)
+            done.trial.failures = results.failures
         done.outcome = results.outcome
         done.expected = entry.known is not None and entry.known.matches(results)
         if entry.outcome is None or entry.outcome in store.KEPT:
@@ -233,30 +296,85 @@ class EntryRunner:
                 self._record_outcome(done, directory, write_results_and_report(directory, results))
 
     def _run_trial(self) -> None:
-        began = time.monotonic()
-        if not self._has_new_symptom(self._run_once(self._make_test_record())):
+        began, record = time.monotonic(), self._make_test_record()
+        first = self._run_once(record)
+        if not (new := self._list_new_causes(first)):
             return
+        scripts = self._list_rerun_scripts(first, new[0])
         for _ in range(1 if self.entry.world == SIMULATED_WORLD else RERUNS):
-            now = time.monotonic()
-            expected_end, began = now + (now - began), now  # a rerun takes about as long as the run before
-            if expected_end >= self._deadline or self._run_once(self._make_test_record()).outcome is None:
+            self._rerun_script = next(iter(scripts), None)
+            last, record, now = record, self._make_test_record(), time.monotonic()
+            # Apart from its main phase, a rerun takes about as long as the run before.
+            seconds, began = now - began + (record.time_limit - last.time_limit) / record.speed, now
+            if now + seconds >= self._deadline or (shown := self._run_once(record).trial) is None:
                 return
+            if new[0] not in shown.symptoms:
+                del scripts[:1]
 
-    def _has_new_symptom(self, run: RunRecord) -> bool:
-        """Return whether the run failed in a way that no earlier trial of the hunt did."""
+    def _list_rerun_scripts(self, run: RunRecord, cause: str) -> list[tuple[int, scenario.Scenario]]:
+        """Return the numbered scripts for a failed run, or [] if only its seed can repeat it."""
+        failure = (
+            next((one for one in run.trial.failures if one.symptom == cause), None) if run.trial else None
+        )
+        has_secrets = self.entry.redacted_options != self.entry.options  # a script would store them
+        if failure is None or self.entry.world == SIMULATED_WORLD or has_secrets:
+            return []
+        record, directory = self._make_test_record(), self._root / str(run.folder)
+        if record.hosts or record.containers:
+            return []
+        record = msgspec.structs.replace(record, judging=store.read_test_record(directory).judging)
+        try:
+            base, recorded = extract_script(
+                record, History.read(directory / "history.jsonl"), cause, directory
+            )
+            scripts = reruns.list_rerun_scripts(base, recorded, failure)
+            for script in scripts:
+                scenario.validate(script, directory)
+        except scenario.BrokenScenario:  # a script cannot express a user's own faults
+            return []
+        return [*enumerate(filter(script_runs.can_inject_script_faults, scripts), 1)]
+
+    def _build_replay_command(self, file: Path) -> list[str]:
+        return ["splitbrain", "replay", *scenario.suggest_trust_flag(file), str(file)]
+
+    def _review_trial(self, nodes: Sequence[str], history: History, results: Results) -> bool:
+        """Add a run's failures to its results, and return whether it shows anything new to the hunt."""
+        assert self._trial is not None
+        if results.outcome in store.KEPT and not results.log_findings:
+            return False
+        if results.outcome in store.FAILED:
+            with suppress(
+                Exception
+            ):  # no error may hide the verdict; the report has the same one, and says so
+                results.failures = causes.list_failures(history, results, nodes)
+        else:
+            evidence = results.summary.strip().partition("\n")[0]
+            reasons = list_failure_signatures(results)[:1]
+            results.failures = [FailureRecord(symptom=reason, evidence=evidence) for reason in reasons]
+        known = self._trial = self._trial.read_latest()
+        own = {name for run in self.entry.runs if run.trial for name in run.trial.symptoms}
+        return not (
+            own.union(known.known_symptoms).issuperset(list_failure_signatures(results))
+            and all(one.follows or one.symptom in (*own, *known.known_causes) for one in results.failures)
+            and all(one.name in known.log_findings for one in results.log_findings)
+        )
+
+    def _list_new_causes(self, run: RunRecord) -> list[str]:
+        """Return the causes of a failed run that no earlier trial of the hunt had."""
         assert self._trial is not None
         if run.outcome not in store.FAILED or run.trial is None:
-            return False
-        known = set(self._trial.known_causes)
-        if self._trial.night:
-            with suppress(store.StoreError, OSError):
-                known |= night.read(Path(self._trial.night)).list_failure_names(before=run.folder)
-        return not known.issuperset(run.trial.symptoms)
+            return []
+        known = self._trial.read_latest(before=run.folder)
+        if not run.trial.failures:  # without their times, any symptom may be a cause
+            return [name for name in run.trial.symptoms if name not in known.known_symptoms]
+        return [name for name in run.trial.causes if name not in known.known_causes]
 
     def _delete_unneeded_files(self, directory: Path, results: Results, done: RunRecord) -> None:
-        if results.outcome in store.KEPT:
+        assert self._trial is not None
+        counts = (self._trial.log_findings.get(one.name, 0) for one in results.log_findings)
+        if results.outcome in store.KEPT and all(count >= _RUNS_PER_LOG_FINDING for count in counts):
             trial.delete_run_files_except_records(directory)
-        elif not (self._has_new_symptom(done) and done is self.entry.trial_runs[0]):
+        elif not ([done] == self.entry.trial_runs and self._list_new_causes(done)):
             trial.delete_node_data(directory)
 
     # --- In the simulator
@@ -350,7 +468,9 @@ def create_trial_pool(workloads: Sequence[str], jobs: int | None = None) -> Loca
     A trial mostly waits for timeouts, so one for each core would leave the machine idle.
     """
     most = jobs or TRIALS_PER_CORE_MAX * capacity.count_usable_cores()
-    return LocalPool(jobs, most=most, preload=partial(_preload_modules, [*workloads]))
+    return LocalPool(
+        jobs, most=most, jobs_per_process=_TRIALS_PER_PROCESS, preload=partial(_preload_modules, [*workloads])
+    )
 
 
 def _preload_modules(workloads: Sequence[str], job: EntryJob) -> None:

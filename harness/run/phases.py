@@ -18,6 +18,7 @@ from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
+from splitbrain.harness.store.signatures import DIVERGED
 from splitbrain.harness.systems import Replicated
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.systems.support import client_program
@@ -276,10 +277,10 @@ class PhaseRunner:
         bound = convert_real_to_loop_seconds(system.get_max_recovery_seconds(options))
         if self.crowding is not None:
             self.crowding.start_measuring_load()
-        waited = 0.0
+        waited, is_known = 0.0, DIVERGED in self.test.known_symptoms
         while True:
             value = await replicas.compare_replicas(
-                system, self.cluster, options, bound, self.problems.add_harness_bug
+                system, self.cluster, options, bound, self.problems.add_harness_bug, is_known=is_known
             )
             waited = value["waited"] = round(waited + value["waited"], 3)
             if not (

@@ -22,7 +22,10 @@ DIFFERENCES_MAX = 20
 """The number of differing keys that are recorded. The rest are only counted."""
 
 _PAUSE = 0.2
-"""The seconds between two comparisons."""
+"""The least seconds between two comparisons. The pause grows to a quarter of the time waited so far."""
+
+_CONFLICT_SECONDS = 2.0
+"""How long two values at one version must last, if the system is known to diverge."""
 
 _READ_TIMEOUT_SECONDS = 10.0
 """The first timeout for reading one node's copy. It doubles whenever it expires, because a copy may be
@@ -34,12 +37,19 @@ Copy = Mapping[str, VersionedValue]
 
 
 async def compare_replicas(
-    system: Replicated, cluster: Cluster, options: Options, seconds: float, on_bug: Callable[[str], None]
+    system: Replicated,
+    cluster: Cluster,
+    options: Options,
+    seconds: float,
+    on_bug: Callable[[str], None],
+    *,
+    is_known: bool = False,
 ) -> dict[str, Any]:
     """Read and compare all replicas' data repeatedly, until they agree or `seconds` have passed.
 
     Return the result of the last comparison, which goes into the history for `checkers.replicas` to check. If
-    the adapter raises an unexpected exception, `on_bug` is called with a description of it.
+    the adapter raises an unexpected exception, `on_bug` is called with a description of it. If a hunt has
+    reported a divergence (`is_known`), a difference that lag cannot explain ends the wait early.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -61,6 +71,7 @@ async def compare_replicas(
             on_bug(f"asking {node} for its copy: {describe_exception(bug)}")
             silent[node] = "the adapter failed"
 
+    conflicts: dict[str, float] = {}  # since when each key has had two values at one version
     while True:
         waited = loop.time() - began
         copies.clear()
@@ -75,7 +86,13 @@ async def compare_replicas(
         differing = {key: had for home in known for key, had in find_differences(home).items()}
         # Do not wait for a node whose process has exited.
         awaited = differing or any(cluster.is_process_running(node) for node in silent)
-        if not awaited or waited >= seconds:
+        conflicts = {
+            key: conflicts.get(key, waited)
+            for key, had in differing.items()
+            if is_known and has_version_with_two_values(had)
+        }
+        is_certain = waited - min(conflicts.values(), default=waited) >= _CONFLICT_SECONDS
+        if not awaited or is_certain or waited >= seconds:
             return {
                 "nodes": [node for node in nodes if node in copies],
                 "keys": sum(len(set[str]().union(*home.values())) for home in known),
@@ -87,7 +104,7 @@ async def compare_replicas(
             }
         if unfinished:
             timeout *= 2
-        await asyncio.sleep(_PAUSE)
+        await asyncio.sleep(max(_PAUSE, min(waited / 4, seconds - waited)))
 
 
 def _select_differences(differing: Mapping[str, dict[str, VersionedValue]]) -> dict[str, Any]:

@@ -79,7 +79,7 @@ def list_initial_candidate_scripts(
 
     windows = [build_scenario_with_faults(faults[-count:]) for count in _WINDOWS for faults in suspects]
     episodes = [
-        build_scenario_with_faults(_extend_to_active_faults(steps, suspects[0][-count:])) for count in (1, 2)
+        build_scenario_with_faults(extend_to_active_faults(steps, suspects[0][-count:])) for count in (1, 2)
     ]
     kinds = {parse_fault_name(steps[position].f): position for position in suspects[0]}
     alone = [build_scenario_with_faults([position]) for position in sorted(kinds.values(), reverse=True)]
@@ -108,7 +108,7 @@ def list_initial_candidate_scripts(
     return _deduplicate([*nearest, everything, *others, *tiles[:_TILES_MAX]])
 
 
-def _extend_to_active_faults(steps: Sequence[ScriptStep], window: Sequence[int]) -> list[int]:
+def extend_to_active_faults(steps: Sequence[ScriptStep], window: Sequence[int]) -> list[int]:
     """Extend `window`, the positions of consecutive starts, back to the oldest fault that is still active.
 
     A long partition may matter only together with the short faults that it spans.
@@ -143,6 +143,7 @@ def list_script_variants(best: Scenario) -> dict[str, list[Scenario]]:
             _iter_variants_with_fewer_nodes,
             _iter_variants_with_shorter_trial,
             _iter_variants_with_one_target_node,
+            _iter_variants_with_fewer_functions,
             _iter_variants_with_more_time,
             _iter_variants_with_longer_faults,
         ),
@@ -331,21 +332,30 @@ def _iter_variants_with_one_target_node(best: Scenario) -> Iterator[Scenario]:
                 yield _copy_with_step_changed(best, position, value={**step.value, "nodes": [one]})
 
 
+def _iter_variants_with_fewer_functions(best: Scenario) -> Iterator[Scenario]:
+    for position, step in enumerate(get_script(best).steps):
+        names = step.value.get("functions", ()) if is_fault_start(step.f) else ()
+        for half in (names[::2], names[1::2]) if len(names) > 1 else ():
+            yield _copy_with_step_changed(best, position, value={**step.value, "functions": half})
+
+
 # --- Harsher ------------------------------------------------------------------------------------------------
 
 
 def _iter_variants_with_more_load(best: Scenario) -> Iterator[Scenario]:
+    yield copy_with_more_load(best)
+
+
+def copy_with_more_load(best: Scenario) -> Scenario:
     clients = 2 * best.concurrency if 2 * best.concurrency <= _CLIENTS_MAX else best.concurrency
-    yield replace(best, rate=max(best.rate, min(3 * best.rate, _RATE_MAX / best.speed)), concurrency=clients)
+    return replace(best, rate=max(best.rate, min(3 * best.rate, _RATE_MAX / best.speed)), concurrency=clients)
 
 
 def _build_stress_test(calm: Scenario) -> Scenario:
     """Return the script `calm`, which has no faults, with much more load and at most three nodes."""
     if calm.nodes > 3:
         calm = next(_iter_variants_with_fewer_nodes(calm), calm)
-    [busier] = _iter_variants_with_more_load(calm)
-    [busiest] = _iter_variants_with_more_load(busier)
-    return busiest
+    return copy_with_more_load(copy_with_more_load(calm))
 
 
 def _iter_variants_with_longer_faults(best: Scenario) -> Iterator[Scenario]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
@@ -23,14 +24,16 @@ from splitbrain.harness.faults.timeline import (
 from splitbrain.harness.faults.values import OBSERVED
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.findings import locate_failures
-from splitbrain.harness.scenarios.fault_script import RecordedStep, ScriptStep, round_seconds
-from splitbrain.harness.store import Results
+from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep, round_seconds
+from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
+from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.signatures import (
     ALLOWED_SUFFIX,
     CRASHED,
     list_verdict_anomaly_names,
 )
 from splitbrain.harness.store.signatures import list_symptoms as list_symptoms
+from splitbrain.harness.store.spec import PLACEMENT_FIELDS
 from splitbrain.nemesis.moments import ELECTION, LOG, parse_moment_option
 from splitbrain.nemesis.schedule import CONSTANT, LEADER, NEXT_LEADER
 
@@ -45,6 +48,33 @@ _FIRST_POLL_SECONDS = 0.5
 """The run asks for the leader as a fault starts. A response within this time precedes any failover."""
 _HURRY_SECONDS = 0.1
 """A fault that follows the previous step sooner has no time to ask for the leader."""
+
+
+def extract_script(
+    record: TestRecord, history: History, symptom: str, directory: Path
+) -> tuple[Scenario, list[RecordedStep]]:
+    """Return a script with a run's settings and background, and its other faults. Raises BrokenScenario."""
+    base = Scenario(
+        **record.get_base_fields() | {"moment": ""},
+        world=record.world,
+        workload=record.workload,
+        nodes=len(record.nodes),
+        names=record.nodes if record.compose else [],
+        placement={name: value for name in PLACEMENT_FIELDS if (value := getattr(record, name)) is not None},
+        rate=record.rate,
+        time_limit=record.time_limit,
+        entropy=record.seed,
+        safety_only=record.judging is not None and record.judging.safety_only,
+        script=FaultScript(symptom),
+    )
+    try:
+        recorded = extract_fault_script_steps(history, record.moment)
+    except (TypeError, ValueError, KeyError, AttributeError) as error:
+        raise BrokenScenario(
+            f"{directory / 'history.jsonl'}: a fault has an unknown form ({error})"
+        ) from error
+    background, recorded = split_off_constant_faults(recorded, record.nemesis)
+    return replace(base, script=FaultScript(symptom, background=background)), recorded
 
 
 def find_first_anomaly_window(history: History, results: Results, symptom: str) -> tuple[float, float] | None:
@@ -134,7 +164,7 @@ def _has_fault_target(value: Mapping[str, Any]) -> bool:
 
 def _strip_fault_outcome_fields(value: Mapping[str, Any]) -> dict[str, Any]:
     order = {name: item for name, item in value.items() if name not in _RECORDED}
-    if "call" in value:  # only a description, unlike the `step` of a crash point
+    if "call" in value or "functions" in value:  # only a description, unlike the `step` of a crash point
         order.pop("step", None)
     if value.get("refused"):
         order["nodes"] = sorted({*value["nodes"], *value["refused"]})

@@ -8,6 +8,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -22,7 +23,8 @@ from splitbrain.harness.shrinking.candidates import get_script, sum_step_delay_s
 from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.shrinking.search import REPLAY_SECONDS, TrialResult
 from splitbrain.harness.store import Results
-from splitbrain.harness.store.signatures import list_failure_signatures, list_symptoms
+from splitbrain.harness.store.night import FAULT_SCRIPT
+from splitbrain.harness.store.signatures import list_failure_signatures, list_symptoms, map_former_names
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import Job, JobGroup
@@ -32,7 +34,6 @@ _TRIALS_PER_CORE = 2
 """A trial mostly waits. Many more would saturate the machine, and change how often a script fails."""
 _TRIALS_PER_PROCESS = 100
 _ELAPSED_FACTOR_MAX = 3
-_SCRIPT_FILE = "script.json"
 
 ReplayCommand = Sequence[str] | Callable[[Path], Sequence[str]]
 """The command that repeats a run, or a function that builds it from the path of the run's script."""
@@ -65,13 +66,6 @@ def run_script(scenario: Scenario, root: Path, command: ReplayCommand = ()) -> S
     )
     test, world = build_script_test(scenario), scenario.create_world(scenario.world)
 
-    def save_script(directory: Path) -> list[str]:
-        try:
-            (directory / _SCRIPT_FILE).write_bytes(encode(scenario))
-        except OSError as error:
-            raise store.StoreError(f"cannot write {directory / _SCRIPT_FILE}: {error.strerror}") from error
-        return list(command(directory / _SCRIPT_FILE) if callable(command) else command)
-
     directory, results = execute_run_once(
         record,
         test,
@@ -80,13 +74,26 @@ def run_script(scenario: Scenario, root: Path, command: ReplayCommand = ()) -> S
         io.StringIO(),
         is_trial=True,
         crowding=CpuLoadMonitor(),
-        build_command=save_script,
+        build_command=partial(save_script, scenario, command),
     )
     if any(problem.kind == "interrupted" for problem in results.problems):
         raise KeyboardInterrupt
     if needs_rerun_at_normal_speed(results) and all(problem.kind != "store" for problem in results.problems):
         return run_script(msgspec.structs.replace(scenario, speed=1), root, command)
-    return ScriptRun(directory, results, get_script(scenario).symptom in list_symptoms(results))
+    symptom = get_script(scenario).symptom
+    return ScriptRun(
+        directory, results, map_former_names(results).get(symptom, symptom) in list_symptoms(results)
+    )
+
+
+def save_script(scenario: Scenario, command: ReplayCommand, directory: Path) -> list[str]:
+    """Write the scenario into its run's directory, and return the run's command. Raises StoreError."""
+    file = directory / FAULT_SCRIPT
+    try:
+        file.write_bytes(encode(scenario))
+    except OSError as error:
+        raise store.StoreError(f"cannot write {file}: {error.strerror}") from error
+    return list(command(file) if callable(command) else command)
 
 
 def repeat_script(

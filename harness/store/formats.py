@@ -23,8 +23,9 @@ HISTORY = 2
 """history.jsonl. Each of its lines is an event, so test.json holds its version. Format 1 has no codes."""
 TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
-DIGEST = 1
-"""A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated."""
+DIGEST = 2
+"""A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated.
+Format 1 has no `causes` or `former_names`."""
 NIGHT = 3
 """night.json. Format 1 has no hunts, and format 2 no codes."""
 PLACES = 1

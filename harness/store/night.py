@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import filterfalse, islice
+from itertools import filterfalse, islice, takewhile
 from pathlib import Path
 from typing import Literal
 
@@ -32,6 +32,7 @@ import msgspec
 from splitbrain.harness import old_messages, store
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
+from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.systems.known import KnownResult
 
 FOLDER = "nights"
@@ -43,6 +44,9 @@ SCRIPT = "scenario.small.txt"
 """The file of the smallest scenario as readable text."""
 TEST = "test_regression.py"
 """The file of the smallest scenario as a pytest test, which fails until the bug is fixed."""
+
+FAULT_SCRIPT = "script.json"
+"""The file of the fault script that a run has performed."""
 
 NOT_VALID_BEFORE = "not valid when it was last done"
 """The value of `EntryRecord.because` for an entry that failed in its last night."""
@@ -83,6 +87,13 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """Likewise, the places at which a fault took effect."""
     log_findings: list[LoggedError] = []
     """The run's `Results.log_findings`, without their excerpts."""
+    failures: list[FailureRecord] = []
+    """The run's `Results.failures`."""
+
+    @property
+    def causes(self) -> list[str]:
+        """The symptoms that are no consequence of another one."""
+        return [one.symptom for one in self.failures if not one.follows] or self.symptoms[:1]
 
     @property
     def first_symptom(self) -> str:
@@ -105,6 +116,8 @@ class RunRecord(msgspec.Struct, kw_only=True):
     """Whether it shows the known result of its entry."""
     trial: TrialRecord | None = None
     """The statistics of a hunt's run, once it has a verdict."""
+    script: int = 0
+    """For a trial's rerun, the number of its `FAULT_SCRIPT` among the trial's; 0 if it repeats the seed."""
 
 
 class EntryRecord(msgspec.Struct, kw_only=True):
@@ -273,15 +286,14 @@ class NightRecord(msgspec.Struct, kw_only=True):
 
         If `before` is the directory of a trial's run, include only the trials that were checked before it.
         """
-        symptoms: set[str] = set()
-        judged = [entry for entry in self.entries if entry.trial_runs]
-        for entry in sorted(judged, key=lambda one: one.judged_seconds):
-            first = entry.trial_runs[0]
-            if before is not None and first.folder == before:
-                break
-            if first.outcome in store.FAILED and first.trial is not None:
-                symptoms.update(first.trial.symptoms)
-        return symptoms
+        failed = (run.trial for run in self.list_first_runs(before) if run.outcome in store.FAILED)
+        return {name for trial in failed if trial for name in trial.symptoms}
+
+    def list_first_runs(self, before: str | None = None) -> list[RunRecord]:
+        """Return each trial's first run in the order of their verdicts, up to the directory `before`."""
+        entries = sorted(self.entries, key=lambda one: one.judged_seconds)
+        runs = (run for entry in entries for run in entry.trial_runs[:1])
+        return [*takewhile(lambda run: before is None or run.folder != before, runs)]
 
 
 class _PartialNightRecord(msgspec.Struct):

@@ -139,6 +139,19 @@ class ProblemRecord(msgspec.Struct, kw_only=True):
                 setattr(self, name, getattr(self, name) or value)
 
 
+class FailureRecord(msgspec.Struct, kw_only=True):
+    """One symptom of a hunt's run, with its own evidence. See `harness.night.causes`."""
+
+    symptom: str
+    evidence: str
+    at: float = 0.0
+    """The earliest time at which it may have happened, in seconds; the run's end if it has no time."""
+    seen: float = 0.0
+    """The time at which it showed."""
+    follows: str = ""
+    """The symptom of which it is probably a consequence, or "" if it is a cause."""
+
+
 class Results(msgspec.Struct, kw_only=True):
     """The contents of verdicts.json: a run's outcome, verdicts and problems."""
 
@@ -160,3 +173,5 @@ class Results(msgspec.Struct, kw_only=True):
     """What the run could not show, in one sentence each."""
     log_findings: list[LoggedError] = []
     """The errors that nodes logged and survived, one for each name. They do not affect the outcome."""
+    failures: list[FailureRecord] = []
+    """For a hunt's run, its symptoms with the causes first, or else why it has no verdict."""

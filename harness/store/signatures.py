@@ -6,7 +6,7 @@ Rules
    acknowledged write has one name, whichever checker found it.
 2. One bug can have several symptoms, and not all of them in each run. They are ordered so that an earlier one
    can explain a later one: a lost write also causes stale reads, but not the reverse. The first symptom is
-   the run's cause.
+   the run's cause. A hunt knows when each happened, and its order (`Results.failures`) comes first.
 3. A name has no numbers, nodes or paths, because these differ from run to run.
 4. A name comes from codes and kinds, so it survives the rewording of a message. Only a reason for an
    inconclusive run that has neither, such as an exception in an adapter, is named by its text.
@@ -19,6 +19,8 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
+
+from msgspec.structs import replace
 
 from splitbrain.harness.old_messages import UNCLASSIFIED
 from splitbrain.harness.store import FAILED, KEPT, Outcome, ProblemRecord, Results
@@ -58,6 +60,9 @@ _NAMED_BY_USER = {"script": "The test {} failed", "assertions": "The assertion â
 _UNLISTED = "transactions"
 _ORDER = {name: place for place, name in reversed(list(enumerate(dict.fromkeys(BROKEN.values()))))}
 
+DIVERGED = BROKEN["replicas"]
+LASTING = frozenset({BROKEN["stream vanished"], BROKEN["set-full lost"], DIVERGED})
+"""The symptoms of damage to the stored data."""
 NOT_RECOVERED = "Did not recover"
 CRASHED = "An agent crashed"
 NOT_SET_UP = "The cluster did not come up"
@@ -71,6 +76,7 @@ _INCONCLUSIVE = {
     ),
     "speed": "A time bound was missed at a higher speed",
     "clock": "A time bound was missed after a clock was set back",
+    "tracer": "Go's runtime failed after a goroutine was held",
     "client": "The client program broke",
     "store": "The store could not be written",
     "interrupted": "The run was interrupted",
@@ -100,6 +106,7 @@ class FailureSignature:
         symptoms = []
         if results.outcome not in KEPT:
             symptoms = [*_list_safety_failures(results), *_list_crash_and_recovery_failures(results)]
+            symptoms = [one.symptom for one in results.failures if one.symptom in symptoms] + symptoms
             symptoms = symptoms or [*_list_inconclusive_reasons(results)] or [results.outcome.capitalize()]
         allowed = (verdict for verdict in results.verdicts if verdict.valid == "allowed")
         headlines = [anomaly.headline for anomaly in rank_anomalies(results)]
@@ -137,6 +144,44 @@ def list_symptoms(results: Results) -> list[str]:
     signature = FailureSignature.from_results(results)
     failures = signature.symptoms if signature.outcome in FAILED else ()
     return [*failures, *(name + ALLOWED_SUFFIX for name in signature.allowed)]
+
+
+def split_by_symptom(results: Results) -> dict[str, Results]:
+    """Map each symptom of a failed run to results with only its problems, evidence and summary."""
+    empty = replace(results, verdicts=[], problems=[], failures=[])
+    pieces = [replace(empty, problems=[one], summary=one.message) for one in results.problems]
+    for verdict in (one for one in results.verdicts if one.valid == "invalid"):
+        for evidence in [[one] for one in verdict.evidence] or [[]]:
+            summary = f"{verdict.checker}: {evidence[0].summary if evidence else verdict.summary}"
+            pieces.append(replace(empty, verdicts=[replace(verdict, evidence=evidence)], summary=summary))
+    named = [(list_failure_signatures(piece)[0], piece) for piece in pieces]
+    parts = {}
+    for name in list_failure_signatures(results):
+        own = [piece for other, piece in named if other == name] or [empty]
+        parts[name] = replace(
+            own[0],
+            verdicts=[one for piece in own for one in piece.verdicts],
+            problems=[one for piece in own for one in piece.problems],
+        )
+    return parts
+
+
+def is_reported_by_node(results: Results) -> bool:
+    """Return whether a part of `split_by_symptom` is a crash, a logged error or a node's own assertion."""
+    return any(one.kind == "crash" or one.code == "log-pattern" for one in results.problems) or any(
+        one.checker == "assertions" for one in results.verdicts
+    )
+
+
+def map_former_names(results: Results) -> dict[str, str]:
+    """Map the symptoms that earlier releases gave to the run's crashes to today's."""
+    crashes = (one for one in results.problems if one.kind == "crash" and one.error is not None)
+    return {_name_crash(replace(one, error=None)): _name_crash(one) for one in crashes}
+
+
+def choose_title(symptom: str, evidence: str) -> str:
+    """Return the text to show for a symptom: its name, or its evidence if parts of the name are masked."""
+    return (evidence.strip().partition("\n")[0] if "â€¦" in symptom else "") or symptom
 
 
 def list_verdict_anomaly_names(verdict: Verdict) -> list[str]:
@@ -191,6 +236,8 @@ def _list_safety_failures(results: Results) -> list[str]:
 
 def _get_violation_name(problem: ProblemRecord) -> str:
     """Return a short name, such as "Leader completeness", for a violation that was seen during the run."""
+    if problem.error is not None:
+        return problem.error.name
     name = (problem.detail or "a broken invariant").partition(", ")[0]
     return _BY_KIND.get(name.lower(), _capitalize(name))
 
@@ -202,7 +249,7 @@ def _list_crash_and_recovery_failures(results: Results) -> Iterator[str]:
     """
     for problem in results.problems:
         if problem.kind == "crash":
-            yield f"{CRASHED}: {_describe_exit(problem)}"
+            yield _name_crash(problem)
     if any(problem.kind in LIVENESS_EXCUSES for problem in results.problems):
         return
     if any(problem.kind == "recovery" for problem in results.problems) or any(
@@ -211,10 +258,12 @@ def _list_crash_and_recovery_failures(results: Results) -> Iterator[str]:
         yield NOT_RECOVERED
 
 
-def _describe_exit(problem: ProblemRecord) -> str:
-    """Return a crashed agent's exit status and last log line: "exit status 1, panic: index out of range"."""
+def _name_crash(problem: ProblemRecord) -> str:
+    """Name a crash by its error, or else by its exit status and its last log line."""
+    if problem.error is not None:
+        return f"{CRASHED}: {problem.error.name}"
     text = ", ".join(filter(None, (problem.status, problem.detail)))
-    return strip_run_specific_details(text, [problem.node] if problem.node else [])
+    return f"{CRASHED}: {strip_run_specific_details(text, [problem.node] if problem.node else [])}"
 
 
 def _list_inconclusive_reasons(results: Results) -> Iterator[str]:

@@ -151,3 +151,19 @@ def test_a_built_in_adapter_names_a_paused_node(tmp_path, name):
         await wait_until(query)
 
     run_on(system, options, tmp_path, use)
+
+
+@pytest.mark.parametrize(
+    ("is_known", "step", "is_brief"), [(True, 0, True), (True, 1, False), (False, 0, False)]
+)
+def test_only_a_known_divergence_that_lag_cannot_explain_ends_the_wait(tmp_path, is_known, step, is_brief):
+    system, reads = Slow(0), []
+
+    async def read(cluster, options, node):
+        reads.append(node)
+        return {"x": (node, 1 + step * options.nodes.index(node))}
+
+    system.read_local_replica = read
+    compare = partial(compare_replicas, system, options=OPTIONS, seconds=30, on_bug=print, is_known=is_known)
+    assert (run_in_virtual_time(system, tmp_path, compare)["waited"] < 30) == is_brief
+    assert reads.count("n1") < 30

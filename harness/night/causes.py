@@ -1,0 +1,96 @@
+"""Dates the symptoms of a failed trial, and tells its causes from their likely consequences.
+
+Rules
+-----
+1. A crash, or a violation that a node itself reported, is always a cause. It excuses no wrong response.
+2. Lasting damage, such as a lost write, explains every later violation. It is dated by the earliest time at
+   which it may have happened.
+3. A wrong response explains only other wrong responses, and only those that follow within `_ECHO_SECONDS`
+   and share its key or an operation. Two frequent bugs often show at about the same time.
+4. Any other symptom explains a failure to recover.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from splitbrain.harness.history import History
+from splitbrain.harness.report.fault_spans import list_fault_spans
+from splitbrain.harness.report.findings import Finding, locate_failures
+from splitbrain.harness.report.formatting import format_nodes, format_seconds
+from splitbrain.harness.store import Results, signatures
+from splitbrain.harness.store.records import FailureRecord
+
+_ECHO_SECONDS = 2.0
+
+
+def list_failures(history: History, results: Results, nodes: Sequence[str]) -> list[FailureRecord]:
+    """Return a record for each symptom of a failed run: first the causes, the earliest first."""
+    end = int(history.time[-1]) / 1e9 if len(history) else 0.0
+    parts = signatures.split_by_symptom(results)
+    found = {name: one for name, part in parts.items() for one in locate_failures(history, part, ())[:1]}
+    reported = {name for name, part in parts.items() if signatures.is_reported_by_node(part)}
+    wrong = [one for name, one in found.items() if name not in reported]
+    subjects = {name: _list_subjects(found.get(name)) for name in parts}
+    failures = []
+    for name, part in parts.items():
+        failure = FailureRecord(
+            symptom=name, evidence=part.summary.strip().partition("\n")[0], at=end, seen=end
+        )
+        if (finding := found.get(name)) is not None:
+            failure.at, failure.seen = finding.window or (finding.at, finding.at)
+            if name == signatures.DIVERGED:
+                failure = _explain_divergence(failure, finding, wrong, history, nodes)
+        failures.append(failure)
+    failures.sort(key=lambda one: (one.symptom == signatures.NOT_RECOVERED, one.at))
+    for position, failure in enumerate(failures):
+        earlier = (one for one in failures[:position] if _explains(one, failure, reported, subjects))
+        failure.follows = next((one.follows or one.symptom for one in earlier), "")
+    return sorted(failures, key=lambda one: bool(one.follows))
+
+
+def _list_subjects(finding: Finding | None) -> set[object]:
+    if finding is None or (evidence := finding.evidence) is None:
+        return set()
+    return {*evidence.operations, *[str(evidence.key)] * (evidence.key is not None)}
+
+
+def _explains(
+    earlier: FailureRecord, later: FailureRecord, reported: set[str], subjects: Mapping[str, set[object]]
+) -> bool:
+    if later.symptom == signatures.NOT_RECOVERED:
+        return True
+    if earlier.symptom in reported or later.symptom in reported:
+        return False
+    is_echo = later.symptom not in signatures.LASTING and later.at - earlier.at <= _ECHO_SECONDS
+    is_related = not subjects[earlier.symptom].isdisjoint(subjects[later.symptom])
+    return (is_echo and is_related) or earlier.symptom in signatures.LASTING
+
+
+def _explain_divergence(
+    failure: FailureRecord, finding: Finding, wrong: Sequence[Finding], history: History, nodes: Sequence[str]
+) -> FailureRecord:
+    """Date a divergence by the first violation that involves an odd node, and name the fault before that.
+
+    The comparison at the end sees only the last write of each key, which may be much later.
+    """
+    text, odd = failure.evidence, set(nodes)
+    if finding.evidence is not None and finding.evidence.kind == "diverged":
+        text, odd = finding.text, set(finding.nodes or nodes)
+
+    def involves_odd_node(one: Finding) -> bool:
+        events = one.evidence.operations if one.evidence else ()
+        return any(history.ops[event].node in odd for event in events if 0 <= event < len(history))
+
+    seen = min([failure.seen, *(one.detected_at for one in wrong if involves_odd_node(one))])
+    at = min(failure.at, seen)
+    faults = [one for one in list_fault_spans(history, nodes) if one.requested <= at and one.hit_nodes & odd]
+    where = "" if odd == set(nodes) else f" on {format_nodes(sorted(odd))}"
+    text += f" The first sign is at {format_seconds(at)}"
+    if last := [one for one in faults if not one.is_ambient][-1:] or faults[-1:]:
+        text += f". The last fault{where} before it: {last[0].text}, from {format_seconds(last[0].begin)}."
+    else:
+        text += f", before any fault{where}."
+    return replace(failure, evidence=text, at=at, seen=seen)

@@ -1,0 +1,149 @@
+"""A hunt repeats a failure from its faults, pays once for it, and says what it found."""
+
+import json
+import os
+import shlex
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+from xml.etree import ElementTree
+
+import pytest
+from msgspec.structs import replace
+
+from splitbrain.harness import store
+from splitbrain.harness.cli import main
+from splitbrain.harness.execution import run as execution
+from splitbrain.harness.index import digests
+from splitbrain.harness.index.bugs import collect_bugs_with_status
+from splitbrain.harness.index.hunt import summarize
+from splitbrain.harness.index.nights import read_store
+from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.night.work import EntryRunner
+from splitbrain.harness.scenarios import scenario
+from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep
+from splitbrain.harness.shrinking.reruns import list_rerun_scripts
+from splitbrain.harness.store import night
+from splitbrain.harness.store.records import FailureRecord
+from tests.support.night_command import last
+
+HUNT = ["hunt", "--system=memory", "--workload=set", "--nodes=3", "--rate=400", "--budget=1h", "--seed=1"]
+BRIEF = ["--nemesis=none", "--time-limit=0.3"]
+LOST = "Acknowledged writes were lost"
+
+
+@pytest.fixture(autouse=True)
+def workers(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    machines = SimpleNamespace(get_concurrency_limit=lambda: 1, start_worker=run_in_this_process)
+    monkeypatch.setattr("splitbrain.harness.cli.night.create_worker_pool", lambda options: machines)
+
+
+def run_in_this_process(job, output):
+    job.run(lambda entry: None)
+    reading, writing = os.pipe()
+    os.close(writing)
+    ended = os.fdopen(reading, "rb")
+    return SimpleNamespace(
+        stdout=ended,
+        receive_update=[None, job.entry].pop,
+        confirm_update_saved=lambda: None,
+        wait_for_exit=ended.close,
+    )
+
+
+def run_hunt(capfd, *options):
+    code, printed = main([*HUNT, *options, "--json"]), capfd.readouterr()
+    [hunt] = json.loads(printed.out[printed.out.index("{\n") :])["hunts"]
+    return code, hunt, printed.out + printed.err
+
+
+def list_runs_with(name):
+    runs = (run for entry in last(Path()).entries for run in entry.runs)
+    return [Path("store", run.folder, name).exists() for run in runs]
+
+
+def test_the_printed_command_repeats_the_failure_and_confirms_a_fix(capfd):
+    code, hunt, printed = run_hunt(capfd, *BRIEF, "--setting=fault=lose-writes", "--trials=2")
+    [failure] = (one for one in hunt["failures"] if one["name"] == LOST)
+    assert (code, failure["trials"], failure["repeats"]) == (1, 2, 3)
+    assert [[run.script for run in entry.runs] for entry in last(Path()).entries] == [[0, 1, 1, 1], [0]]
+    assert list_runs_with("report.html") == [True, False, False, False, False]
+    assert all(list_runs_with("history.jsonl"))
+    assert f"again:  {failure['command']}" in printed
+    replay = [*shlex.split(failure["command"])[1:], "--budget=1s"]
+    assert replay[-2] in Path("store/index.html").read_text()
+    assert main(replay) == 1
+    assert main([*replay, "--setting=fault=", "--agent=fixed -v"]) == 0
+    assert store.read_test_record(Path("store/latest")).agent == ["fixed", "-v"]
+    for wrong in ("falt=x", "falt=", "fault"):
+        assert main([*replay, f"--setting={wrong}"]) == 64
+
+
+def test_a_script_that_misses_gives_way_and_the_best_is_printed(monkeypatch):
+    list_scripts = EntryRunner._list_rerun_scripts
+
+    def fix_first_script(*arguments):
+        scripts = list_scripts(*arguments)
+        return [(1, replace(scripts[0][1], extra={})), *scripts[1:]]
+
+    monkeypatch.setattr(EntryRunner, "_list_rerun_scripts", fix_first_script)
+    main([*HUNT, *BRIEF, "--setting=fault=lose-writes", "--trials=1"])
+    group = summarize(last(Path())).failures[0]
+    assert [run.script for run in group.example.runs] == [0, 1, 2, 2]
+    assert group.example.runs[2].folder in group.format_best_command(Path("store"))
+
+
+def test_scripts_keep_roles_and_places_and_vary_the_faults_before_the_failure():
+    steps = [
+        ScriptStep(1, "start-kill", {"nodes": ["n2"]}, leader="n2", moment="log:saved", delay=0.01),
+        ScriptStep(1, "stop-kill"),
+        ScriptStep(1, "start-pause", {"nodes": ["n1"]}),
+        ScriptStep(1, "stop-pause"),
+    ]
+    recorded = [RecordedStep(at, step) for at, step in enumerate(steps, 1)]
+    base = scenario.Scenario(workload="set", world="netns", time_limit=10, script=FaultScript(LOST))
+    scripts = list_rerun_scripts(base, recorded, FailureRecord(symptom=LOST, evidence="", at=1.5, seen=2.5))
+    for script in scripts:
+        scenario.validate(script, Path())
+    first, second, third = (one.script for one in scripts)
+    assert (first.steps[:2], third.steps) == (steps[:2], steps)
+    for script in (first, second):
+        assert {(one.f, one.leader, one.moment) for one in script.faults} == {
+            ("start-kill", "n2", "log:saved")
+        }
+        assert len({(one.after, one.delay) for one in script.faults}) >= 5
+
+
+def test_errors_in_logs_and_untried_places_are_shown_everywhere(monkeypatch, capfd):
+    check = execution.check_history_on_shared_machine
+    error = LoggedError(kind="exception", name="KeyError", message="KeyError: <b>", node="n1", line=7)
+    monkeypatch.setattr(
+        execution,
+        "check_history_on_shared_machine",
+        lambda *given: replace(check(*given), log_findings=[error]),
+    )
+    code, hunt, printed = run_hunt(capfd, *BRIEF, "--trials=4")
+    assert (code, [one["trials"] for one in hunt["log_findings"]]) == (0, [4])
+    assert "LOGGED: KeyError: <b>\n  In 4 trials." in printed
+    assert list_runs_with("report.html") == [True, False, False, False]
+    assert list_runs_with("history.jsonl") == [True, True, True, False]
+    record = last(Path())
+    record.hunt.places = night.PlaceCoverage(
+        known={"log": 1}, missed_count=0, missed=[], untried_count=1, untried=["log:<i>"]
+    )
+    store.write(night.list_nights(Path("store"))[0] / "night.json", record)
+    main(["index"])
+    page, suite = Path("store/index.html").read_text(), ElementTree.parse("store/junit.xml").getroot()[0]
+    assert "KeyError: &lt;b&gt;" in page and "log:&lt;i&gt;" in page
+    assert suite.findtext("testcase/system-err").endswith("/nodes/n1/log:7")
+    assert "Places never tried: log:<i>" in suite.findtext("system-out")
+    assert suite.get("failures") == "0"
+
+
+def test_a_crash_that_an_earlier_release_named_otherwise_is_not_new():
+    shutil.copy(Path(__file__).parents[1] / "store" / "releases" / "format-3" / digests.FILE, ".")
+    nights = read_store(Path()).nights
+    [bug] = collect_bugs_with_status(nights)
+    assert (bug.symptom, bug.status, bug.seen) == ("An agent crashed: KeyError in apply", "ongoing", 2)
