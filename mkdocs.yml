@@ -68,6 +68,7 @@ nav:
       - reference/simulator.md
   - Checking:
       - reference/results.md
+      - reference/log-errors.md
       - reference/checkers.md
       - reference/transactions.md
       - reference/data-types.md

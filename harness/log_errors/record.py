@@ -7,7 +7,7 @@ from typing import Literal
 import msgspec
 
 ErrorKind = Literal["panic", "assertion", "sanitizer", "race", "signal", "exception", "message", "pattern"]
-"""A "message" is a plain line that explains an exit. A "pattern" is a line that matches `LogPatterns.fail`."""
+"""A "message" is a plain line that explains an exit. A "pattern" is a match of `LogPatterns.fail`."""
 
 
 class LoggedError(msgspec.Struct, kw_only=True, frozen=True):

@@ -203,6 +203,11 @@ def list_kills_at_calls(fault: Fault) -> list[tuple[float, str]]:
 def _describe_syscall_fault_hit(value: Mapping[str, Any], node: str, at: float) -> str:
     """Say what happened to the system call that `node` made at the time `at`, or return "" if unknown."""
     call, action = value["fired"][node], value.get("action")
+    if "last" in call:
+        return (
+            f"From {format_seconds(at)}, single goroutines of {node} were held while the others ran on, "
+            f"the last at {call['last']}."
+        )
     held = call["held"] if isinstance(call.get("held"), int | float) else None
     if held is not None and call.get("killed"):
         effect = (

@@ -53,6 +53,8 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
         return "Unfinished", "doubt", _NOT_JUDGED
     words, tone = _HEADLINES[results.outcome]
     if results.outcome == "invalid":
+        if any(one.code == "log-pattern" for one in results.problems):
+            words = "A node logged a forbidden line"
         words = FailureSignature.from_results(results).headline or words
     elif results.outcome == "allowed":
         allowed = [one for one in results.verdicts if one.valid == "allowed"]

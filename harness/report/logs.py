@@ -8,13 +8,13 @@ recognized, and a time within the run if it has a timestamp.
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO
 
+from splitbrain.harness.log_errors.severity import parse_level
 from splitbrain.harness.report.log_times import ClockSkewPeriod, LineTime, LogClock
 
 BUDGET_BYTES = 4 << 20
@@ -27,24 +27,6 @@ tail gets as much as the head, and the time of the failure gets the rest."""
 _PROBE_BYTES = 8 << 10
 
 LEVELS = ("trace", "debug", "info", "warn", "error")
-_LEVEL = re.compile(
-    r"""\[(TRACE|DEBUG|INFO|WARN|WARNING|ERR|ERROR)\]     # Consul
-    | \[(TRC|DBG|INF|WRN|FTL)\]                           # NATS
-    | \[(debug|info|notice|warning|error)\]               # RabbitMQ
-    | ^\d+:[MSCX][ ].{24}[ ]([-.*\#])[ ]                  # Redis
-    | "s":"([IWEF])"                                      # MongoDB
-    | [ ]([DINWEC])[ ]\|                                  # etcd 3.4 (capnslog)
-    | "level":"(debug|info|warn|error|dpanic|panic|fatal)" # zap
-    | \b(DEBUG|INFO|WARN|WARNING|ERROR|CRITICAL|FATAL)\b   # everybody else
-    | ^(Traceback)\b""",
-    re.VERBOSE,
-)
-_LEVEL_ALIASES = {
-    "d": "debug", "i": "info", "n": "info", "w": "warn", "e": "error", "c": "error", "warning": "warn",
-    "err": "error", "critical": "error", "fatal": "error", "panic": "error", "dpanic": "error",
-    "traceback": "error", "trc": "trace", "dbg": "debug", "inf": "info", "wrn": "warn", "ftl": "error",
-    "notice": "info", "f": "error", ".": "debug", "-": "debug", "*": "info", "#": "warn",
-}  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,11 +149,8 @@ def _decode_lines(data: bytes) -> list[str]:
 
 
 def _parse_level(line: str) -> int:
-    match = _LEVEL.search(line[:200])
-    if match is None:
-        return -1
-    word = next(group for group in match.groups() if group).lower()
-    return LEVELS.index(_LEVEL_ALIASES.get(word, word))
+    level, _ = parse_level(line)
+    return LEVELS.index(level.replace("critical", "error")) if level else -1
 
 
 def _compute_line_times(lines: Sequence[str], clock: LogClock) -> list[LineTime | None]:

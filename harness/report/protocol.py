@@ -63,7 +63,7 @@ def _explain_violation(results: Results | None) -> str:
     if results is None:
         return ""
     for problem in results.problems:
-        if problem.kind == "violation":
+        if problem.kind == "violation" and problem.error is None:
             return f"{problem.message.removesuffix('.')}. {RULES.get(problem.detail or '', '')}".strip()
     evidence = _find_first_evidence(results)
     return "" if evidence is None else evidence.summary
@@ -125,7 +125,7 @@ def _find_violation_time(
     """
     if results is None:
         return None
-    if any(problem.kind == "violation" for problem in results.problems):
+    if any(problem.kind == "violation" and problem.error is None for problem in results.problems):
         return max((step.at for step in steps if not step.ended), default=None)
     if history is None or (evidence := _find_first_evidence(results)) is None:
         return None

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.faults.timeline import SCRIPT
+from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report import embedded_run, formatting, pages
 from splitbrain.harness.report.run_files import (
     StoredRun,
@@ -61,6 +62,7 @@ def render_page(run: StoredRun) -> str:
         tone=tone,
         why=why,
         untested=list_untested(run.results) if run.results is not None else [],
+        log_errors=_list_log_errors(run),
         isolation=read_isolation_notes(run),
         faults=formatting.get_fault_statistics(run.results),
         models=list(formatting.describe_consistency_models(run.results)),
@@ -73,6 +75,17 @@ def render_page(run: StoredRun) -> str:
         texts=read_source_and_config_files(run),
         **shown,
     )
+
+
+def _list_log_errors(run: StoredRun) -> list[tuple[str, LoggedError]]:
+    """Return the errors in the nodes' logs, each with its consequence for the run."""
+    if run.results is None:
+        return []
+    return [
+        (f"{one.node} crashed" if one.kind == "crash" else "Fails the run", one.error)
+        for one in run.results.problems
+        if one.error is not None and one.error.line
+    ] + [("Does not affect the verdict", one) for one in run.results.log_findings]
 
 
 def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any]]:

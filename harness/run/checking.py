@@ -49,6 +49,7 @@ _BY_PROBLEM: Mapping[str, Outcome] = {
     "speed": "unknown",
     "client": "unknown",
     "clock": "unknown",
+    "tracer": "unknown",
     "interrupted": "valid",
 }
 
@@ -81,6 +82,8 @@ def check_history_and_decide_outcome(
     violations and errors of the harness affect the outcome.
     """
     verdicts = [run_checker_with_timeout(one, history, CHECK_TIMEOUT) for one in checkers]
+    findings = [one.error for one in problems if one.kind == "logged" and one.error is not None]
+    problems = [one for one in problems if one.kind != "logged"]
     problems = _drop_unneeded_excuses(verdicts, problems, safety_only)
     verdicts = [lateness.excuse_verdict(one, problems, history) for one in verdicts]
     outcome, summary = decide_outcome(verdicts, problems, safety_only)
@@ -92,6 +95,7 @@ def check_history_and_decide_outcome(
         problems=[to_problem_record(one) for one in problems],
         operations=sum(sum(count.values()) for count in counts.values()),
         counts=counts,
+        log_findings=findings,
         tested=_collect_sentences(verdicts, TESTED),
         untested=[] if outcome == "setup failed" else _collect_sentences(verdicts, UNTESTED),
         seconds=(int(history.time[-1]) - int(history.time[0])) / 1e9 if len(history) else 0.0,

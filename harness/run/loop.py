@@ -60,7 +60,7 @@ from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.declared import get_packages
+from splitbrain.harness.systems.declared import get_log_patterns, get_packages
 from splitbrain.harness.test import OnlineChecker, Test, get_traits
 from splitbrain.harness.worlds import (
     Cluster,
@@ -172,7 +172,7 @@ class _TestRunner:
         self.inspect = inspect
         self.inspection: asyncio.Task[None] | None = None
         self.problems = Problems()
-        self.exits = CrashTracker()
+        self.exits = CrashTracker(get_log_patterns(test.system))
         self.phase = ""
         self.errors: dict[str, str] = {}
         """The last error of each function's operations."""

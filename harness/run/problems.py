@@ -26,6 +26,8 @@ ProblemKind = Literal[
     "speed",
     "client",
     "clock",
+    "tracer",
+    "logged",
 ]
 
 
@@ -33,13 +35,13 @@ ProblemKind = Literal[
 class Problem:
     """Something that went wrong during a run, such as a crashed node or a failed fault injection.
 
-    A run with a problem does not pass, unless the problem's kind is "interrupted".
+    A run with a problem does not pass, unless the problem's kind is "interrupted" or "logged".
     """
 
     kind: ProblemKind
     """The category of the problem:
 
-        violation    the simulator or an online checker saw a broken promise
+        violation    the simulator, an online checker or a log pattern saw a broken promise
         setup        the system did not start
         injection    a fault was not injected or not healed
         crash        an agent exited on its own
@@ -51,6 +53,8 @@ class Problem:
         speed        a higher speed excuses a missed time bound (`harness.run.speed`)
         client       the program of `--client` broke, which excuses every missed time bound
         clock        the heal set a clock back, which excuses a missed time bound
+        tracer       Go's runtime failed after a goroutine was held, which excuses every missed time bound
+        logged       a node logged an error and survived; it becomes one of `Results.log_findings`
         interrupted  the user pressed Ctrl-C; the history so far is checked
     """
     message: str

@@ -60,7 +60,8 @@ class System(Protocol, metaclass=KeepsOldNames):
     default_workloads: Sequence[str] = ()
     """The workloads that pytest runs by default, if the system promises none of the general ones."""
     log_patterns: LogPatterns | None = None
-    """The log lines from which the report draws elections and changes of membership.
+    """The log lines from which the report draws elections and changes of membership, and the lines that
+    fail a run or are ignored.
 
     A report imports no user's adapter, so one that is rebuilt in another process lacks this and `leadership`.
     """

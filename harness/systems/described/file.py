@@ -20,6 +20,7 @@ from splitbrain.harness.systems import Exemption, Promise
 from splitbrain.harness.systems.described.templates import FILTERS, fill_placeholders, list_placeholders
 from splitbrain.harness.systems.described.templates import PLACEHOLDER as PLACEHOLDER
 from splitbrain.harness.systems.described.templates import format_value as format_value
+from splitbrain.harness.systems.log_patterns import LogPatterns, compile_patterns
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
 _Table = TypeVar("_Table", bound=msgspec.Struct)
@@ -109,6 +110,7 @@ class _File(msgspec.Struct, forbid_unknown_fields=True):
     maintenance: dict[str, Any] = {}
     settings: dict[str, Any] = {}
     hunt: dict[str, Any] = {}
+    logs: dict[str, Any] = {}
 
 
 class _SharedRules(msgspec.Struct, forbid_unknown_fields=True):
@@ -199,6 +201,7 @@ class Description:
     hunt: HuntTable = field(default_factory=HuntTable)
     options: Mapping[str, Any] = field(default_factory=dict)
     """The run options that the file implies, such as `compose`, by name."""
+    logs: LogPatterns | None = None
 
 
 def read_description(file: str) -> Description:
@@ -260,6 +263,7 @@ class _Reader:
             settings=settings,
             hunt=self._convert(top.hunt, HuntTable, "hunt."),
             options=self._list_options(top),
+            logs=self._read_log_patterns(top.logs) if top.logs else None,
         )
         limits.NODES.check(top.nodes, f"{self._file}: nodes")
         limits.NODES.check(max(description.hunt.nodes, default=0), f"{self._file}: hunt.nodes")
@@ -292,6 +296,15 @@ class _Reader:
             why = why.replace("Object missing required field", "it needs").replace(" | null", "")
             why = why.replace("object", "table").replace("array", "list")
             raise self._fail((prefix + path.rstrip("`")).rstrip("."), why[0].lower() + why[1:]) from error
+
+    def _read_log_patterns(self, table: Mapping[str, object]) -> LogPatterns:
+        keys = ("fail", "ignore", "sidecars")
+        self._check_keys(table, keys, "logs.")
+        try:
+            fail, ignore, sidecars = (compile_patterns(table.get(key, ()), f"logs.{key}") for key in keys)
+        except ValueError as error:
+            raise InvalidSystemFile(f"{self._file}: {error}") from error
+        return LogPatterns(fail=fail, ignore=ignore, sidecars=sidecars)
 
     def _read_seconds(self, text: object, key: str) -> float:
         if (seconds := convert_to_seconds(text)) is None:

@@ -68,6 +68,7 @@ class DescribedSystem(System):
             moments=description.hunt.moments,
             events=description.hunt.events,
         )
+        self.log_patterns = description.logs
         self._turns = itertools.count()
         self._directory = os.path.abspath(os.path.dirname(description.file))
         self._observations = Observations()

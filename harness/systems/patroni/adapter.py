@@ -18,6 +18,7 @@ from splitbrain.harness.systems import Exemption, Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.etcd.adapter import build_member_flags
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.patroni import settings as patroni_settings
 from splitbrain.harness.systems.patroni.settings import TTL, list_database_nodes
 from splitbrain.harness.systems.postgres import adapter as postgres
@@ -57,6 +58,8 @@ class Patroni(postgres.Postgres):
 
     name = "patroni"
     leadership = replace(postgres.Postgres.leadership, has_foreign_raft_logs=True)
+    # etcd's two formats, and PostgreSQL's
+    log_patterns = LogPatterns(sidecars=(r'^\{"level"', r"^\S+ \S+ [A-Z] \| |^raft\d", r"\[\d+\] [A-Z]+:  "))
     ports = (postgres_login.PORT, PORT)
     choices: Mapping[str, Sequence[str]] = {**postgres.SETTINGS, **patroni_settings.CHOICES}
     operations = ("switchover", "restart", "reinitialize", "reload", "checkpoint", "vacuum")

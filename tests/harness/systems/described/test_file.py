@@ -40,6 +40,11 @@ def check(*words):
     [
         ("prot = 1", "prot: no such key; did you mean port?"),
         ('port = "80"', "port: expected `int`, got `str`"),
+        ("logs.fails = []", "logs.fails: no such key; did you mean fail?"),
+        ("logs.fail = ['a(']", "logs.fail: 'a(' is not a regular expression: missing )"),
+        ("logs.ignore = ['a|']", "logs.ignore: 'a|' matches even an empty line"),
+        ('logs.fail = ["\\bword"]', "has a line break or a backspace"),
+        ("logs.fail = [1]", "logs.fail: must be a list of regular expressions"),
         ("port = 0", "port: expected `int` >= 1"),
         (
             "services:\n  a: {}",

@@ -1,0 +1,152 @@
+"""The name of a crash, and the effect of a log's errors on a run."""
+
+import json
+import shlex
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain.harness.run.exits import CrashTracker
+from splitbrain.harness.run.problems import Problems
+from splitbrain.harness.systems.log_patterns import LogPatterns
+from splitbrain.harness.systems.patroni.adapter import Patroni
+from splitbrain.harness.worlds import Exit
+from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test
+
+SAMPLE = {path.stem: path.read_text() for path in Path(__file__).with_name("samples").iterdir()}
+ROUTINE = "2026-03-04 02:15:00,177 INFO: serving\n"
+ETCD = '{"level":"error","msg":"lost a peer"}\n' + '{"level":"info","msg":"elected"}\n' * 50
+PANIC = "index out of range in main.(*Store).apply"
+
+
+@pytest.fixture
+def report(tmp_path):
+    """Return the problems of a node whose processes each write a text, and may end with a status."""
+
+    def report_processes(*processes, patterns=None, was_held=False):
+        cluster = SimpleNamespace(nodes=["n1", "n2"], exits=[], get_log_path=tmp_path.joinpath)
+        tracker, problems = CrashTracker(patterns), Problems()
+        for text, status in processes:
+            with (tmp_path / "n1").open("a") as log:
+                log.write(text)
+            if status:
+                cluster.exits.append(Exit("n1", status, expected=False, was_held=was_held))
+                tracker.record_exit(cluster, cluster.exits[-1], 1.0)
+        tracker.report_crashes(cluster, problems)
+        return [(one.kind, one.error and one.error.name, one.error and one.error.count) for one in problems]
+
+    return report_processes
+
+
+@pytest.mark.parametrize(
+    ("text", "status", "name"),
+    [
+        (SAMPLE["go-index"] + "a dump\n" * 30_000, "exit status 2", PANIC),
+        (SAMPLE["redis-assert"], "killed by SIGABRT", "assertion “1 == 2” failed in debug.c"),
+        (SAMPLE["redis-segfault"], "killed by SIGSEGV", "crashed by signal: 11 in debugCommand"),
+        (
+            SAMPLE["java-disk"]
+            + ROUTINE * 9
+            + "02:15:00 [main] ERROR ServiceUtils - Exiting JVM with code 1\n",
+            "exit status 1",
+            "IOException in Store.main",
+        ),
+        (SAMPLE["node-type"], "exit status 1", "TypeError in Store.apply"),
+        (SAMPLE["node-disk"], "exit status 1", "Error in store.js:9"),
+        (SAMPLE["rust-disk"], "exit status 101", "panic in store.rs:7"),
+        (SAMPLE["erlang-boot"], "exit status 1", "exception in store.commit"),
+        (
+            "02:15:00,177 CRITICAL: system ID mismatch: 7312 != 7390\n" + ROUTINE + ETCD,
+            "exit status 1",
+            "exit status 1, system ID mismatch",
+        ),
+        (
+            '{"level":"fatal","msg":"cannot open /data/3.wal","error":"crc mismatch"}\n',
+            "exit status 1",
+            "exit status 1, cannot open crc mismatch",
+        ),
+        (ROUTINE + ETCD, "exit status 1", "exit status 1"),
+        (SAMPLE["java-disk"] + ROUTINE * 40, "exit status 1", "exit status 1"),
+        ("ERROR no leader\n", "killed by SIGKILL", "killed by SIGKILL"),
+        ("", "exit status 0", "exit status 0"),
+    ],
+    ids=lambda value: value if "\n" not in value else "",
+)
+def test_a_crash_is_named_after_its_cause_and_is_no_finding(report, text, status, name):
+    assert report((text, status), patterns=Patroni.log_patterns) == [("crash", name, 1)]
+
+
+def test_each_process_is_explained_by_its_own_output(report):
+    texts = [SAMPLE["go-index"], ROUTINE, SAMPLE["go-index"]]
+    problems = report(*((text, "exit status 2") for text in texts))
+    assert problems == [("crash", PANIC, 2), ("crash", "exit status 2", 1)]
+
+
+def test_a_panic_that_was_survived_does_not_name_a_later_crash(report):
+    problems = report((SAMPLE["go-http"] * 2 + ROUTINE * 9 + "bad flag\n", "exit status 2"))
+    assert problems == [("crash", "exit status 2, bad flag", 1), ("logged", PANIC, 2)]
+
+
+@pytest.mark.parametrize(("sample", "kind"), [("signal", "tracer"), ("unlock", "crash"), ("nil", "crash")])
+def test_only_a_failure_of_the_runtime_is_blamed_on_the_tracer(report, sample, kind):
+    assert [one[0] for one in report((SAMPLE[f"go-{sample}"], "exit status 2"), was_held=True)] == [kind]
+
+
+def test_patterns_fail_the_run_and_hide_findings_but_no_crash(report):
+    patterns = LogPatterns(fail="^bad sum", ignore=["repaired", r"in Store\.propose", "apply"])
+    text = "bad sum\n\x1b[31mbad sum\nbad sum, repaired\n" + SAMPLE["java-null"] + SAMPLE["go-index"]
+    problems = report((text, "exit status 2"), patterns=patterns)
+    assert problems == [("crash", PANIC, 1), ("violation", "A log matches “^bad sum”", 2)]
+
+
+def test_a_flood_of_different_errors_is_counted(report):
+    problems = report(("".join(SAMPLE["go-index"].replace("apply", f"f{n}") for n in range(50)), None))
+    assert [count for _, _, count in problems] == [1] * 20 + [30]
+
+
+SERVER = """
+import http.server, logging
+values = {}
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        key, _, value = self.path.partition("?")
+        if value:
+            values[key] = value
+        self.send_response_only(200 if key in values else 404)
+        self.end_headers()
+        self.wfile.write(values.get(key, "").encode())
+try:
+    values["<b>"]
+except KeyError:
+    logging.exception("no snapshot")
+http.server.HTTPServer(("", 8080), Handler).serve_forever()
+"""
+SYSTEM = f"""
+command = "{shlex.quote(sys.executable)} server.py"
+nodes = 1
+port = 8080
+promises = ["register"]
+http.read = {{ request = "GET /{{key}}", missing = 404 }}
+http.write = {{ request = "GET /{{key}}?{{value}}" }}
+"""
+
+
+@pytest.mark.parametrize(
+    ("table", "outcome"),
+    [("", "valid"), pytest.param("logs.fail = ['no snap']", "invalid", marks=pytest.mark.nightly)],
+)
+def test_a_real_run_shows_its_finding_everywhere(tmp_path, table, outcome):
+    (tmp_path / "server.py").write_text(SERVER)
+    (tmp_path / "store.toml").write_text(SYSTEM + table)
+    document = run_test(tmp_path, "--system=store.toml", "--nemesis=none", "--time-limit=1s")
+    found = get_only_run(document)
+    assert found["outcome"] == outcome, document["text"]
+    assert [one["name"] for one in found["log_findings"]] == ["KeyError in server.<module>"]
+    assert "KeyError in server.&lt;module&gt;" in (tmp_path / found["report"]).read_text()
+    line = "error in a log: KeyError: '<b>' (in server.<module>); at nodes/n1/log:2"
+    assert line in document["text"]
+    again = run([*SPLITBRAIN, "check", "--json", found["report"]], tmp_path)
+    assert line in again.stderr
+    assert json.loads(again.stdout)["runs"][0]["outcome"] == outcome
