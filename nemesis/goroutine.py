@@ -143,7 +143,8 @@ def build_goroutine_package(
     Raises UnknownTarget for any other word.
     """
     roles = targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS)
-    victims, functions, holds = [], [], []
+    victims, holds = [], []
+    functions = timing.place.split("|") if timing.place else []
     for word in (word for item in timing.targets for word in item.split(":")):
         if word in roles or word in timing.nodes:
             victims.append(word)

@@ -4,8 +4,8 @@ Rules
 -----
 1. A time bound holds in a healthy cluster. If a node had crashed or the system had not recovered, a verdict
    that rests only on such a bound is `unknown`. A crash does not excuse a bound that was missed well before.
-2. Four things excuse every verdict on liveness too: a higher speed, a broken client program, saturated
-   processors, and a clock that the heal set back.
+2. Five things excuse every verdict on liveness too: a higher speed, a broken client program, saturated
+   processors, a clock that the heal set back, and a failure of Go's runtime after a goroutine was held.
 3. If the processors were saturated during a wait for the system, the wait is repeated. A system that recovers
    only then is excused. One that does not has failed, unless they were saturated during the last wait too:
    one large cluster can saturate a small machine by itself.
@@ -37,6 +37,7 @@ _EXCUSE_REASONS = {
     "speed": "the cluster ran faster than normal",
     "client": "the client program had broken",
     "clock": "the heal had set a clock back",
+    "tracer": "the tracer may have crashed a node",
 }
 
 PRECAUTIONS = ("speed", "clock")
@@ -206,8 +207,10 @@ def _list_excusing_problem_kinds(verdict: Verdict) -> Sequence[str]:
     if verdict.valid != "invalid":
         return ()
     excuses = verdict.details.get(EXCUSED_BY, ())
+    if "crash" in excuses:
+        excuses = [*excuses, "tracer"]
     return (
-        [*excuses, "speed", "client", "clock"]
+        [*excuses, "speed", "client", "clock", "tracer"]
         if "crowded" in excuses or verdict.outcome == "liveness"
         else excuses
     )

@@ -51,6 +51,7 @@ class ClockSpeedUpTracer:
         self.held_threads: dict[int, float] = {}
         """The threads that a subclass keeps in a ptrace stop, each until a time of the monotonic clock."""
         self._next_scan = 0.0
+        self._is_tracing_forks = False
 
     # --- Clock faults
 
@@ -126,7 +127,9 @@ class ClockSpeedUpTracer:
             if self.speed.factor != 1:
                 seccomp.install_filter(timeouts.FILTER)
 
-        os.register_at_fork(after_in_child=prepare_child)
+        if not self._is_tracing_forks:
+            self._is_tracing_forks = True
+            os.register_at_fork(after_in_child=prepare_child)
 
     def trace_new_child(self, child: int) -> None:
         """Start tracing a forked child that has called exec.

@@ -37,6 +37,7 @@ from splitbrain.harness.worlds import (
     linux,
     shapes,
 )
+from splitbrain.harness.worlds.capabilities import GOROUTINE_HOLD
 from splitbrain.harness.worlds.catalogue import WORLDS
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
@@ -52,6 +53,7 @@ from splitbrain.harness.worlds.real.disk_faults import (
     CORRUPTION_CAPABILITIES,
     DISK_CAPABILITIES,
 )
+from splitbrain.harness.worlds.real.goroutine_holds import GoroutineHolds
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 
 _Result = TypeVar("_Result")
@@ -62,6 +64,8 @@ CAPABILITIES = (
     | RESOURCE_CAPABILITIES
     | {"commands", "clients", "users", "kill", "pause", "cut"}
 )
+
+_TRACER_CAPABILITIES = CLOCK_CAPABILITIES | {GOROUTINE_HOLD}
 
 NETWORK = "198.18.0."
 """The prefix of all addresses. RFC 2544 reserves this block for benchmarks, so real networks do not use or
@@ -102,7 +106,10 @@ class Netns(metaclass=KeepsOldNames):
         forbidden = self.explain_missing_capabilities()
         return frozenset(
             ability
-            for ability in CLOCK_CAPABILITIES | DISK_CAPABILITIES | RESET_CAPABILITIES | SYSCALL_CAPABILITIES
+            for ability in _TRACER_CAPABILITIES
+            | DISK_CAPABILITIES
+            | RESET_CAPABILITIES
+            | SYSCALL_CAPABILITIES
             if ability not in forbidden
         )
 
@@ -111,7 +118,7 @@ class Netns(metaclass=KeepsOldNames):
         return {
             ability: why
             for abilities, why in (
-                (CLOCK_CAPABILITIES, probed.clocks_missing),
+                (_TRACER_CAPABILITIES, probed.clocks_missing),
                 (DISK_CAPABILITIES, probed.disks_missing),
                 (RESET_CAPABILITIES, probed.resets_missing),
                 (SYSCALL_CAPABILITIES, probed.syscalls_missing),
@@ -136,6 +143,8 @@ class Netns(metaclass=KeepsOldNames):
         cluster.capabilities |= self.needed & SYSCALL_CAPABILITIES
         try:
             await cluster._boot()
+            if GOROUTINE_HOLD in self.needed:
+                await cluster.enable_goroutine_holds()
             if "message order" in self.needed:
                 await asyncio.gather(*(one.request({"op": "avoid bbr"}) for one in cluster._hosts.values()))
         except BaseException:
@@ -205,7 +214,7 @@ def _build_hub_environment() -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
 
 
-class NetnsCluster(BridgedCluster):
+class NetnsCluster(GoroutineHolds, BridgedCluster):
     """A `Cluster` of network namespaces. It is bound to the event loop on which `Netns.open` created it."""
 
     def __init__(self, nodes: Sequence[str], directory: Path, *, disks: bool) -> None:

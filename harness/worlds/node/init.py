@@ -314,6 +314,8 @@ class _InitProcess:
     def _spawn_process(self, request: dict[str, Any], fds: list[int]) -> None:
         if request["alone"]:
             self._kill_all_processes()
+        if self._fast_clock is not None:  # not sooner: the probe for a higher speed must fork untraced
+            self._fast_clock.enable_tracing_on_fork()
         watch = request.get("watch")
         followed = self._clock is not None and self._clock.must_trace_new_children
         serves = self._faults is not None and self._faults.has_disk
@@ -423,7 +425,6 @@ class _InitProcess:
             raise RequestRejected(why)
         if self._fast_clock is None:
             self._clock = self._fast_clock = faster.ClockSpeedUpTracer(speed)
-            self._fast_clock.enable_tracing_on_fork()
         self._fast_clock.speed = speed
 
     def _get_or_start_goroutine_tracer(self) -> GoroutineTracer:
@@ -433,7 +434,6 @@ class _InitProcess:
             if self._clock is not None or self._ids:
                 raise RequestRejected("holds must be enabled before the node's first process, speed and skew")
             self._clock = self._fast_clock = self._goroutines = tracer.GoroutineTracer()
-            self._goroutines.enable_tracing_on_fork()
         return self._goroutines
 
     def _call_clock_controller(

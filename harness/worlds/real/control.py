@@ -352,7 +352,9 @@ class NodeHandle:
                 f", and left {', '.join(notice['left'])} running in the background: "
                 "have it stay in the foreground"
             )
-        self._record_exit(notice["ended"], notice["status"], description, notice["asked"])
+        self._record_exit(
+            notice["ended"], notice["status"], description, notice["asked"], held="held" in notice
+        )
 
     def _handle_disconnect(self) -> None:
         description = "killed with its node" if self._closing else "lost: the init of its node is gone"
@@ -362,7 +364,13 @@ class NodeHandle:
             )
 
     def _record_exit(
-        self, process: int, status: int, description: str, expected: bool, lost: bool = False
+        self,
+        process: int,
+        status: int,
+        description: str,
+        expected: bool,
+        lost: bool = False,
+        held: bool = False,
     ) -> None:
         ended = self._running.pop(process, None)
         if ended is None:
@@ -371,7 +379,7 @@ class NodeHandle:
             ended.set_result(status)
         if process == self._main:
             self._main = None
-            self._on_exit(Exit(self._node, description, expected, lost))
+            self._on_exit(Exit(self._node, description, expected, lost, held))
 
 
 def to_numbered_links(links: Iterable[Link], numbers: Mapping[str, int]) -> list[tuple[int, int]]:
