@@ -33,11 +33,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults.plan import OPTIONAL
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
     DROPPED,
     LEADER_TARGETS,
+    OPTIONAL,
     PLANNED_FAULT,
     PLANNED_SECONDS,
     SPARED_SERVICES,

@@ -12,7 +12,6 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness import limits
 from splitbrain.harness.faults.kinds import CRASH_POINT, PARTITION, PAUSE, get_fault_kind
 from splitbrain.harness.faults.plan import (
-    OPTIONAL,
     RELATIVE_ROLES,
     ROLES,
     FaultPlan,
@@ -21,6 +20,7 @@ from splitbrain.harness.faults.plan import (
     Trigger,
     is_role_or_position,
 )
+from splitbrain.harness.faults.timeline import OPTIONAL
 from splitbrain.harness.generator import Generator, nanoseconds
 from splitbrain.harness.test import FallbackFaults, Package
 from splitbrain.nemesis.aiming import AimedFault, PlanNemesis

@@ -17,8 +17,6 @@ SAME, SUCCESSOR = RELATIVE_ROLES = ("same", "successor")
 
 ARMING_KINDS = {"call": ("syscall", "syscall-error"), "function": ("goroutine",)}
 """The places that pass too quickly to be awaited, each with the kinds of fault that arm themselves there."""
-OPTIONAL = "optional "
-"""The prefix of an optional fault's label in histories and records."""
 
 
 class NemesisError(Exception):

@@ -43,6 +43,8 @@ PLANNED = "planned"
 """The field that lists, as [seconds since its invocation, f, value], what an operation was doing when it
 failed, or when a violation ended the run."""
 
+OPTIONAL = "optional "
+"""The prefix of an optional fault's label in histories and records."""
 PLANNED_FAULT = "planned fault"
 """The field of a start that names its fault in the plan, such as "kill #2"."""
 PLANNED_SECONDS, JITTER = "planned seconds", "jitter"

@@ -166,7 +166,7 @@ class PlaceSearch:
         row = PLACE_KINDS[kind]
         has_leader = space.has_leader and (route.nodes or self._given.nodes) != 1
         return {
-            f"{fault}:{role}": (i + 2 * j) / 8
+            f"{fault}:{role}": (i + j) / 4
             for i, fault in enumerate(row.faults)
             for j, role in enumerate(row.roles)
             if _get_kind(fault) in space.kinds[route.nodes] and (has_leader or role in ("one", "all"))
