@@ -259,7 +259,12 @@ class _SearchProgressReporter:
 
 
 def apply_replay_options(options: argparse.Namespace, recorded: Scenario) -> Scenario:
-    """Return the scenario with the user's `--agent` and `--setting`. The agent replaces a planted bug."""
+    """Return the scenario with the user's changes. `--agent` also removes a planted bug."""
+    if options.symptom is not None:
+        if recorded.script is None:
+            raise WrongOption("--symptom: it applies only to a fault script; leave it out")
+        script = msgspec.structs.replace(recorded.script, symptom=options.symptom, runs=0, failures=0)
+        recorded = msgspec.structs.replace(recorded, script=script)
     extra = dict(recorded.extra)
     for setting in options.setting:
         name, _, value = setting.partition("=")

@@ -124,6 +124,7 @@ def add_simulation_commands(commands: Any) -> None:
         metavar="NAME=VALUE",
         help="change a recorded setting; NAME= removes it",
     )
+    replay.add_argument("--symptom", metavar="NAME", help="wait for this failure instead of the script's own")
     add_limit_option(replay.add_argument)
     add_trust_option(replay, partial(_run_with_scenario_import_path, _run_replay), _TRUST)
 

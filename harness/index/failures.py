@@ -79,13 +79,15 @@ class FailureGroup:
         return shlex.join(self.example.command)
 
     def format_replay_command(self, root: Path, flags: Sequence[str] = ()) -> str | None:
-        """Return the command for the fault script that repeated the failure best, or None if none did."""
+        """Return the command for the script that repeated the failure best, or None if there is none."""
         repeats = _list_repeats(self.example, self.name)
         hits = Counter(run.script for run in repeats)
         tries = Counter(run.script for run in self.example.trial_runs[1:])
         best = max(repeats, key=lambda run: hits[run.script] / (tries[run.script] + 1), default=None)
         if best is None or not best.script or not (file := root / str(best.folder) / FAULT_SCRIPT).exists():
             return None
+        if any(trial.causes[1:] for _, trial in [*_iter_runs([self.example])][:1]):
+            flags = [*flags, f"--symptom={self.name}"]  # the script may name another cause of its trial
         minutes = math.ceil(_EXPECTED_FAILURES * self.reruns / len(repeats) * (best.seconds or 1) / 60)
         return shlex.join(["splitbrain", "replay", *flags, f"--budget={minutes}min", shorten_path(file)])
 

@@ -7,7 +7,7 @@ Rules
    which it may have happened.
 3. A wrong response explains only other wrong responses, and only those that follow within `_ECHO_SECONDS`
    and share its key or an operation. Two frequent bugs often show at about the same time.
-4. Any other symptom explains a failure to recover.
+4. Any other symptom explains a failure to recover, and a crash does so best.
 """
 
 from __future__ import annotations
@@ -47,7 +47,13 @@ def list_failures(history: History, results: Results, nodes: Sequence[str]) -> l
     failures.sort(key=lambda one: (one.symptom == signatures.NOT_RECOVERED, one.at))
     for position, failure in enumerate(failures):
         earlier = (one for one in failures[:position] if _explains(one, failure, reported, subjects))
-        failure.follows = next((one.follows or one.symptom for one in earlier), "")
+        failure.follows = next(
+            (
+                one.follows or one.symptom
+                for one in sorted(earlier, key=lambda one: one.symptom not in reported)
+            ),
+            "",
+        )
     return sorted(failures, key=lambda one: bool(one.follows))
 
 

@@ -311,8 +311,8 @@ class EntryRunner:
             if new[0] not in shown.symptoms:
                 del scripts[:1]
 
-    def _list_rerun_scripts(self, run: RunRecord, cause: str) -> list[tuple[int, scenario.Scenario]]:
-        """Return the numbered scripts for a failed run, or [] if only its seed can repeat it."""
+    def _list_rerun_scripts(self, run: RunRecord, cause: str) -> list[tuple[int, scenario.Scenario] | None]:
+        """Return the numbered scripts for a failed run. None, and the end of the list, stand for its seed."""
         failure = (
             next((one for one in run.trial.failures if one.symptom == cause), None) if run.trial else None
         )
@@ -332,7 +332,10 @@ class EntryRunner:
                 scenario.validate(script, directory)
         except scenario.BrokenScenario:  # a script cannot express a user's own faults
             return []
-        return [*enumerate(filter(script_runs.can_inject_script_faults, scripts), 1)]
+        numbered = [*enumerate(filter(script_runs.can_inject_script_faults, scripts), 1)]
+        # A failure after the heal may depend on how the main phase ended, which no longer script repeats.
+        is_late = bool(recorded) and failure.at >= record.time_limit
+        return [*numbered[:1], None, *numbered[2:]] if is_late else [*numbered]
 
     def _build_replay_command(self, file: Path) -> list[str]:
         return ["splitbrain", "replay", *scenario.suggest_trust_flag(file), str(file)]

@@ -34,9 +34,10 @@ def list_rerun_scripts(
     """Return the scripts to try, in this order:
 
     1. the recorded faults up to the failure, and then rounds of the last few;
-    2. only such rounds, under more load;
+    2. only such rounds;
     3. all recorded faults in a loop, under more load.
     """
+    recorded = _bind_leaders_early(recorded)
     steps = [one.step for one in recorded]
     starts = [position for position, step in enumerate(steps) if is_fault_start(step.f)]
     before = [position for position in starts if recorded[position].at <= failure.seen]
@@ -55,7 +56,18 @@ def list_rerun_scripts(
         return candidates.copy_with_steps(scenario, chosen)
 
     prefix = candidates.select_fault_steps(steps, before)
-    return [fill_with_rounds(longer, prefix), fill_with_rounds(busier, []), everything]
+    return [fill_with_rounds(longer, prefix), fill_with_rounds(longer, []), everything]
+
+
+def _bind_leaders_early(recorded: Sequence[RecordedStep]) -> list[RecordedStep]:
+    """Where two faults in a row hit the leader, look it up only for the first, so that both hit one node."""
+    steps = [one.step for one in recorded]
+    for position in reversed(range(1, len(steps))):
+        first, second = steps[position - 1 : position + 1]
+        if first.victims == second.victims == [second.leader] and not (first.moment or second.moment):
+            steps[position - 1] = replace(first, leader=second.leader)
+            steps[position] = replace(second, leader=None)
+    return [RecordedStep(one.at, step) for one, step in zip(recorded, steps, strict=True)]
 
 
 def _draw_rounds(

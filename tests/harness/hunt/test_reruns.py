@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import shutil
 from pathlib import Path
@@ -75,6 +76,8 @@ def test_the_printed_command_repeats_the_failure_and_confirms_a_fix(capfd):
     replay = [*shlex.split(failure["command"])[1:], "--budget=1s"]
     assert replay[-2] in Path("store/index.html").read_text()
     assert main(replay) == 1
+    assert main([*replay, "--symptom=Other", "--budget=0.1s"]) == 1
+    assert re.search(r"did not return in \d+ s: Other", capfd.readouterr().out)
     assert main([*replay, "--setting=fault=", "--agent=fixed -v"]) == 0
     assert store.read_test_record(Path("store/latest")).agent == ["fixed", "-v"]
     for wrong in ("falt=x", "falt=", "fault"):
@@ -114,6 +117,17 @@ def test_scripts_keep_roles_and_places_and_vary_the_faults_before_the_failure():
             ("start-kill", "n2", "log:saved")
         }
         assert len({(one.after, one.delay) for one in script.faults}) >= 5
+
+
+def test_two_faults_that_met_on_the_leader_meet_again():
+    steps = [
+        ScriptStep(1, "start-pause", {"nodes": ["n2"]}),
+        ScriptStep(0, "start-kill", {"nodes": ["n2"]}, "n2"),
+    ]
+    base = scenario.Scenario(workload="set", time_limit=2, script=FaultScript(LOST))
+    failure = FailureRecord(symptom=LOST, evidence="", at=2, seen=2)
+    for one in list_rerun_scripts(base, [RecordedStep(1, step) for step in steps], failure):
+        assert [step.leader for step in one.script.steps[:2]] == ["n2", None]
 
 
 def test_errors_in_logs_and_untried_places_are_shown_everywhere(monkeypatch, capfd):
