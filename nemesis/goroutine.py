@@ -86,7 +86,7 @@ class GoroutineNemesis:
         return {
             "target": targets.get_target_name(operation.value),
             "nodes": nodes,
-            "step": f"held for {hold:g} s at {where}",
+            "step": f"held for up to {hold:g} s at {where}",
             "hold": hold,
             "functions": functions,
             **note,

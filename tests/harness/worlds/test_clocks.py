@@ -272,6 +272,20 @@ def test_who_is_reading_a_clock_that_is_set_again_has_read_it_before_also_when_p
         reader.communicate()
 
 
+def test_a_process_with_another_tracer_is_refused_with_that_reason() -> None:
+    code = f"import sys, {vdso.__name__} as v; v.patch(int(sys.argv[1]), v.Skew(1.0), 0)"
+    with subprocess.Popen(["sleep", "1000"]) as process:
+        try:
+            ptrace.seize(process.pid)
+            done = subprocess.run(
+                [sys.executable, "-c", code, str(process.pid)], capture_output=True, text=True, check=False
+            )
+        finally:
+            process.kill()
+    error = done.stderr.splitlines()[-1]
+    assert f"already has a tracer (pid {os.getpid()})" in error and "seccomp" not in error
+
+
 def test_a_process_that_has_ended_is_no_mistake() -> None:
     process = subprocess.Popen(["sleep", "1000"])
     os.kill(process.pid, signal.SIGKILL)
