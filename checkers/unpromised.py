@@ -7,8 +7,9 @@ Verifies
     - it concerns only writes that were read but never acknowledged (`CheckerAllowingUnacknowledgedWrites`).
 Does not verify
     that the exempting fault caused the violation: a violation that ends after the fault began is allowed,
-    unless it is a value that no client wrote. Liveness verdicts are never changed, but they do not count
-    after a fault from which the system promises no recovery (`Verdict.recovery_exempt`).
+    unless it is a value that no client wrote, or the loss of a write older than the exemption's window.
+    Liveness verdicts are never changed, but they do not count after a fault from which the system promises
+    no recovery (`Verdict.recovery_exempt`).
 """
 
 from __future__ import annotations
@@ -27,10 +28,11 @@ from splitbrain.harness.faults.timeline import (
     Fault,
     find_kills_that_forced_elections,
     has_fault_taken_effect,
+    list_cluster_fault_states,
     list_injected_faults,
 )
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import Evidence, Verdict
+from splitbrain.harness.verdict import EXCUSED_BY, Evidence, Verdict
 
 _UNWRITTEN_VALUE_KINDS = frozenset({"unexpected", "phantom", "garbage-read"})
 """Kinds of evidence that show a value which no client wrote. Data loss cannot explain them."""
@@ -39,7 +41,7 @@ _UNWRITTEN_VALUE_KINDS = frozenset({"unexpected", "phantom", "garbage-read"})
 class Exemption(Protocol):
     """A fault after which a system's guarantee does not apply, such as a power cut on `count` nodes at once.
 
-    This protocol mirrors `harness.systems.Exemption`.
+    This protocol mirrors `harness.systems.Exemption`. Its `window_seconds` is optional.
     """
 
     @property
@@ -141,8 +143,35 @@ class FaultExemptionWrapper:
             earlier = self.judge.check(History(history.ops[:events]))
             if _is_violation(earlier):
                 return earlier
+        if old := self._find_loss_outside_window(history, found.evidence):
+            details = {**found.details, EXCUSED_BY: ["crowded"]}
+            return msgspec.structs.replace(found, summary=old.summary, evidence=[old], details=details)
         when = f"{fault.kind} at {fault.begin_ns / 1e9:.1f} s"
         return _mark_violation_as_allowed(found, f"The promise does not cover what follows the fault {when}.")
+
+    def _find_loss_outside_window(self, history: History, evidence: Sequence[Evidence]) -> Evidence | None:
+        """Return evidence of a lost write that the system had the time to sync. Any fault may delay that."""
+        windows = [
+            getattr(one, "window_seconds", None)
+            for one in self.exemptions
+            if self._find_first_exempting_fault(history, [one])
+        ]
+        if None in windows:
+            return None
+        window = max(one or 0 for one in windows)
+        calm = [state for state in list_cluster_fault_states(history) if state.is_fault_free]
+        for one in evidence:
+            lost = one.details.get("affected", ()) if one.kind == "lost" else ()
+            for event in one.details.get("undone", lost):
+                time = int(history.time[event])
+                if any(state.begin_ns <= time < state.end_ns - window * 1e9 for state in calm):
+                    summary = (
+                        f"{one.summary} The write that was acknowledged at {time / 1e9:.3f} s is lost, "
+                        f"although no fault came in the {window:g} s within which it had to be synced."
+                    )
+                    operations = sorted({*one.operations, event})
+                    return msgspec.structs.replace(one, summary=summary, operations=operations)
+        return None
 
     def _find_first_exempting_fault(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
         """Return the first fault that voids the system's guarantee, or None if no fault does.

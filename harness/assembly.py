@@ -434,6 +434,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     run.
     """
     from splitbrain.checkers.assertions import Assertions
+    from splitbrain.checkers.cutoff import Cutoff
     from splitbrain.checkers.evidence.checker import EvidenceForPass
     from splitbrain.checkers.faults import FaultEffectiveness
     from splitbrain.checkers.replicas import Replicas
@@ -481,6 +482,8 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         available = TotalAvailability(excused=(ErrorCode.NOT_SENT, ErrorCode.MISMATCH, ErrorCode.UNSUPPORTED))
         restricted = restrict_checker_to_promise(available, test.promise, test.nodes)
         judges.append(restricted if test.options.speed == 1 else TimingSensitiveChecker(restricted))
+    if test.promise is not None and test.promise.cutoff_seconds is not None:
+        judges.append(Cutoff(test.promise.cutoff_seconds, test.nodes))
     evidence = EvidenceForPass(
         list_requirements(test),
         test.system.get_max_recovery_seconds(test.options),

@@ -58,7 +58,9 @@ __all__ = (
     "Leases",
     "Locating",
     "Locking",
+    "LogPatterns",
     "Maintainable",
+    "ManagingObjects",
     "Model",
     "ModelWorkload",
     "Nemesis",
@@ -168,6 +170,8 @@ if TYPE_CHECKING:
         Watching,
         Whole,
     )
+    from splitbrain.harness.systems.lifecycle import ManagingObjects
+    from splitbrain.harness.systems.log_patterns import LogPatterns
     from splitbrain.harness.systems.proconsul.adapter import Proconsul
     from splitbrain.harness.systems.publishing import Publishing
     from splitbrain.harness.systems.search import SearchSpace, Setting
@@ -207,6 +211,8 @@ else:
         "harness.scripted.cluster": ("ScriptedCluster",),
         "harness.systems.support.http": ("HttpClient",),
         "harness.systems.proconsul.adapter": ("Proconsul",),
+        "harness.systems.lifecycle": ("ManagingObjects",),
+        "harness.systems.log_patterns": ("LogPatterns",),
         "harness.systems.publishing": ("Publishing",),
         "harness.systems.search": ("SearchSpace", "Setting"),
         "harness.systems.support.streams": ("open_stream",),

@@ -28,6 +28,7 @@ def get_workload_class_paths() -> Mapping[str, str]:
         "inserts": "splitbrain.workloads.inserts:Inserts",
         "leases": "splitbrain.workloads.leases:Leases",
         "permissions": "splitbrain.workloads.permissions:Permissions",
+        "lifecycle": "splitbrain.workloads.lifecycle:Lifecycle",
         "model": "splitbrain.workloads.consul_model:ConsulModel",
         "stack": "splitbrain.workloads.data_types:Stack",
         "priority-queue": "splitbrain.workloads.data_types:PriorityQueue",

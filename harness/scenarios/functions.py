@@ -34,6 +34,7 @@ FUNCTIONS: Mapping[str, tuple[str, ...]] = {
     "inserts": ("txn",),
     "leases": ("grant", "renew", "revoke", "read"),
     "permissions": ("create", "assign", "permit", "remove", "access", "ping"),
+    "lifecycle": ("create", "update", "put", "touch", "remove", "purge", "clear", "trim", "delete", "read"),
     "stack": ("push", "pop", "peek"),
     "priority-queue": ("insert", "delete-min", "peek"),
     "log": ("append", "read", "tail"),

@@ -45,6 +45,9 @@ class Exemption:
     """The nodes whose failure counts; empty for all nodes."""
     recovers: bool = True
     """Whether the system still promises to recover. If not, a crash or an outage does not fail the run."""
+    window_seconds: float | None = None
+    """How long a write may stay unsynced; None for no limit. In `set`, `stream` and `lifecycle`, a write must
+    survive the fault if that much time without any fault followed its acknowledgement."""
 
     def __post_init__(self) -> None:
         if self.after not in ("crash", "power cut"):
@@ -54,6 +57,8 @@ class Exemption:
         victims = " or ".join(self.nodes) or "a node"
         if self.count > 1:
             victims = f"{self.count} {'of ' + ', '.join(self.nodes) if self.nodes else 'nodes'} at once"
+        if self.window_seconds is not None:
+            victims += f", for the writes of the last {self.window_seconds:g} s"
         return f"a {self.after} of {victims}" + (f" ({self.source})" if self.source else "")
 
 
@@ -87,6 +92,8 @@ class Promise:
     durable_reads: bool = True
     """Whether a write is durable once a read has shown it. If not, a set or register may lose a write that
     was read but never acknowledged."""
+    cutoff_seconds: float | None = None
+    """How long a node that is cut off from all others may keep serving. It holds even without `given`."""
 
     @property
     def is_unconditional(self) -> bool:
@@ -109,3 +116,8 @@ class Promise:
 
     # The names of earlier releases.
     fresh = forbids_stale_reads
+
+
+def add_scheduling_margin(seconds: float, speed: float) -> float:
+    """Return a documented time bound plus one real second, for late timers and slow syncs."""
+    return seconds + speed

@@ -180,3 +180,12 @@ def test_a_fault_that_ends_the_promise_of_recovery_excuses_only_later_crashes(at
         ).outcome
         == outcome
     )
+
+
+@pytest.mark.parametrize(
+    ("between", "left", "expected"),
+    [([], [1], "allowed"), ([], [2], "invalid"), (fault("pause", "n1"), [2], "allowed")],
+)
+def test_a_window_excuses_only_the_writes_that_had_no_time_to_sync(between, left, expected) -> None:
+    steps = ("add", 1), *between, ("add", 2), *fault("kill", "n1"), ("read", left)
+    assert check(Exemption("crash", window_seconds=2), *steps).valid == expected

@@ -24,6 +24,7 @@ from splitbrain.harness.systems import Exemption, Options, Promise, System, awai
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.etcd.client import EtcdKV
 from splitbrain.harness.systems.etcd.gateway import GatewayConnection, NotFound
+from splitbrain.harness.systems.etcd.objects import REQUESTS
 from splitbrain.harness.systems.etcd.search import SEARCH_SPACE
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.log_patterns import LogPatterns
@@ -56,6 +57,7 @@ PERMISSIONS = Promise(
     "Each request is checked against the users, roles and permissions at its place in the order of requests",
     "etcd documentation, etcd v3 authentication design",
 )
+LIFECYCLE = Promise("Completed updates, deletions and revocations are durable", GUARANTEES)
 UNSYNCED = Exemption(
     "power cut", "etcd documentation, Configuration options: unsafe-no-fsync", recovers=False
 )
@@ -129,6 +131,7 @@ class Etcd(System):
     log_patterns: LogPatterns | None = LOG_PATTERNS
     settings = None
     """Any flag of etcd's command line, without the dashes."""
+    lifecycle_requests = REQUESTS
     search_space = SEARCH_SPACE
     ports: Sequence[int] = (CLIENT_PORT,)
 
@@ -174,7 +177,7 @@ class Etcd(System):
             "lock": LOCKS,
             "mutex": MUTEX,
             "permissions": PERMISSIONS,
-            **({} if options.reads == "stale" else {"leases": LEASES}),
+            **({} if options.reads == "stale" else {"leases": LEASES, "lifecycle": LIFECYCLE}),
         }
         unless = (UNSYNCED,) if find_in_any_version(options, _is_fsync_disabled) else ()
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}

@@ -21,6 +21,7 @@ from splitbrain.harness.systems.etcd.gateway import (
     encode_base64,
     encode_value,
 )
+from splitbrain.harness.systems.etcd.objects import EtcdObjects
 from splitbrain.harness.systems.etcd.watch import WatchStream
 from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.systems.support.keys import decode_base64_value
@@ -31,7 +32,7 @@ LOCK_SECONDS = 2
 Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
 
 
-class EtcdKV(EtcdPermissions, metaclass=KeepsOldNames):
+class EtcdKV(EtcdPermissions, EtcdObjects, metaclass=KeepsOldNames):
     """One client's connection to one etcd member. Values are stored as JSON.
 
     Each watch needs its own connection, which the callback `connect` opens. `tokens` caches the

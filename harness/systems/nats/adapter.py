@@ -10,6 +10,7 @@ import asyncio
 import re
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
@@ -19,6 +20,8 @@ from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.nats import settings as nats_settings
 from splitbrain.harness.systems.nats.admin import MOVES, OPERATIONS, NatsAdmin, fetch_monitoring_data
 from splitbrain.harness.systems.nats.client import connect
+from splitbrain.harness.systems.nats.objects import REQUESTS
+from splitbrain.harness.systems.promises import add_scheduling_margin
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -54,7 +57,8 @@ KNOWN = (
     ),
     KnownResult(
         "An isolated leader serves stale reads",
-        "--workload=register --nemesis=partition:leader --nodes=3 --time-limit=20 --rate=30",
+        "--workload=register --nemesis=partition:leader --nodes=3 --time-limit=20 --rate=30 "
+        "--interval=20 --fault-duration=12",
         "allowed",
         STALE_LEADER,
         shown="Stale read",
@@ -88,6 +92,7 @@ class Nats(System):
     )
     settings = None
     search_space = nats_settings.SEARCH_SPACE
+    lifecycle_requests = REQUESTS
     operations = OPERATIONS
 
     def __init__(self) -> None:
@@ -96,20 +101,22 @@ class Nats(System):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         unless = () if nats_settings.is_every_write_fsynced(options) else (UNSYNCED,)
+        window = add_scheduling_margin(nats_settings.compute_sync_seconds(options), options.speed)
+        recent = tuple(replace(one, window_seconds=window) for one in unless)
         keys = "Writes are linearizable; reads may be stale"
         queue = "An acknowledged message has been persisted, and is delivered at least once"
         stream = "An acknowledged message has been persisted, once and in one global order"
+        changes = "Acknowledged changes of streams, consumers and messages persist; reads may be stale"
         return {
+            "lifecycle": Promise(changes, STORAGE, "consistent-prefix", unless=unless),
             "queue": Promise(queue, STORAGE, "at-least-once", unless=unless),
             "register": Promise(keys, STORAGE, "consistent-prefix", unless=unless),
             "stream": Promise(
-                stream, STORAGE, unless=unless, given=nats_settings.is_log_stream_durable(options)
+                stream, STORAGE, unless=recent, given=nats_settings.is_log_stream_durable(options)
             ),
         }
 
     def find_setup_problem(self, options: Options) -> str | None:
-        if len(options.nodes) == 1:
-            return "a JetStream cluster elects no leader with one server: use --nodes=3"
         return (
             nats_settings.find_setting_error(options)
             or describe_missing_dependency(
@@ -133,6 +140,9 @@ class Nats(System):
     async def join_nodes_into_cluster(self, cluster: Cluster, options: Options) -> None:
         async def explain_not_ready(node: str) -> str:
             """Return why JetStream is not ready on the node, or "" if it is ready."""
+            if len(options.nodes) == 1:
+                is_healthy = await NatsAdmin(cluster, options).are_nodes_healthy([node])
+                return "" if is_healthy else "JetStream has not started"
             group = (await fetch_monitoring_data(cluster, node, "/jsz")).get("meta_cluster", {})
             known = group.get("cluster_size") == len(options.nodes) and group.get("leader")
             return "" if known else "JetStream has no leader"
@@ -185,8 +195,9 @@ class Nats(System):
         return await NatsAdmin(cluster, options).find_leader()
 
     async def open_key_value_client(self, cluster: Cluster, options: Options, node: str) -> Any:
+        config = nats_settings.build_object_config(options)
         return await cluster.create_client_in_network(
-            connect, cluster.address(node), nats_settings.get_payload_bytes(options)
+            connect, cluster.address(node), nats_settings.get_payload_bytes(options), False, config
         )
 
     def get_fault_duration_seconds(self, options: Options) -> float:
@@ -196,6 +207,9 @@ class Nats(System):
         return 30.0  # two elections, if votes split, and the streams' catch-up
 
     # --- Operated
+
+    def is_operation_available(self, options: Options, operation: str) -> bool:
+        return len(options.nodes) > 1 or operation in ("backup", "reload")
 
     async def perform_maintenance_operation(
         self, cluster: Cluster, options: Options, node: str, operation: str

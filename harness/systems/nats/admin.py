@@ -2,7 +2,8 @@
 
 Rules
 -----
-1. An operation concerns the stream in use, which is the one with the most writes.
+1. An operation concerns the stream in use, which is the one with the most writes, unless clients
+   update its configuration themselves.
 2. A replica is removed only while the stream has at least three, and all are current. Losing more is beyond
    what replication can survive.
 3. A server that has lost its disk returns under a new name, as the documentation requires.
@@ -23,6 +24,7 @@ import msgspec
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.nats.client import QUEUES, STREAM, connect
+from splitbrain.harness.systems.nats.objects import RECONFIGURED
 from splitbrain.harness.systems.nats.settings import MONITOR_PORT, get_replica_count
 from splitbrain.harness.systems.support.http import request_once
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
@@ -59,6 +61,7 @@ class StreamReplica:
     leader: str | None
     followers: Mapping[str, bool]
     """Whether each is current, by node. Only the leader knows."""
+    description: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +113,9 @@ class NatsAdmin:
                 sizes[stream] = "a work queue", replica.state["last_seq"]
             else:
                 size = f"{replica.state['messages']} messages of {replica.state['bytes']} bytes"
+                if stream.startswith(RECONFIGURED):
+                    consumers = replica.state["consumer_count"]
+                    size += f", {consumers} consumers, configuration {replica.description}"
                 sizes[stream] = size, replica.state["last_seq"]
         return sizes
 
@@ -307,18 +313,24 @@ def _parse_replica(detail: Mapping[str, Any], options: Options) -> StreamReplica
     has_raft_node = bool(group.get("raft_group") or group.get("replicas"))
     is_leader_known = has_raft_node or detail["config"]["num_replicas"] == 1
     leader = _convert_server_name_to_node(group.get("leader", "")) if is_leader_known else None
+    if len(options.nodes) == 1:
+        leader = options.nodes[0]
     followers = {
         _convert_server_name_to_node(peer["name"]): peer["current"] and not peer.get("offline")
         for peer in group.get("replicas") or ()
     }
     return StreamReplica(
-        detail["name"], detail["state"], leader if leader in options.nodes else None, followers
+        detail["name"],
+        detail["state"],
+        leader if leader in options.nodes else None,
+        followers,
+        detail.get("config", {}).get("description", ""),
     )
 
 
 def _find_workload_stream(views: Mapping[str, Mapping[str, StreamReplica]]) -> str:
     """Return the name of the stream that the workload uses: the one with the highest sequence number."""
-    every = [replica for view in views.values() for replica in view.values()]
+    every = [view[name] for view in views.values() for name in view if not name.startswith(RECONFIGURED)]
     return max(every, key=lambda replica: replica.state["last_seq"]).stream if every else STREAM
 
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from splitbrain.harness.systems.clients import Disconnected, ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.nats.log import LOG, REQUEST_SECONDS, LogStreamClient
+from splitbrain.harness.systems.nats.objects import ObjectClient
 from splitbrain.harness.systems.publishing import Record
 
 CLIENT_PORT = 4222
@@ -28,10 +29,13 @@ SILENCE_SECONDS = 1.5
 """How much longer the client waits for a response before it checks that the stream exists."""
 
 
-async def connect(address: str, padding: int = 0, is_admin: bool = False) -> NatsClient:
+async def connect(
+    address: str, padding: int = 0, is_admin: bool = False, config: Mapping[str, Any] | None = None
+) -> NatsClient:
     """Open a client of one NATS server. The client never reconnects.
 
-    `padding` is the average payload size of the messages that it publishes to the log stream.
+    `padding` is the average payload size of the messages that it publishes to the log stream. `config` has
+    fields for the streams of the workload `lifecycle`.
     """
     import nats
 
@@ -47,17 +51,18 @@ async def connect(address: str, padding: int = 0, is_admin: bool = False) -> Nat
             )
     except (nats.errors.Error, OSError) as error:
         raise Refused(f"no connection: {str(error) or type(error).__name__}") from error
-    return NatsClient(connection, padding)
+    return NatsClient(connection, padding, config)
 
 
 class NatsClient:
     """A workload's client with one connection to a NATS server. It stores values as JSON."""
 
-    def __init__(self, connection: Any, padding: int = 0) -> None:
+    def __init__(self, connection: Any, padding: int = 0, config: Mapping[str, Any] | None = None) -> None:
         self._connection = connection
         self._streams = connection.jetstream(timeout=REQUEST_SECONDS)
         self._bucket: Any = None
         self._log = LogStreamClient(connection, padding)
+        self._objects = ObjectClient(connection, config or {})
 
     # --- Administration
 
@@ -191,6 +196,16 @@ class NatsClient:
     async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
         with translate_errors():
             return await self._log.read_stream(restart=restart)
+
+    # --- ManagingObjects
+
+    async def change_object(self, name: str, kind: str, request: str, item: str, value: int) -> int | None:
+        with translate_errors():
+            return await self._objects.change_object(name, request, item, value)
+
+    async def read_object(self, name: str, kind: str) -> Mapping[str, int]:
+        with translate_errors():
+            return await self._objects.read_object(name, kind)
 
     # --- KV
 

@@ -42,7 +42,7 @@ SEARCH_SPACE = SearchSpace(
         Setting("stream.compression", ("s2",), optional=True),
         Setting("stream.allow_direct", ("true",)),
     ),
-    nodes=(3, 3, 5),
+    nodes=(1, 3, 3, 3, 5),
     moments={
         "stream-step-down": "new stream leader",
         "meta-step-down": "new JetStream cluster metadata leader",
@@ -90,6 +90,13 @@ def build_log_stream_config(options: Options) -> dict[str, Any]:
     }
 
 
+def build_object_config(options: Options) -> dict[str, Any]:
+    """Return the fields that the streams of the workload `lifecycle` share with the log stream."""
+    log = build_log_stream_config(options)
+    shared = {name: log[name] for name in ("compression", "allow_direct") if name in log}
+    return shared | {"num_replicas": get_replica_count(options)}
+
+
 def is_log_stream_durable(options: Options) -> bool:
     """Return whether the log stream is sure to keep all messages on disk.
 
@@ -103,6 +110,14 @@ def is_every_write_fsynced(options: Options) -> bool:
         _select_server_settings(one).get(_SYNC) == "always"
         for one in list_options_before_and_after_upgrade(options)
     )
+
+
+def compute_sync_seconds(options: Options) -> float:
+    """Return the longest time between two syncs of a stream, before and after an upgrade."""
+    units = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
+    settings = map(_select_server_settings, list_options_before_and_after_upgrade(options))
+    intervals = [re.findall(r"(\d*\.?\d+)\.?(ms|s|m|h)", one.get(_SYNC, "2m")) for one in settings]
+    return max(sum(float(number) * units[unit] for number, unit in parts) for parts in intervals)
 
 
 def find_setting_error(options: Options) -> str | None:
@@ -154,6 +169,8 @@ def render_config(options: Options, *, name: str, address: str, routes: Sequence
     settings |= {
         key: json.dumps(value) for key, value in _build_base_settings(name, address, routes, store).items()
     }
+    if len(options.nodes) == 1:  # a cluster of one would elect no leader
+        settings = {key: value for key, value in settings.items() if not key.startswith("cluster.")}
     return _render_config_block(settings, "")
 
 

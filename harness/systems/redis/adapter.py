@@ -11,12 +11,15 @@ import re
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.leadership import Leadership
+from splitbrain.harness.systems.log_patterns import LogPatterns
+from splitbrain.harness.systems.promises import add_scheduling_margin
 from splitbrain.harness.systems.redis import admin as redis_admin
 from splitbrain.harness.systems.redis.admin import (
     LOOKUP_SECONDS,
@@ -25,6 +28,7 @@ from splitbrain.harness.systems.redis.admin import (
     send_command,
 )
 from splitbrain.harness.systems.redis.client import DirectRedisKV, RedisKV
+from splitbrain.harness.systems.redis.objects import REQUESTS
 from splitbrain.harness.systems.redis.search import SENTINEL_SEARCH_SPACE
 from splitbrain.harness.systems.support.queries import query_nodes
 from splitbrain.harness.systems.support.settings import (
@@ -60,6 +64,16 @@ _OPERATIONS: Mapping[str, Sequence[Sequence[str]]] = {
     "rewrite": [("BGREWRITEAOF",)],
     "disconnection": [("CLIENT", "KILL", "TYPE", "slave"), ("CLIENT", "KILL", "TYPE", "master")],
 }
+_SIZES = {"repl-backlog-size": 16384} | dict.fromkeys(
+    (
+        "hash-max-ziplist-entries",
+        "zset-max-ziplist-entries",
+        "list-max-ziplist-size",
+        "stream-node-max-entries",
+    ),
+    1,
+)
+"""What a reconfiguration sets for a moment. Nodes then encode the same data differently."""
 
 
 class Redis(System):
@@ -67,6 +81,8 @@ class Redis(System):
 
     name = "redis"
     leadership = Leadership("primary", has_routing_clients=True)
+    log_patterns: LogPatterns | None = LogPatterns(sidecars=(r"^\d+:X ",))  # the sentinel's lines
+    lifecycle_requests = REQUESTS
     search_space = SENTINEL_SEARCH_SPACE
     settings: Sequence[str] = ("min-replicas-to-write", "wait", *(one.name for one in search_space.settings))
     accepts_other_settings = True
@@ -89,14 +105,23 @@ class Redis(System):
             alone = Promise("One server is linearizable", PERSISTENCE, "linearizable", unless=unless)
             if collect_setting_values(options, "maxmemory-policy", "noeviction") != {"noeviction"}:
                 alone = Promise("An acknowledged write is not evicted", EVICTION, "linearizable", given=False)
-            return dict.fromkeys(("register", "set", "counter", "ids", *COLLECTIONS), alone)
+            # The other workloads' checkers cannot tell which write was lost.
+            lax = replace(alone, unless=tuple(replace(one, window_seconds=None) for one in alone.unless))
+            others = dict.fromkeys(("register", "counter", "ids", *COLLECTIONS), lax)
+            return others | {"set": alone, "lifecycle": alone}
         return {
+            "lifecycle": Promise("Updates and deletions survive a failover", source, given=False),
             "register": Promise("Single keys are linearizable", source, given=False),
             "set": Promise("An acknowledged write survives a failover", source, given=False),
             "counter": Promise(
                 "An acknowledged increment survives a failover", source, "linearizable", given=False
             ),
-            "ids": Promise("INCR gives each number to one client", source, given=False),
+            "ids": Promise(
+                "INCR gives each number to one client",
+                source,
+                given=False,
+                cutoff_seconds=_compute_write_cutoff(options),
+            ),
             **dict.fromkeys(
                 COLLECTIONS, Promise("Commands are linearizable", source, "linearizable", given=False)
             ),
@@ -229,8 +254,8 @@ class Redis(System):
 
     # --- Maintainable
 
-    operations: Sequence[str] = tuple(_OPERATIONS)
-    """BGSAVE, BGREWRITEAOF, and closing the node's replication connections.
+    operations: Sequence[str] = (*_OPERATIONS, "reconfiguration")
+    """BGSAVE, BGREWRITEAOF, closing the node's replication connections, and a brief CONFIG SET.
 
     SENTINEL FAILOVER is not among them: it needs no agreement, so a partition can give two masters one epoch.
     """
@@ -238,7 +263,16 @@ class Redis(System):
     async def perform_maintenance_operation(
         self, cluster: Cluster, options: Options, node: str, operation: str
     ) -> None:
-        await redis_admin.send_commands(cluster, node, _OPERATIONS[operation])
+        if operation != "reconfiguration":
+            await redis_admin.send_commands(cluster, node, _OPERATIONS[operation])
+            return
+        before = await redis_admin.send_commands(cluster, node, [("CONFIG", "GET", one) for one in _SIZES])
+        for settings in (_SIZES.items(), before):
+            await redis_admin.send_commands(cluster, node, [("CONFIG", "SET", *one) for one in settings])
+            await asyncio.sleep(0.3)
+
+    def is_operation_available(self, options: Options, operation: str) -> bool:
+        return operation != "reconfiguration" or not options.adopted  # a fault may prevent its undoing
 
 
 async def _fetch_master_address(cluster: Cluster, node: str, timeout: float = LOOKUP_SECONDS) -> str | None:
@@ -261,12 +295,24 @@ async def _fetch_master_with_most_replicas(cluster: Cluster, options: Options) -
 def _list_faults_that_lose_writes(options: Options) -> tuple[Exemption, ...]:
     """Return the kinds of fault that can make a Redis server lose writes, given its persistence settings."""
     syncs = collect_setting_values(options, "appendfsync", "everysec")
-    # With everysec the server also postpones the write itself while an fsync is in progress.
-    if "everysec" in syncs or "no" in collect_setting_values(options, "appendonly", "yes"):
+    if "no" in collect_setting_values(options, "appendonly", "yes"):
         return (Exemption("crash", PERSISTENCE),)
+    found = []
+    if "everysec" in syncs:  # while an fsync is in progress, the write itself is postponed for up to 2 s
+        found.append(Exemption("crash", PERSISTENCE, window_seconds=add_scheduling_margin(2, options.speed)))
     if "no" in syncs or "yes" in collect_setting_values(options, "no-appendfsync-on-rewrite", "no"):
-        return (Exemption("power cut", PERSISTENCE),)
-    return ()
+        found.append(Exemption("power cut", PERSISTENCE))
+    return tuple(found)
+
+
+def _compute_write_cutoff(options: Options) -> float | None:
+    """Return for how many seconds a master without replicas accepts writes, or None if it never stops."""
+    lags = collect_setting_values(options, "min-replicas-max-lag", "10")
+    is_off = "0" in lags | collect_setting_values(options, "min-replicas-to-write", "0")
+    if is_off or options.adopted or not all(map(str.isdecimal, lags)):
+        return None
+    # The lag is in whole seconds, and is checked once a second.
+    return add_scheduling_margin(max(map(int, lags)) + 2, options.speed)
 
 
 def get_server_command(options: Options) -> Sequence[str]:

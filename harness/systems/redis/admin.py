@@ -30,6 +30,8 @@ _READS: Mapping[str, Sequence[Any]] = {
     "list": ("LRANGE", 0, -1),
     "set": ("SMEMBERS",),
     "zset": ("ZRANGE", 0, -1, "WITHSCORES"),
+    "hash": ("HGETALL",),
+    "stream": ("XRANGE", "-", "+"),
 }
 """For each type that workloads use, the command that reads a whole value, without its key."""
 
@@ -99,10 +101,25 @@ async def read_keys(cluster: Cluster, node: str, pattern: str, *, in_cluster: bo
     types = dict(zip(keys, await send_reads([("TYPE", key) for key in keys]), strict=True))
     readable = [key for key in keys if types[key] in _READS]
     values = await send_reads([(_READS[types[key]][0], key, *_READS[types[key]][1:]) for key in readable])
-    return {
-        key: sorted(value) if types[key] == "set" else value
-        for key, value in zip(readable, values, strict=True)
-    }
+    found = dict(zip(readable, values, strict=True))
+    for key in readable:
+        if types[key] == "set":
+            found[key].sort()
+        elif types[key] == "hash":
+            found[key] = _parse_pairs(found[key])
+        elif types[key] == "stream":
+            stream, groups = await send_reads([("XINFO", "STREAM", key), ("XINFO", "GROUPS", key)])
+            found[f"{key} (last ID)"] = _parse_pairs(stream)["last-generated-id"]
+            for group in map(_parse_pairs, groups):
+                state = f"{group['pending']} pending, delivered up to {group['last-delivered-id']}"
+                found[f"{key} (group {group['name']})"] = state
+    # The times themselves may differ: before Redis 7, each replica computes its own.
+    lives = await send_reads([("TTL", key) for key in readable])
+    return found | {f"{key} (expires)": True for key, ttl in zip(readable, lives, strict=True) if ttl >= 0}
+
+
+def _parse_pairs(reply: Sequence[Any]) -> dict[str, Any]:
+    return dict(sorted(zip(reply[::2], reply[1::2], strict=True)))
 
 
 def format_settings_as_flags(settings: Mapping[str, str]) -> list[str]:

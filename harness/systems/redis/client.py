@@ -9,6 +9,7 @@ from typing import Any, cast
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.systems.redis.objects import RedisObjects
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints
 
 with suppress(ImportError):  # the adapter's `find_setup_problem` reports it
@@ -34,7 +35,7 @@ end
 return found"""
 
 
-class RedisKV(metaclass=KeepsOldNames):
+class RedisKV(RedisObjects, metaclass=KeepsOldNames):
     """A workload's key-value client for Redis. It stores values as JSON.
 
     It connects to the current master, and stays with that node even after a failover. The argument `replicas`
@@ -115,6 +116,10 @@ class RedisKV(metaclass=KeepsOldNames):
 
     def close(self) -> None:
         self._master.close()
+
+    def _has_command(self, name: str) -> bool:
+        # As bytes, so that redis-py does not parse the reply: it fails on an unknown command.
+        return bool(self._execute(b"COMMAND", "INFO", name)[0])
 
     def _execute_write(self, *command: Any) -> Any:
         return self._execute(*command, replicas=self._replicas)

@@ -20,6 +20,8 @@ _SETTINGS = (
     Setting("rdb-key-save-delay", ("200",), optional=True),  # microseconds; faults can then hit a transfer
     Setting("set-max-intset-entries", ("2",)),
     Setting("list-max-ziplist-size", ("2",)),
+    Setting("hash-max-ziplist-entries", ("2",)),
+    Setting("stream-node-max-entries", ("2",)),
     Setting("zset-max-ziplist-entries", ("2",)),
 )
 _MOMENTS = {

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.systems import Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.promises import add_scheduling_margin
 from splitbrain.harness.systems.redis import admin as redis_admin
 from splitbrain.harness.systems.redis.adapter import (
     Redis,
@@ -38,6 +39,7 @@ from splitbrain.harness.systems.redis_cluster.topology import (
     find_member_node_name,
 )
 from splitbrain.harness.systems.support.keys import KeyPrefixClient
+from splitbrain.harness.systems.support.settings import collect_setting_values
 from splitbrain.harness.systems.unsettled import NO_RESPONSE, Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints, get_endpoints
@@ -99,7 +101,15 @@ class RedisCluster(Redis):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         promised = super().promises(options)
-        return {name: replace(promise, source=SPECIFICATION) for name, promise in promised.items()}
+        # A node pings a peer after half of the timeout, and suspects it a whole timeout later.
+        timeout = max(map(_get_node_timeout_seconds, (options, options.apply_upgrade())))
+        keeps_reading = "yes" in collect_setting_values(options, "cluster-allow-reads-when-down", "no")
+        is_unbounded = keeps_reading or options.adopted
+        cutoff = None if is_unbounded else add_scheduling_margin(2 * timeout, options.speed)
+        return {
+            name: replace(promise, source=SPECIFICATION, cutoff_seconds=cutoff)
+            for name, promise in promised.items()
+        }
 
     def find_setup_problem(self, options: Options) -> str | None:
         if len(options.nodes) % MASTERS or len(options.nodes) < 2 * MASTERS:
@@ -388,6 +398,9 @@ class ClusterKV(RedisKV):
 
     def close(self) -> None:
         """Do nothing. The connections are shared with other clients, so they must stay open."""
+
+    def _has_command(self, name: str) -> bool:
+        return name.lower() in self._cluster.commands_parser.commands
 
     def _execute(self, *command: Any, replicas: int = 0) -> Any:
         try:

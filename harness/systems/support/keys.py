@@ -42,6 +42,8 @@ _SINGLE_KEY_METHODS = (
     "read_counter_value",
     "generate_unique_id",
     "apply_to_collection",
+    "change_object",
+    "read_object",
     "find_nearest_instances",
     "send",
     "poll",

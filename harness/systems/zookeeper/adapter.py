@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
+from splitbrain.harness.systems.promises import add_scheduling_margin
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.settings import (
     find_in_any_version,
@@ -27,6 +28,7 @@ from splitbrain.harness.systems.zookeeper import jvm as zookeeper_jvm
 from splitbrain.harness.systems.zookeeper.client import (
     ANSWER_SECONDS,
     CLIENT_PORT,
+    REQUESTS,
     ZooKeeperAdmin,
     ZooKeeperKV,
 )
@@ -85,6 +87,7 @@ class ZooKeeper(System):
 
     name = "zookeeper"
     ports: Sequence[int] = (CLIENT_PORT,)
+    lifecycle_requests = REQUESTS
     search_space = SEARCH_SPACE
     settings = ("forceSync", *(setting.name for setting in SEARCH_SPACE.settings))
     accepts_other_settings = True
@@ -101,9 +104,16 @@ class ZooKeeper(System):
         multi = "A multi is one linearizable write, so transactions that check their reads are as well"
         unless = (UNSYNCED,) if find_in_any_version(options, _is_fsync_disabled) else ()
         return {
-            "register": Promise(register, INTERNALS, "consistent-prefix", unless=unless),
+            "register": Promise(
+                register,
+                INTERNALS,
+                "consistent-prefix",
+                unless=unless,
+                cutoff_seconds=_compute_cutoff(options),
+            ),
             "ids": Promise("The number of a sequence node is unique to its parent", GUIDE, unless=unless),
             "lock": Promise(lock, RECIPES, unless=unless),
+            "lifecycle": Promise("An update persists until it is overwritten", INTERNALS, unless=unless),
             "append": Promise(multi, INTERNALS, unless=unless),
         }
 
@@ -183,10 +193,7 @@ class ZooKeeper(System):
         This is the time to detect a dead leader, plus two election timeouts, plus a margin for slow JVM
         starts.
         """
-        entries = {**CONFIGURATION, **(options.extra or {})}
-        tick, init, sync = (
-            int(entries[name] if entries[name].isdecimal() else CONFIGURATION[name]) for name in _TIMING
-        )
+        tick, init, sync = _parse_timing(options)
         return tick * (sync + 2 * init) / 1000 + 10.0
 
     def get_fault_duration_seconds(self, options: Options) -> float:
@@ -310,6 +317,19 @@ async def _ensure_server_role(
                         await admin.reconfigure(*change, version)
                     return
         await asyncio.sleep(0.1)
+
+
+def _parse_timing(options: Options) -> list[int]:
+    entries = {**CONFIGURATION, **(options.extra or {})}
+    return [int(entries[name] if entries[name].isdecimal() else CONFIGURATION[name]) for name in _TIMING]
+
+
+def _compute_cutoff(options: Options) -> float | None:
+    """Return for how many seconds an isolated server serves stale reads: `syncLimit`, and one more tick."""
+    if options.adopted:
+        return None
+    timings = map(_parse_timing, (options, options.apply_upgrade()))
+    return add_scheduling_margin(max(tick * (sync + 1) for tick, _, sync in timings) / 1000, options.speed)
 
 
 def _get_server_id(options: Options, node: str) -> int:

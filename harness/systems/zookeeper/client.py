@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.systems.clients import ErrorCode, Indeterminate, Refused
+from splitbrain.harness.systems.lifecycle import CONFIG, RequestTable
 from splitbrain.harness.worlds.endpoints import USUAL, Endpoints
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
@@ -21,14 +22,30 @@ if TYPE_CHECKING:  # clients import this module on hosts that have only the stan
 
 with suppress(ImportError):  # the adapter's `find_setup_problem` reports it
     from kazoo.client import KazooClient
-    from kazoo.exceptions import BadVersionError, KazooException, NodeExistsError, NoNodeError
+    from kazoo.exceptions import BadVersionError, KazooException, NodeExistsError, NoNodeError, NotEmptyError
     from kazoo.handlers.threading import KazooTimeoutError
+    from kazoo.security import OPEN_ACL_UNSAFE, make_acl
+
+    from splitbrain.harness.systems.zookeeper.handler import PollingHandler
 
 CLIENT_PORT = 2181
 SESSION_SECONDS = 2.0
 """The session timeout. A client that is silent for this long loses its locks."""
 ANSWER_SECONDS = 3.0
 """The timeout of a request."""
+
+_TREE = {
+    "create": ("create",),
+    "remove": ("delete",),
+    "purge": ("multi-delete",),
+    "clear": ("multi-delete",),
+    "delete": ("delete-all",),
+}
+REQUESTS: RequestTable = {
+    "data": _TREE | {"put": ("set-data", "multi-set"), "update": ("set-data",), "touch": ("set-acl",)},
+    "acls": _TREE | {"put": ("set-acl",), "update": ("set-acl",), "touch": ("set-data", "failing-multi")},
+}
+"""An object of the workload `lifecycle` is a znode with children. The values are in their data or ACLs."""
 
 
 class _Session:
@@ -41,6 +58,7 @@ class _Session:
             f"{address}:{endpoints.get_port(CLIENT_PORT)}",
             timeout=SESSION_SECONDS,
             logger=logger,
+            handler=PollingHandler(),
             use_ssl=endpoints.has_tls,
             verify_certs=False,
             certfile=endpoints.certificate,
@@ -147,8 +165,13 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
             else:  # the only way to assert that a znode is missing
                 multi.create(path, _encode_json_value(None))
                 multi.delete(path)
+        return self._commit(multi)
+
+    def _commit(self, multi: Any) -> bool:
+        """Send the transaction, and return whether its conditions held."""
         errors = [one for one in self._await_response(multi.commit_async()) if isinstance(one, Exception)]
-        if any(isinstance(one, (NoNodeError, NodeExistsError, BadVersionError)) for one in errors):
+        conflicts = NoNodeError, NodeExistsError, BadVersionError, NotEmptyError
+        if any(isinstance(one, conflicts) for one in errors):
             return False
         if errors:
             raise Indeterminate(", ".join(type(one).__name__ for one in errors))
@@ -162,6 +185,63 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
         value = json.loads(data)
         # A read may see the znode that another transaction creates and deletes to assert its absence.
         return value, 0 if value is None else stat.version + 1
+
+    # --- ManagingObjects
+
+    def change_object(self, name: str, kind: str, request: str, item: str, value: int) -> int | None:
+        parent = _to_znode_path(name)
+        path = parent if item == CONFIG else f"{parent}/{item}"
+        data = _encode_json_value(value)
+        acl = [*OPEN_ACL_UNSAFE, make_acl("digest", f"{value}:x", read=True)]
+        if item != CONFIG and request in REQUESTS[kind]["put"] and not self._request("exists", path):
+            request = "create"
+        multi = self._client.transaction()
+        with suppress(NoNodeError, NodeExistsError):
+            match request:
+                case "create":
+                    return int(self._request("create", path, data, acl, include_data=True)[1].czxid)
+                case "set-data":
+                    return int(self._request("set", path, data).mzxid)
+                case "set-acl" | "delete":
+                    self._request(*(("delete", path) if request == "delete" else ("set_acls", path, acl)))
+                    return None
+                case "multi-set":
+                    multi.check(parent, -1)
+                    multi.set_data(path, data)
+                case "failing-multi":
+                    multi.delete(path)
+                    multi.check(f"{parent}/missing", -1)
+                case "multi-delete" | "delete-all":
+                    self._catch_up()
+                    for child in self._request("get_children", parent):
+                        if child.startswith(item):
+                            multi.delete(f"{parent}/{child}")
+                    (multi.delete if request == "delete-all" else multi.check)(parent, -1)
+                case _:
+                    raise ValueError(f"no such request: {request}")
+            if self._commit(multi) or request == "failing-multi":
+                return None
+        raise Refused("a znode is missing, or exists already", code=ErrorCode.CONFLICT)
+
+    def read_object(self, name: str, kind: str) -> dict[str, int]:
+        self._catch_up()
+        parent, found = _to_znode_path(name), {}
+        paths = {CONFIG: parent}
+        with suppress(NoNodeError):
+            paths |= {child: f"{parent}/{child}" for child in self._request("get_children", parent)}
+        read = self._client.get_async if kind == "data" else self._client.get_acls_async
+        for item, pending in [(item, read(path)) for item, path in paths.items()]:
+            with suppress(NoNodeError):
+                content = self._await_response(pending)[0]
+                text = content if kind == "data" else content[-1].id.id.partition(":")[0]
+                found[item] = int(text) if text.isdigit() else -1  # which no client writes
+        return found
+
+    def _catch_up(self) -> None:
+        """Make the next reads fresh, with a transaction. Unlike `sync`, it needs a quorum."""
+        multi = self._client.transaction()
+        multi.check("/", -1)
+        self._commit(multi)
 
     # --- Locks, as in ZooKeeper's recipe: the ephemeral znode with the lowest sequence number holds the lock.
 
@@ -215,6 +295,9 @@ class ZooKeeperAdmin(_Session):
                 for path, pending in requests:
                     data, stat = self._await_response(pending)
                     found[path[1:]] = (data or b"").decode(errors="backslashreplace"), stat.mzxid
+                    if stat.aversion or stat.cversion:
+                        changes = f"{stat.aversion} of the ACL, {stat.cversion} of the children"
+                        found[f"{path[1:]} (changes)"] = changes, 0
                     if stat.numChildren:
                         parents.append((path, self._client.get_children_async(path)))
                 level = [

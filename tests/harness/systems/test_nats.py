@@ -40,8 +40,9 @@ def test_only_what_no_server_has_taken_is_refused() -> None:
         assert raised.type is outcome, error
 
 
-def test_a_single_server_is_refused_before_it_starts():
-    assert "--nodes=3" in Nats().find_setup_problem(Options(NODES[:1], servers=1))
+def test_a_single_server_runs_without_a_cluster():
+    options = Options(NODES[:1], servers=1, extra={"cluster.pool_size": "1"})
+    assert "cluster" not in nats_settings.render_config(options, name="n1", address="a", routes=[], store="d")
 
 
 def test_a_stream_cannot_have_more_replicas_than_there_are_nodes() -> None:

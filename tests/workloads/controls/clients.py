@@ -7,6 +7,7 @@ from splitbrain import Refused, VersionedValue
 from tests.workloads.controls.store import now
 
 MISSING = VersionedValue(None, 0)
+REQUESTS = {"map": {f: [f] for f in ("put", "update", "remove", "purge", "delete")}}
 
 
 def bump(table, key="#index") -> int:
@@ -350,7 +351,22 @@ class ServiceClient(BaseClient):
         return None if self.has("empty") else text
 
 
+class ObjectClient(BaseClient):
+    async def change_object(self, name, kind, request, item, value):
+        table = await self.begin_write()
+        items = table.get(name, {})
+        if request in ("put", "update"):
+            table[name] = items | {item: value}
+        elif not self.has("no-removal"):
+            table[name] = {key: one for key, one in items.items() if not key.startswith(item)}
+        return bump(table)
+
+    async def read_object(self, name, kind):
+        return (await self.begin_read()).get(name, {})
+
+
 class Client(
+    ObjectClient,
     KeyClient,
     MessageClient,
     LockClient,

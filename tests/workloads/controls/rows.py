@@ -101,6 +101,8 @@ ROWS = (
     Row("kafka", daily="h-refuse f-drop"),
     Row("log", daily="h-refuse drop"),
     *(Row(name, daily="h-refuse no-removal") for name in ("stack", "priority-queue", "mutable-set")),
+    Row("lifecycle", daily="h-refuse no-removal"),
+    Row("lifecycle", STALE, daily="f-drop lag", nightly="no-removal"),
     # Coordination
     *(Row(name, daily="grant-all no-release", without=OF_READS) for name in ("mutex", "lock", "semaphore")),
     Row("leader", daily="empty f-stuck", nightly="grant-all"),

@@ -5,7 +5,7 @@ from splitbrain.harness.systems import MembershipBounds
 from splitbrain.harness.worlds.memory import Memory, MemoryCluster
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.workloads import get_workload_class_paths
-from tests.workloads.controls.clients import Client
+from tests.workloads.controls.clients import REQUESTS, Client
 from tests.workloads.controls.store import Store
 
 
@@ -30,6 +30,7 @@ class Broken(System):
     name = "broken"
     settings = ("column", "model", "staleness", "given", "detect")
     datacenters_max = 3
+    lifecycle_requests = REQUESTS
 
     def promises(self, options):
         extra = options.extra

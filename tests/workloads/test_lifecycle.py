@@ -1,0 +1,22 @@
+"""The adapters' requests have the declared effects on the real systems."""
+
+import json
+
+import pytest
+
+from splitbrain.harness import registry
+from splitbrain.harness.cli import main
+from splitbrain.harness.systems import Options
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("system", "nodes"), [("etcd", 1), ("nats", 1), ("redis", 1), ("redis-cluster", 6), ("zookeeper", 3)]
+)
+def test_one_client_reads_what_its_requests_should_leave(system, nodes, tmp_path):
+    names = tuple(f"n{number + 1}" for number in range(nodes))
+    if missing := registry.create_system(system).find_setup_problem(Options(names, servers=nodes)):
+        pytest.skip(missing)
+    options = f"--system={system} --nodes={nodes} --workload=lifecycle --nemesis=none --concurrency=1"
+    assert main(["test", *options.split(), "--time-limit=6", "--seed=1", f"--store={tmp_path}"]) == 0
+    assert json.loads((tmp_path / "latest/verdicts.json").read_text())["outcome"] == "valid"
