@@ -17,7 +17,12 @@ from enum import IntEnum
 from typing import BinaryIO, NamedTuple
 
 from splitbrain.harness.log_errors.formats import GO_RUNTIME
-from splitbrain.harness.log_errors.lines import Line, convert_to_plain_text, find_marked_lines, read_raw_lines
+from splitbrain.harness.log_errors.lines import (
+    LogLine,
+    convert_to_plain_text,
+    find_marked_lines,
+    read_raw_lines,
+)
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.log_errors.severity import parse_level
 from splitbrain.harness.log_errors.traces import Trace, build_record, find_traces, remove_variable_words
@@ -68,7 +73,8 @@ def find_cause(
     traces = deque(find_traces(file, max(begin, size - _DUMP_BYTES)), _TRACES_MAX)
     start = next(find_marked_lines(file, [b""], max(begin, size - _TAIL_BYTES)), (size, 1))
     tail = [
-        Line(n, convert_to_plain_text(raw).partition("\n")[0], raw) for n, raw in read_raw_lines(file, *start)
+        LogLine(n, convert_to_plain_text(raw).partition("\n")[0], raw)
+        for n, raw in read_raw_lines(file, *start)
     ]
     last_line = tail[-1].raw[:400].strip() if tail else ""
     candidates = [*_rank_recent_entries(tail, traces, status, is_sidecar)]
@@ -90,8 +96,8 @@ def find_cause(
 
 
 def _rank_recent_entries(
-    tail: Sequence[Line], traces: Collection[Trace], status: str, is_sidecar: Callable[[str], bool]
-) -> Iterator[tuple[_Rank, Trace | Line]]:
+    tail: Sequence[LogLine], traces: Collection[Trace], status: str, is_sidecar: Callable[[str], bool]
+) -> Iterator[tuple[_Rank, Trace | LogLine]]:
     """Yield the traces and lines at the end of the log that could explain an exit, the last one first."""
     owners = {line.number: trace for trace in traces for line in trace.lines}
     texts = {line.number: line.text for line in tail}

@@ -21,7 +21,7 @@ _LEVELS = {"I": "INFO", "W": "WARN", "E": "ERROR", "F": "FATAL"}  # MongoDB
 _LEVELS |= {"20": "DEBUG", "30": "INFO", "40": "WARN", "50": "ERROR", "60": "FATAL"}  # pino and Bunyan
 
 
-class Line(NamedTuple):
+class LogLine(NamedTuple):
     """A line of text. One structured entry of a log can hold many, which share `number` and `raw`."""
 
     number: int
@@ -61,12 +61,12 @@ def read_raw_lines(file: BinaryIO, offset: int = 0, number: int = 1) -> Iterator
         number += data.endswith(b"\n")
 
 
-def read_lines(file: BinaryIO, offset: int, first_number: int) -> Iterator[Line]:
+def read_lines(file: BinaryIO, offset: int, first_number: int) -> Iterator[LogLine]:
     """Yield the lines from `offset` on, with structured entries converted to plain text."""
     for number, raw in read_raw_lines(file, offset, first_number):
         start = raw[:_TEXT_MAX]
         for text in convert_to_plain_text(raw).split("\n"):
-            yield Line(number, text[:_TEXT_MAX], start)
+            yield LogLine(number, text[:_TEXT_MAX], start)
 
 
 def convert_to_plain_text(raw: str) -> str:

@@ -10,7 +10,7 @@ from itertools import islice, tee
 from typing import BinaryIO
 
 from splitbrain.harness.log_errors.formats import EXPECTED, FORMATS, GO, PYTHON, Format
-from splitbrain.harness.log_errors.lines import Line, find_marked_lines, read_lines
+from splitbrain.harness.log_errors.lines import LogLine, find_marked_lines, read_lines
 from splitbrain.harness.log_errors.record import ErrorKind, LoggedError
 from splitbrain.harness.terminal import make_printable
 
@@ -29,7 +29,7 @@ class Trace:
 
     format: Format
     message: str
-    lines: list[Line]
+    lines: list[LogLine]
     frames: list[re.Match[str]] = field(default_factory=list)
     """The matches of `Format.frame`, the innermost first."""
 
@@ -63,7 +63,7 @@ class Trace:
 
 
 def build_record(
-    kind: ErrorKind, name: str, message: str, node: str, lines: list[Line], frame: str = ""
+    kind: ErrorKind, name: str, message: str, node: str, lines: list[LogLine], frame: str = ""
 ) -> LoggedError:
     """Return a record whose texts are short and safe to print."""
     texts = [line.text for line in lines]
@@ -82,7 +82,7 @@ def build_record(
 
 def remove_variable_words(message: str, nodes: Collection[str]) -> str:
     """Return the message without the numbers, paths, quoted values and nodes that differ between runs."""
-    text = re.sub(r"""\([^()\d]*\d[^()]*\)|\[Errno \d+\]|"[^"]*"|(?<!\w)'[^']*'""", "", message)
+    text = re.sub(r"""\([^()\d]*\d[^()]*\)|\[[^\[\]\d]*\d[^\[\]]*\]?|"[^"]*"|(?<!\w)'[^']*'""", "", message)
     words = [word for word in text.split() if not re.search(r"\d|^\W*/|/.*[/.]|^\W+$", word)]
     return " ".join(word for word in words if word.strip(".,:;()[]") not in nodes)[:_NAME_MAX].rstrip(" .,:;")
 
@@ -100,7 +100,7 @@ def find_traces(file: BinaryIO, begin: int = 0) -> Iterator[Trace]:
             previous = trace
 
 
-def _parse_entry(lines: Iterator[Line], number: int) -> Trace | None:
+def _parse_entry(lines: Iterator[LogLine], number: int) -> Trace | None:
     """Parse the report that begins in line `number` of the file, if there is one."""
     while (first := next(lines, None)) and first.number == number:
         for format_ in FORMATS:
@@ -114,11 +114,11 @@ def _parse_entry(lines: Iterator[Line], number: int) -> Trace | None:
     return None
 
 
-def _read_stack(trace: Trace, header: re.Match[str], lines: Iterator[Line]) -> None:
+def _read_stack(trace: Trace, header: re.Match[str], lines: Iterator[LogLine]) -> None:
     """Complete a trace whose message comes first, then its frames from the innermost, and then its causes."""
     format_, pattern = trace.format, _compile(trace.format.frame)
     frames = [] if format_.needs_frames else [*pattern.finditer(header.string)]
-    pending: list[Line] = []
+    pending: list[LogLine] = []
     is_go, above = format_.frame == GO.frame, ""
     for line in lines if format_.gap else ():
         pending.append(line)
@@ -149,13 +149,13 @@ def _read_stack(trace: Trace, header: re.Match[str], lines: Iterator[Line]) -> N
     trace.frames = frames + trace.frames
 
 
-def _read_python_stack(trace: Trace, header: re.Match[str], lines: Iterator[Line]) -> None:
+def _read_python_stack(trace: Trace, header: re.Match[str], lines: Iterator[LogLine]) -> None:
     """Complete a trace whose causes come first, each with its frames from the outermost and then its message.
 
     An exception that was raised while another was handled replaces that one, and a member replaces its group.
     """
     frames: list[re.Match[str]] = []
-    pending: list[Line] = []
+    pending: list[LogLine] = []
     prefix, is_open, is_wrapper = "", True, False
     for line in lines:
         pending.append(line)
@@ -189,7 +189,7 @@ def _remove_shared_prefix(text: str, other: str) -> str:
     return text.removeprefix("** ")
 
 
-def _match_header(format_: Format, line: Line) -> re.Match[str] | None:
+def _match_header(format_: Format, line: LogLine) -> re.Match[str] | None:
     for marker in format_.markers:
         if marker in line.text:
             return _search(format_.header, line.text)

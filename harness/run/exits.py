@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.log_errors.causes import Cause, find_cause
 from splitbrain.harness.log_errors.formats import GO_RUNTIME
-from splitbrain.harness.log_errors.lines import Line, read_raw_lines
+from splitbrain.harness.log_errors.lines import LogLine, read_raw_lines
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.log_errors.traces import build_record, find_traces
 from splitbrain.harness.run.problems import Problems
@@ -90,7 +90,7 @@ class CrashTracker:
             for number, raw in read_raw_lines(log) if patterns.fail else ():
                 if (pattern := patterns.find_failing_pattern(raw)) is not None:
                     name = f"A log matches “{pattern}”"
-                    yield build_record("pattern", name, raw, node, [Line(number, raw, raw)])
+                    yield build_record("pattern", name, raw, node, [LogLine(number, raw, raw)])
             for trace in find_traces(log):
                 if trace.is_bug() and not (was_held and trace.format is GO_RUNTIME):
                     error = trace.to_record(node, cluster.nodes)
