@@ -1,8 +1,8 @@
 """The program of a worker process, whose standard input is a socket to the pool.
 
 The pool sends pickled jobs, one at a time. The worker sends each update and waits for `CONFIRM`, and sends
-None when the job has ended. If the socket closes during a job, the pool's owner is dead. The worker then
-kills itself, which also ends its cluster.
+None when the job has ended, or `RETIRE` if it must get no further job. If the socket closes during a job, the
+pool's owner is dead. The worker then kills itself, which also ends its cluster.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from typing import IO, Any
 from splitbrain.harness.workers.import_path import build_worker_environment, restore_user_pythonpath
 
 CONFIRM, INTERRUPT = "confirm", "interrupt"
+RETIRE = Ellipsis
 
 
 def start_interpreter(
@@ -47,7 +48,7 @@ def serve_jobs() -> None:
     pool = Connection(os.dup(0))
     with open(os.devnull) as nothing:  # a program that inherited the socket would hide this one's death
         os.dup2(nothing.fileno(), 0)
-    jobs: SimpleQueue[tuple[dict[str, Any], bytes] | None] = SimpleQueue()
+    jobs: SimpleQueue[tuple[dict[str, Any], bytes, str | None] | None] = SimpleQueue()
     confirmations: SimpleQueue[None] = SimpleQueue()
     is_busy, main_thread = threading.Event(), threading.get_ident()
 
@@ -73,14 +74,24 @@ def serve_jobs() -> None:
 
     try:
         threading.Thread(target=receive_messages, daemon=True).start()
-        for main_module, job in iter(jobs.get, None):
+        for main_module, pickled, output in iter(jobs.get, None):
+            if output is not None:
+                _redirect_output(output)
             _import_main_module(main_module)
-            pickle.loads(job).run(send_update)
+            job = pickle.loads(pickled)
+            job.run(send_update)
             is_busy.clear()
-            pool.send(None)
+            pool.send(None if job.is_process_reusable() else RETIRE)
     except KeyboardInterrupt:  # dies as Python would, but without a traceback
         signal.signal(signal.SIGINT, signal.SIG_DFL)
         signal.raise_signal(signal.SIGINT)
+
+
+def _redirect_output(path: str) -> None:
+    with open(path, "wb") as file:
+        for stream in (sys.stdout, sys.stderr):
+            stream.flush()
+            os.dup2(file.fileno(), stream.fileno())
 
 
 def describe_main_module() -> dict[str, Any]:

@@ -30,6 +30,8 @@ from splitbrain.harness.workers import child
 
 _DESCRIPTORS = 4
 _MESSAGE_BYTES_MAX = 1 << 18
+_ALLOCATIONS_PER_COLLECTION = 20_000
+"""Imports and histories allocate many objects that stay alive, which frequent collections scan in vain."""
 
 
 class ForkServer:
@@ -79,6 +81,7 @@ class ForkedProcess:
 
 
 def _serve_requests() -> None:
+    gc.set_threshold(_ALLOCATIONS_PER_COLLECTION)
     requests = socket.socket(fileno=0)
     with suppress(Exception):  # the first worker meets the same error, and reports it
         pickle.loads(requests.recv(_MESSAGE_BYTES_MAX))()

@@ -60,7 +60,7 @@ class LocalPool:
     def start_worker(self, job: Job[Any], output: Path | None = None) -> LocalWorker:
         self._workers = [worker for worker in self._workers if not worker.stdout.closed]
         if worker := next((one for one in self._workers if one.is_available()), None):
-            worker.start_job(job, {})
+            worker.start_job(job, {}, output)
         else:
             ours, theirs = Pipe()
             with theirs, output.open("wb") if output else nullcontext() as file:
@@ -115,13 +115,16 @@ class LocalWorker:
         """Return whether the process waits for a job. One that died while it waited has a readable socket."""
         return not self.is_busy and not self.stdout.poll()
 
-    def start_job(self, job: Job[Any], main_module: dict[str, Any]) -> None:
+    def start_job(self, job: Job[Any], main_module: dict[str, Any], output: Path | None = None) -> None:
+        if output is not None:
+            output.touch()
+            self._output = output
         self.is_busy, self._has_finished_job = True, False
         self._jobs_left -= 1
         if job.niceness > max(0, os.getpriority(os.PRIO_PROCESS, 0)):  # only root may lower it
             with suppress(ProcessLookupError):
                 os.setpriority(os.PRIO_PROCESS, self.process.pid, job.niceness)
-        self._send((main_module, pickle.dumps(job)))
+        self._send((main_module, pickle.dumps(job), output and str(output.absolute())))
 
     def receive_update(self) -> Any:
         if self._is_mid_message:  # Ctrl-C has cut a message, so the rest cannot be decoded
@@ -137,6 +140,8 @@ class LocalWorker:
         except Exception as error:
             self._error = f"its result is unreadable, perhaps because splitbrain was upgraded: {error}"
             return None
+        if update is child.RETIRE:
+            update, self._jobs_left = None, 0
         self._has_finished_job = update is None
         return update
 
@@ -153,10 +158,10 @@ class LocalWorker:
 
     def wait_for_exit(self) -> str | None:
         self.is_busy = False
-        if self._has_finished_job and self._jobs_left > 0:
-            return None
-        self.stdout.close()
-        code = self.process.wait()
+        code = 0
+        if not self._has_finished_job or self._jobs_left <= 0:
+            self.stdout.close()
+            code = self.process.wait()
         if code == 0 and self._has_finished_job:
             if self._output is not None:
                 self._output.unlink(missing_ok=True)

@@ -41,6 +41,10 @@ class Job(msgspec.Struct, Generic[Update]):
     def niceness(self) -> int:
         return 0
 
+    def is_process_reusable(self) -> bool:
+        """Return whether the worker that has just run this job may run another."""
+        return True
+
     def relocate(self, scratch: Path) -> Self:
         """Return the job to run on another machine, where it may write only below `scratch`."""
         return self

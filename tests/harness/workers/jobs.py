@@ -31,6 +31,18 @@ class ReportPid(Job):
             time.sleep(3600)
 
 
+class Print(Job):
+    text: str
+    is_last: bool = False
+
+    def run(self, send_update):
+        print(self.text, flush=True)
+        send_update(os.getpid())
+
+    def is_process_reusable(self):
+        return not self.is_last
+
+
 class CleanUp(Job):
     path: Path
 

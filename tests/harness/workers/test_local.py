@@ -12,7 +12,7 @@ import pytest
 from splitbrain.harness.workers.import_path import build_worker_environment
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import JobGroup
-from tests.harness.workers.jobs import CleanUp, ReportPid, preload_nothing
+from tests.harness.workers.jobs import CleanUp, Print, ReportPid, preload_nothing
 
 
 @pytest.fixture(params=[None, preload_nothing], ids=["spawned", "forked"])
@@ -45,6 +45,19 @@ def test_a_death_is_the_result_of_its_job_alone(group, how, death, tmp_path):
     assert len(ended.updates) == 1 and death in ended.death
     assert run(group, ReportPid()).death is None
     assert len(group.running) == 1
+
+
+def test_each_job_of_a_process_has_its_own_output(group, tmp_path):
+    first = run(group, Print("earlier"), tmp_path / "first")
+    second = run(group, ReportPid("raise"), tmp_path / "second")
+    assert first.updates == second.updates and "planted" in second.death
+    assert not (tmp_path / "first").exists() and "earlier" not in (tmp_path / "second").read_text()
+
+
+def test_a_job_can_retire_its_process(group):
+    ended = run(group, Print("", is_last=True))
+    (pid,) = ended.updates
+    assert ended.death is None and not psutil.pid_exists(pid)
 
 
 def test_a_process_that_died_while_idle_gets_no_job():
