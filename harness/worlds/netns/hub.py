@@ -37,7 +37,6 @@ Requests are JSON, as in `node.init`. The first one creates the world:
 from __future__ import annotations
 
 import errno
-import importlib.util
 import json
 import os
 import signal
@@ -49,6 +48,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, NoReturn, TypedDict
 
 from splitbrain.harness.worlds import linux
+from splitbrain.harness.worlds.netns import interfaces
 from splitbrain.harness.worlds.node import init
 
 if TYPE_CHECKING:
@@ -241,6 +241,8 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
 
     The init writes JSON to the pipe: null when it is ready, or [errno, message] if it failed.
     """
+    if node["disk"]:  # imported before the fork, so that it is loaded once for all nodes
+        from splitbrain.harness.worlds.node.power import PowerAndDiskFaults
     ready_read, ready_write = os.pipe()
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
     with _convert_os_errors("make a pid namespace for a node"):
@@ -255,12 +257,7 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
             os._exit(1)
         os.write(ready_write, b"null")
         os.close(ready_write)
-        faults = None
-        if node["disk"]:
-            # imported late: most runs do not need it
-            from splitbrain.harness.worlds.node.power import PowerAndDiskFaults
-
-            faults = PowerAndDiskFaults("data")
+        faults = PowerAndDiskFaults("data") if node["disk"] else None
         init.serve(socket.socket(fileno=node["fd"]), faults=faults)
     linux.setns(own, linux.CLONE_NEWPID)
     os.close(own)
@@ -278,32 +275,16 @@ def _close_fds_except(*keep: int) -> None:
 
 def _create_bridge_and_veth_pairs(pids: Sequence[int], addresses: Sequence[str]) -> None:
     """Create the bridge, and a veth pair from it to the network namespace of each process."""
-    # pyroute2 takes 0.1 s and 20 MB, so it is imported only after the nodes were forked. Its `__init__` is
-    # skipped, because loading its databases and DHCP client would double that time.
-    spec = importlib.util.find_spec("pyroute2")
-    assert spec is not None
-    sys.modules["pyroute2"] = importlib.util.module_from_spec(spec)
-    from pyroute2.iproute import IPRoute
-    from pyroute2.netlink.exceptions import NetlinkError
-
     try:
-        with IPRoute() as hub:
-            hub.link("add", ifname="br0", kind="bridge", address=_make_mac_address(0xFFFE), state="up")
-            bridge = socket.if_nametoindex("br0")
-            hub.addr("add", index=bridge, address=HUB_ADDRESS, prefixlen=PREFIX_LENGTH)
-            for i, (pid, address) in enumerate(zip(pids, addresses, strict=True)):
-                there = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY)
-                peer = {"ifname": "eth0", "net_ns_fd": there}
-                hub.link(
-                    "add", ifname=_format_port_name(i), kind="veth", master=bridge, state="up", peer=peer
-                )
-                os.close(there)
-                with _enter_network_namespace(f"/proc/{pid}/ns/net"), IPRoute() as node:
-                    eth0 = socket.if_nametoindex("eth0")
-                    node.addr("add", index=eth0, address=address, prefixlen=PREFIX_LENGTH)
-                    node.link("set", index=eth0, address=_make_mac_address(i), state="up")
-                    node.link("set", index=socket.if_nametoindex("lo"), state="up")
-    except NetlinkError as error:
+        interfaces.add_bridge("br0", _make_mac_address(0xFFFE))
+        interfaces.add_address("br0", HUB_ADDRESS, PREFIX_LENGTH)
+        for i, (pid, address) in enumerate(zip(pids, addresses, strict=True)):
+            interfaces.add_veth_pair("br0", _format_port_name(i), "eth0", _make_mac_address(i), pid)
+            with _enter_network_namespace(f"/proc/{pid}/ns/net"):
+                interfaces.add_address("eth0", address, PREFIX_LENGTH)
+                interfaces.bring_up("eth0")
+                interfaces.bring_up("lo")
+    except OSError as error:
         raise UnsupportedError(
             f"the kernel refuses to make a bridge with veth links: {error}. "
             "Load its modules: sudo modprobe -a bridge veth"
