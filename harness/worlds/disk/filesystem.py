@@ -8,6 +8,7 @@ restore it.
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import stat
 import struct
@@ -342,6 +343,8 @@ class FileSystem:
         """
         if file.handle < 0:
             file.handle = os.open(file.get_backing_path(), os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW)
+            with suppress(PermissionError):  # otherwise each read for an undo record updates the inode
+                fcntl.fcntl(file.handle, fcntl.F_SETFL, os.O_NOATIME)
         try:
             yield file.handle
         finally:

@@ -19,7 +19,6 @@ import struct
 import sys
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -155,7 +154,7 @@ class Session:
         elif opcode == _INIT:
             self._respond(request_id, lambda: _encode_init_response(body))
         elif opcode in self._handlers:
-            self._respond(request_id, lambda: self._handlers[opcode](Request(inode, uid, gid, body)))
+            self._respond(request_id, partial(self._handlers[opcode], Request(inode, uid, gid, body)))
         else:
             self._send(request_id, b"", errno.ENOSYS)
         return True
@@ -195,8 +194,10 @@ class Session:
             self.call_later(answer.seconds, partial(self._respond, request_id, answer.finish))
 
     def _send(self, request_id: int, body: bytes, error: int = 0) -> None:
-        with suppress(OSError):  # the request was aborted
+        try:
             os.write(self.device, _ANSWER.pack(_ANSWER.size + len(body), -error, request_id) + body)
+        except OSError:
+            pass  # the request was aborted
 
 
 def _encode_init_response(body: memoryview) -> bytes:

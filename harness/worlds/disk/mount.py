@@ -166,7 +166,7 @@ class Disk:
         os.umask(0)
         left = None
         while True:
-            ready = [descriptor for descriptor, _ in self._poll.poll(None if left is None else 1000 * left)]
+            ready = dict(self._poll.poll(None if left is None else 1000 * left))
             if self._woken in ready:
                 os.read(self._woken, 1)
                 function, done = self._calls.get()

@@ -58,7 +58,7 @@ class UnsyncedWrites:
 
     def record_write(self, descriptor: int, offset: int, length: int) -> None:
         """Save the bytes that a write is about to overwrite, so that a power cut can undo the write."""
-        size = os.fstat(descriptor).st_size
+        size = os.lseek(descriptor, 0, os.SEEK_END)  # after an fstat, the write would also update the inode
         before = os.pread(descriptor, length, offset) if offset < size else b""
         self._add_undo_record(offset, length, before, size)
 
@@ -93,6 +93,8 @@ class UnsyncedWrites:
         power cut would undo those writes, and thereby overwrite this durable change.
         """
         change = self._changes.popleft()
+        if not self._dropped:
+            return
         end = change.offset + max(change.length, len(change.before))
         self._dropped = [
             one for one in self._dropped if one.offset >= end or one.offset + one.length <= change.offset
