@@ -63,7 +63,7 @@ class ProgressDisplay:
             self._counts[event.type] += 1
         elif self._operations is None:
             self._operations = time.monotonic()
-        if not self._console.is_terminal and time.monotonic() - self._printed > _PLAIN_SECONDS:
+        if time.monotonic() - self._printed > _PLAIN_SECONDS:
             self._print_status()
 
     def _update_active_faults(self, event: Op) -> None:
@@ -83,8 +83,8 @@ class ProgressDisplay:
 
     def _print_status(self) -> None:
         """Print the status line if the output is not a terminal. On a terminal, the live display shows it."""
+        self._printed = time.monotonic()
         if not self._console.is_terminal:
-            self._printed = time.monotonic()
             self._console.print(self.render_status(), soft_wrap=True)
 
     def render_status(self) -> Text:

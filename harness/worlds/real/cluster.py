@@ -8,6 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -104,6 +105,10 @@ class RealCluster(ABC):
         if self._log_timer is None:
             self._shorten_oversized_logs()
 
+    @cached_property
+    def _log_paths(self) -> dict[str, Path]:
+        return {node: self.get_log_path(node) for node in self.nodes}
+
     def _shorten_oversized_logs(self) -> None:
         """Shorten the logs that are over the size limit, and schedule the next check if any node is running.
 
@@ -111,7 +116,7 @@ class RealCluster(ABC):
         """
         running = [node for node, host in self._hosts.items() if host.is_running]
         for node in running:
-            node_logs.shorten_log(self.get_log_path(node))
+            node_logs.shorten_log(self._log_paths[node])
         loop = asyncio.get_running_loop()
         self._log_timer = (
             loop.call_later(convert_real_to_loop_seconds(_LOG_CHECK_SECONDS), self._shorten_oversized_logs)
