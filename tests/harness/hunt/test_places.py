@@ -19,7 +19,7 @@ from splitbrain.harness.hunt.trials import draw_aimed_trial, draw_trial
 from splitbrain.harness.index.hunt import read_plan
 from splitbrain.harness.scenarios.scenario import simulate_seed
 from splitbrain.harness.simulation.seeds import SweepPlan
-from splitbrain.harness.store import places
+from splitbrain.harness.store import FAILED, places
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from tests.support.night_command import last
 from tests.support.privileges import require_syscall_faults
@@ -227,7 +227,10 @@ def test_a_system_file_without_a_hunt_table_gets_faults_at_learned_places(tmp_pa
     Path("nginx.conf").write_text(NGINX)
     Path("dav.toml").write_text(SYSTEM)
     words = ["--system=dav.toml", "--world=netns", "--time-limit=5", "--rate=50", "--jobs=2", "--seed=1"]
-    assert main(["hunt", *words, "--trials=24"]) == 0
+    assert main(["hunt", *words, "--trials=24"]) in (0, 1)
+    # nginx renames a file without syncing it, so a power cut really can leave it empty.
+    failed = [one for one in last(tmp_path).entries if one.outcome in FAILED]
+    assert all({"power", "crash-point"} & {*read_plan(one).kinds} for one in failed)
     assert "valid" in {one.outcome for one in last(tmp_path).entries if one.plan_names == ["places"]}
     [path] = Path("store/places").glob("*.json")
     hit = [label for label, place in places.read_table(path).places.items() if place.tries and place.hits]
