@@ -63,7 +63,7 @@ class Lifecycle(Workload):
         return (
             OperationsRecover(["put"], lambda op: op.f if op.f in ("put", "read") else None),
             WritesAreSeen(_list_accesses, after_heal=False),
-            _ChangesAreRead(_get_requests(test), _build_checker(test)),
+            _ChangesAreRead(_build_checker(test)),
         )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
@@ -170,7 +170,6 @@ def _list_accesses(op: Op) -> Iterator[Access]:
 class _ChangesAreRead(Requirement):
     """The requirement of a fresh read after each object's last change. It also lists the failing requests."""
 
-    table: RequestTable
     checker: ObjectLifecycle
 
     def check(self, run: ObservedRun) -> Iterator[Finding]:
@@ -192,10 +191,7 @@ class _ChangesAreRead(Requirement):
         if unread:
             sentence = f"No final read of {', '.join(sorted(unread))} succeeded."
             yield Finding("missing", "unread-objects", sentence, needs_recovery=True)
-        listed = {
-            f"{kind} {one}" for kind, own in self.table.items() for one in itertools.chain(*own.values())
-        }
-        yield Finding("tested", "requests", f"{len(succeeded)} of {len(listed)} kinds of request succeeded.")
+        yield Finding("tested", "requests", f"{len(succeeded)} kinds of request succeeded.")
         for requests, words in (
             (unsupported - succeeded, "This version lacks these requests"),
             (failed - succeeded - unsupported, "These requests never succeeded"),
