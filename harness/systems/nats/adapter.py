@@ -56,10 +56,10 @@ KNOWN = (
         LOST_UPDATE,
     ),
     KnownResult(
-        "An isolated leader serves stale reads",
-        "--workload=register --nemesis=partition:leader --nodes=3 --time-limit=20 --rate=30 "
-        "--interval=20 --fault-duration=12",
-        "allowed",
+        "An isolated leader serves stale reads, and in 2.9.10 its replica then diverges",
+        "--workload=register --nemesis='partition:leader[duration=12 times=1]' --nodes=3 --time-limit=20 "
+        "--rate=30",
+        "invalid",
         STALE_LEADER,
         shown="Stale read",
     ),
