@@ -120,14 +120,14 @@ class Hunt:
         """Repeat a failure's run unless the store has one, and return the directory. Raises HuntError."""
         self._directory.mkdir(parents=True, exist_ok=True)
         latest, log = self._directory / "latest", self._directory / "output.txt"
-        if not (latest / "verdicts.json").exists():
+        if not _is_complete(latest):
             arguments = ["test", *self._release.options, *self._rename_settings(failure.options)]
             if (script := Path(failure.run, night.FAULT_SCRIPT)).exists():
                 agent = [one for one in self._release.options if one.startswith("--agent=")]
                 arguments = ["replay", str(script), "--trust", "--budget=1s", *agent]
             with log.open("wb") as output, self._spawn(arguments, output, output) as process:
                 process.wait()
-        if not (latest / "verdicts.json").exists():
+        if not _is_complete(latest):
             raise HuntError(f"a run on {self._release} has no result; see {log}")
         self._check_version(latest.resolve())
         return latest.resolve()
@@ -212,3 +212,9 @@ class Hunt:
                 has_findings = run.trial is not None and bool(run.trial.log_findings)
                 if run.folder is not None and (run.outcome in store.FAILED or has_findings):
                     yield seconds, str(self._directory / run.folder), options
+
+
+def _is_complete(run: Path) -> bool:
+    return (run / "verdicts.json").exists() and all(
+        problem.kind != "interrupted" for problem in store.read_results(run.resolve()).problems
+    )
