@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from splitbrain.harness.history import NEMESIS, edn
-from splitbrain.harness.history.op import TYPE_CODES
+from splitbrain.harness.history.cells import Column, Integers, narrow
 from splitbrain.harness.history.order import order_by_time
 from splitbrain.harness.history.records import format_truncated_repr
 from splitbrain.harness.history.table import EventTable
@@ -15,23 +15,29 @@ from splitbrain.harness.history.table import EventTable
 _REMEDY = "sort the lines, or pass --field=time=index or --ignore-field=index"
 
 
-def check_event_index_order(table: EventTable, indices: list[Any]) -> None:
+def check_event_index_order(table: EventTable, indices: Column) -> None:
     """Raise BrokenHistory if the events' `index` fields contradict the order of the file's lines.
 
     The contradiction is ignored if the events have timestamps, because those then determine the order.
     """
-    known = [index for index in indices if index is not None and index != -1]
-    if set(map(type, known)) <= {int} and all(map(int.__lt__, known, known[1:])):
+    is_absent = indices.test(lambda index: index in (None, -1), ~indices.is_natural())
+    known = indices[~is_absent] if is_absent.any() else indices
+    numbers = known.cells if known.is_natural().all() else np.fromiter(known, object, len(known))
+    if set(map(type, known[~known.is_natural()])) <= {int} and (numbers[:-1] < numbers[1:]).all():
         skipped = known[-1] - known[0] + 1 - len(known) if len(known) == len(indices) else 0
         if skipped:
             table.warn(f"the indices skip {format_truncated_repr(skipped)} numbers: events may be missing")
         return
-    if None not in table.time and len(set(table.time)) > 1:
-        return
+    if None in table.time or table.time.is_in(table.time[0]).all():
+        _check_indices_of_each_process(table, indices.tolist())
+
+
+def _check_indices_of_each_process(table: EventTable, indices: list[Any]) -> None:
+    processes = _encode_processes_as_integers(table).tolist()
     last: dict[int, float] = {}
     previous: float = -np.inf
     descent = None
-    for at, (index, process) in enumerate(zip(indices, _encode_processes_as_integers(table), strict=True)):
+    for at, (index, process) in enumerate(zip(indices, processes, strict=True)):
         if index is None or index == -1:
             continue
         if isinstance(index, str) and index.isascii() and index.isdecimal() and len(index) < 20:
@@ -69,41 +75,38 @@ def sort_events_by_time(table: EventTable) -> None:
     Raises BrokenHistory if the times are unusable, and the times and the line order also disagree about which
     of two operations came first.
     """
-    untimed = table.time.count(None)
+    times, has_time = table.time.cells.astype(np.int64, copy=False), table.time.is_natural()
+    untimed = len(table) - np.count_nonzero(has_time)
     if untimed:
-        last = 0
-        for at, time in enumerate(table.time):
-            table.time[at] = last = last if time is None else time
+        times = table.time.cells = np.append(0, times[has_time])[np.cumsum(has_time)]
         table.warn(f"{untimed} of {len(table)} events have no time; their order is that of the lines")
-    times = np.array(table.time, np.int64)
-    backward = int(np.count_nonzero(np.diff(times) < 0))
+    backward = int(np.count_nonzero(times[1:] < times[:-1]))
     if not backward and not table.by_time:
         return
     process = _encode_processes_as_integers(table)
-    types = np.array([TYPE_CODES[type_] for type_ in table.type], np.int8)
     if table.by_time:  # whole operations, among which only those of the nemesis may overlap
-        process = [-1 - at if table.process[at] == NEMESIS else code for at, code in enumerate(process)]
-    order = [] if untimed else order_by_time(times, np.array(process, np.int64), types).tolist()
-    if order:
+        is_nemesis = table.process.is_in(NEMESIS)
+        process[is_nemesis] = -1 - np.arange(np.count_nonzero(is_nemesis))
+    if not untimed and len(order := order_by_time(times, narrow(process), table.encode_types())):
         if not table.by_time:
             table.warn(f"times go back at {backward} events; the times decide")
         table.keep_events(order)
         table.by_time = True
         return
-    _check_line_order_matches_times(table, process)
-    table.time = [0] * len(table)
+    _check_line_order_matches_times(table, process.tolist())
+    table.time[:] = 0
     table.warn(
         "times go back, and some are missing, or a single process's own go back: they are left out, and the "
         "order of the lines decides"
     )
 
 
-def _encode_processes_as_integers(table: EventTable) -> list[int]:
-    codes: dict[Any, int] = {}
-    return [
-        codes.setdefault(one if type(one) in (int, str) else (edn.dumps(one),), len(codes))
-        for one in table.process
-    ]
+def _encode_processes_as_integers(table: EventTable) -> Integers:
+    names = table.process.map(
+        lambda one: repr(one) if type(one) in (int, str) else f"={edn.dumps(one)}",
+        ~table.process.is_natural(),
+    )
+    return names.number()[1]
 
 
 def _check_line_order_matches_times(table: EventTable, processes: list[int]) -> None:
@@ -111,12 +114,12 @@ def _check_line_order_matches_times(table: EventTable, processes: list[int]) -> 
     first."""
     latest = 0  # the latest start among the operations that have ended
     begun: dict[int, tuple[int, int]] = {}
-    for at, process in enumerate(processes):
-        if table.type[at] == "invoke":
-            begun[process] = table.time[at], latest
+    for at, (process, type_, time) in enumerate(zip(processes, table.type, table.time, strict=True)):
+        if type_ == "invoke":
+            begun[process] = time, latest
         elif process in begun:
             start, before = begun.pop(process)
-            if table.time[at] < before:
+            if time < before:
                 why = (
                     "the times and the order of the lines contradict each other here, and the times of one "
                     "process go back: sort the lines, or leave the times out (--ignore-field=time)"

@@ -7,14 +7,18 @@ import io
 import math
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 import msgspec
+import numpy as np
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, edn_text, json_text, python_text
+from splitbrain.harness.history.cells import (
+    Column,
+)
 from splitbrain.harness.history.long_fractions import parse_fraction
 from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import is_history_header
@@ -23,6 +27,7 @@ SEPARATORS = ",;\t|"
 
 _CONSTANTS = {"": None, "null": None, "nil": None, "none": None, "true": True, "false": False}
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
+_NO_PATH = Path()
 _RULE = re.compile(r"[-:=+ ]*|```")
 
 
@@ -41,13 +46,15 @@ def parse(path: Path, text: str, separator: str) -> ParsedRecords:
 
     The header is the first line that is not blank. Raises BrokenHistory if the text is malformed.
     """
-    records = ParsedRecords(path, [], [], untyped=True)
+    maps: list[dict[str, str]] = []
+    starts: list[int] = []
+    records = ParsedRecords(path, maps, starts, untyped=True)
     line, line_feeds = 0, text.count("\n")
 
     def iter_lines_without_comments() -> Iterator[str]:
         # A comment is recognised only between rows: a quoted cell may span lines.
         for one in io.StringIO(text, newline=None):
-            is_comment = header and rows.line_num == line and one.lstrip().startswith(("#", "//"))
+            is_comment = header and rows.line_num == line and _starts_comment(one)
             if is_comment and one.count(separator) >= len(header) - 1:
                 marked.add(line + 1)
             yield "\n" if is_comment and line + 1 not in marked else one
@@ -55,7 +62,7 @@ def parse(path: Path, text: str, separator: str) -> ParsedRecords:
     marked: set[int] = set()  # the lines that start like a comment, but have all cells
     header: list[str] = []
     names: list[str] = []
-    rows = csv.reader(iter_lines_without_comments(), delimiter=separator, skipinitialspace=True, strict=True)
+    rows = split_rows(iter_lines_without_comments(), separator)
     field_size_limit = csv.field_size_limit(min(limits.LINE.value, 2**31 - 1))
     try:
         for row in rows:
@@ -63,12 +70,12 @@ def parse(path: Path, text: str, separator: str) -> ParsedRecords:
             if _RULE.fullmatch("".join(row)) or row == header:  # joined files repeat the header
                 continue
             if not header:
-                header, names = row, _parse_column_names(path, start, row)
+                header, names = row, parse_column_names(path, start, row)
                 continue
             if len(row) != len(names):
                 row = _trim_row(path, start, row, header, is_unfinished=line > line_feeds)
-            records.lines.append(start)
-            records.maps.append(dict(zip(names, row, strict=False)))
+            starts.append(start)
+            maps.append(dict(zip(names, row, strict=False)))
     except csv.Error as error:
         raise BrokenHistory(path, line + 1, f"not CSV: {error}") from error
     finally:
@@ -77,24 +84,50 @@ def parse(path: Path, text: str, separator: str) -> ParsedRecords:
         why = "this row may be commented out: delete it, or put its first cell in quotes"
         raise BrokenHistory(path, min(marked), why)
     if records.maps:
-        if line > line_feeds and records.lines[-1] == line and not text.endswith(('"', "\r", "|")):
-            _warn_of_unfinished_cell(records)
+        if line > line_feeds and records.lines[-1] == line:
+            warn_of_unfinished_cell(records, text)
         named = (name for name, cell in zip(names, header, strict=True) if cell.strip())
-        records.maps[0] = dict.fromkeys(named, "") | records.maps[0]
+        maps[0] = dict.fromkeys(named, "") | maps[0]
     return records
 
 
-def _warn_of_unfinished_cell(records: ParsedRecords) -> None:
-    """Warn if the last cell of a file without a final line feed is the beginning of another cell."""
+def split_rows(lines: Iterable[str], separator: str) -> Any:
+    """Return a `csv.reader` of the lines."""
+    return csv.reader(lines, delimiter=separator, skipinitialspace=True, strict=True)
+
+
+def _starts_comment(text: str) -> bool:
+    return text.lstrip().startswith(("#", "//"))
+
+
+def may_have_other_rows(columns: Sequence[Column], header: Sequence[str]) -> bool:
+    """Return whether a row of these columns may be a comment, a horizontal rule or a repeated header."""
+    is_blank = np.ones(len(columns[0]), np.bool_)
+    is_rule = is_header = is_blank
+    for column, name in zip(columns, header, strict=True):
+        is_word = column.is_object()
+        if column.test(_starts_comment, is_blank & is_word).any():
+            return True
+        is_blank = column.test(lambda cell: not cell.strip(), is_blank & is_word)
+        is_rule = column.test(lambda cell: _RULE.fullmatch(cell.strip("`")), is_rule & is_word)
+        is_header = is_header & column.is_in(name)
+    return bool((is_rule | is_header).any())
+
+
+def warn_of_unfinished_cell(records: ParsedRecords, ending: str) -> None:
+    """Warn if a file with this `ending` stops within a cell that is the beginning of another cell."""
+    if ending[-1:] in ("", '"', "\r", "|"):
+        return
     *_, last = records.maps[-1].values()
-    if any(cell.startswith(last) and cell != last for row in records.maps for cell in row.values()):
+    rows, names = np.arange(len(records.maps)), records.list_fields()
+    if any(records.find_fields(rows, names, lambda _, cell: cell.startswith(last) and cell != last)):
         records.notes.append(
             f"{records.path}:{records.lines[-1]}: the last line has no line end, so its last cell "
             f"{format_truncated_repr(last)} may be unfinished; if so, delete the line"
         )
 
 
-def _parse_column_names(path: Path, line: int, header: list[str]) -> list[str]:
+def parse_column_names(path: Path, line: int, header: list[str]) -> list[str]:
     names = [cell.strip(" '#") or f"column {number}" for number, cell in enumerate(header, 1)]
     if len(set(names)) < len(names):
         twice = next(name for name, count in Counter(names).items() if count > 1)
@@ -129,7 +162,8 @@ def parse_cell(cell: str, error_location: str) -> Any:
         return _CONSTANTS[text.lower()]
     number = _NUMBER.fullmatch(text)
     if number:
-        limits.NUMBER.check(len(text), error_location)
+        if len(text) > limits.NUMBER.default:
+            raise limits.LimitExceeded(error_location, limits.NUMBER)
         if not number[1] and not number[2]:
             return int(text)
         # "12e45678" is a hexadecimal identifier.
@@ -142,12 +176,12 @@ def parse_cell(cell: str, error_location: str) -> Any:
 def _parse_collection(text: str, error_location: str) -> Any:
     data = text.encode()
     try:
-        json_text.check_json_limits(Path(), data)
+        json_text.check_json_limits(_NO_PATH, data)
     except limits.LimitExceeded as error:
         raise limits.LimitExceeded(error_location, error.limit) from None
-    for candidate in (data, python_text.to_json(text)):
+    for translate in (str, python_text.to_json):
         try:
-            return json_text.DECODER.decode(candidate)
+            return json_text.DECODER.decode(translate(text))
         except (msgspec.MsgspecError, RecursionError):
             pass
     try:

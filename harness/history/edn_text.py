@@ -42,12 +42,14 @@ def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> Parsed
 
     `enclosed` says that the records are wrapped in a vector or a list.
     """
-    records = ParsedRecords(path, [], [])
+    maps: list[Any] = []
+    starts: list[int] = []
+    records = ParsedRecords(path, maps, starts)
     place = f"{path}:{{line}}"
     try:
         for line, element in parse_elements_with_limits(text, place, enclosed):
-            records.lines.append(line)
-            records.maps.append(element)
+            starts.append(line)
+            maps.append(element)
     except edn.EdnError as error:
         is_torn = error.at_end and error.line == text.count("\n") + 1
         if enclosed or not is_torn or not records.maps:
@@ -73,7 +75,9 @@ def parse_jepsen_log(path: Path, text: str) -> ParsedRecords:
 
     Raises BrokenHistory, LimitExceeded.
     """
-    records = ParsedRecords(path, [], [])
+    maps: list[Any] = []
+    starts: list[int] = []
+    records = ParsedRecords(path, maps, starts)
     skipped: list[int] = []
     parsed: dict[str, tuple[Any, Any, str | None]] = {}
     lines = text.split("\n")
@@ -98,8 +102,8 @@ def parse_jepsen_log(path: Path, text: str) -> ParsedRecords:
             raise BrokenHistory(
                 path, number, f"not an operation ({why}): {format_truncated_repr(line)}"
             ) from None
-        records.lines.append(number)
-        records.maps.append({"process": process, "type": type_, "f": f, "value": value, "error": error})
+        starts.append(number)
+        maps.append({"process": process, "type": type_, "f": f, "value": value, "error": error})
     if skipped:
         records.notes.append(
             f"{path}:{skipped[0]}: {len(skipped)} lines are not operations and are skipped; the first is "

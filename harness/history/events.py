@@ -23,20 +23,27 @@ Rules
 
 from __future__ import annotations
 
-from collections import Counter
 from difflib import get_close_matches
-from itertools import compress
 from typing import Any
 
-import msgspec
 import numpy as np
 
-from splitbrain.harness.history import NEMESIS, History, Op, edn, operations
+from splitbrain.harness.history import NEMESIS, History, edn, operations
+from splitbrain.harness.history.cells import (
+    LIST,
+    Column,
+    Integers,
+    Mask,
+    find_first,
+    sort_positions,
+)
 from splitbrain.harness.history.chronology import check_event_index_order, sort_events_by_time
 from splitbrain.harness.history.long_fractions import round_long_fractions
 from splitbrain.harness.history.missed_key import refuse_unrecognised_key_field
 from splitbrain.harness.history.op import TYPE_CODES
+from splitbrain.harness.history.order import find_previous_events
 from splitbrain.harness.history.records import (
+    ColumnarMaps,
     ParsedRecords,
     ReadOptions,
     format_field_list,
@@ -63,6 +70,7 @@ from splitbrain.harness.history.table import (
     read_and_parse_column,
     read_string_column,
 )
+from splitbrain.harness.history.table_events import build_event_data
 
 WRITES = frozenset({"write", "cas", "add", "append", "enqueue", "push", "insert", "put"})
 """Functions whose completion may state the written value."""
@@ -97,20 +105,21 @@ def build_history(records: ParsedRecords, options: ReadOptions) -> History:
     invocation = _match_completions_to_invocations(table)
     _fill_in_functions_and_keys(table, invocation)
     deletions = _rename_functions(table, options)
-    clients = [process != NEMESIS for process in table.process]
-    events = compress(zip(table.type, table.f, table.value, strict=True), clients)
-    table.warnings += fields.check_unassigned_fields(list(compress(table.source, clients)), events)
+    clients = ~table.process.is_in(NEMESIS)
+    events = (column[clients] for column in (table.type, table.f, table.value))
+    table.warnings += fields.check_unassigned_fields(table.source[clients], events)
     if options.keyed or _has_key_value_pairs(table, clients):
         _split_key_value_pairs(table, invocation)
     refuse_unrecognised_key_field(fields, table)
     interpret_read_errors(table, invocation, missing, options)
     interpret_results(table, invocation, deletions, options)
     if records.may_have_long_fractions and _has_arithmetic(table):
-        table.value = list(map(round_long_fractions, table.value))
+        table.value = table.value.map(round_long_fractions, ~table.value.is_natural())
     _reclassify_refused_operations(table, invocation)
     _renumber_crashed_processes(table)
+    _normalize_columns(table)
     return History(
-        _build_ops(table),
+        build_event_data(table),
         source=table.path,
         warnings=table.warnings + records.notes,
         lines=table.line,
@@ -124,7 +133,7 @@ def _check_records_are_maps(records: ParsedRecords, options: ReadOptions) -> Non
     Also drop the first or the last record, with a warning, if it holds metadata instead of an event.
     """
     maps = records.maps
-    if not set(map(type, maps)) <= {dict}:
+    if not isinstance(maps, ColumnarMaps) and not set(map(type, maps)) <= {dict}:
         at = next(at for at, one in enumerate(maps) if type(one) is not dict)
         what = (
             "a map with repeated keys"
@@ -132,11 +141,13 @@ def _check_records_are_maps(records: ParsedRecords, options: ReadOptions) -> Non
             else format_truncated_repr(maps[at])
         )
         raise records.make_error_at(at, f"an event is a map of fields, not {what}")
-    for edge, neighbour in ((0, 1), (-1, -2)):
+    for edge, neighbour, rest in ((0, 1, slice(1, None)), (-1, -2, slice(-1))):
         if len(maps) > 2 and not records.untyped and is_history_record(maps[neighbour], options):
             shared = maps[edge].keys() & maps[neighbour].keys()
             if maps[edge] and len(shared) < 2 and not is_history_record(maps[edge], options):
-                line, names = records.lines.pop(edge), format_field_list(maps.pop(edge))
+                line, names = records.lines[edge], format_field_list(maps[edge])
+                maps = records.maps = maps[rest]
+                records.lines = records.lines[rest]
                 records.notes.append(f"{records.path}:{line}: not an event, and skipped: a map of {names}")
 
 
@@ -147,14 +158,13 @@ def _build_table(fields: FieldRoles) -> EventTable:
     fields.assign_roles(EVENT)
     f = normalize_function_names(fields.read_column("f"), fields.options, records.make_error_at)
     warnings: list[str] = []
-    is_text = records.untyped and is_kv_workload(set(f), fields.options)
+    is_text = records.untyped and is_kv_workload(f.list_distinct(), fields.options)
     keep_spellings_apart(fields, f, type_)
-    spelled = fields.read_column("type")
-    returns = {one for one in set(spelled) if normalize_keyword(one) == "return"}
+    is_return = fields.read_column("type").test(lambda one: normalize_keyword(one) == "return")
     table = EventTable(
         path=records.path,
-        line=records.lines,
-        source=list(range(len(type_))),
+        line=records.read_lines(),
+        source=np.arange(len(type_), dtype=np.int32),
         type=type_,
         process=read_and_parse_column(fields, "process"),
         f=f,
@@ -165,62 +175,49 @@ def _build_table(fields: FieldRoles) -> EventTable:
         node=read_and_parse_column(fields, "node"),
         version=read_and_parse_column(fields, "version"),
         warnings=warnings,
-        is_stated=[one not in returns for one in spelled],
+        is_stated=~is_return,
         codes=_read_error_codes(fields, type_),
     )
     if is_text:
-        table.value = [
-            "" if value is None and type_ == ("ok" if f == "get" else "invoke") else value
-            for type_, f, value in zip(table.type, table.f, table.value, strict=True)
-        ]
+        has_text = np.where(f.is_in("get"), type_.is_in("ok"), type_.is_in("invoke"))
+        table.value[has_text & table.value.is_in(None)] = ""
     for name in fields.find_unassigned_fields("exception"):
-        table.error = [
-            error or raised or None
-            for error, raised in zip(table.error, fields.read_raw_column(name), strict=True)
-        ]
+        raised = fields.read_raw_column(name).map(lambda one: one or None)
+        table.error = raised.replace(table.error.test(bool), table.error)
         fields.unused.remove(name)
-    if any(table.error):
-        for at, stated in enumerate(fields.read_column("type")):
-            if (
-                table.error[at] and normalize_keyword(stated) == "return"
-            ):  # it does not say that the call succeeded
-                table.type[at] = "info"
-        doubtful = [at for at in compress(table.source, table.error) if table.type[at] == "ok"]
-        if doubtful:
-            warnings.append(format_ok_with_error_warning(records, doubtful))
+    has_error = table.error.test(bool)
+    table.type[has_error & is_return] = "info"  # it does not say that the call succeeded
+    if len(doubtful := np.flatnonzero(has_error & table.type.is_in("ok"))):
+        warnings.append(format_ok_with_error_warning(records, doubtful))
     if fields.has_role("index"):
         check_event_index_order(table, read_and_parse_column(fields, "index"))
     return table
 
 
-def _read_error_codes(fields: FieldRoles, types: list[str]) -> dict[int, tuple[Any, Any]]:
+def _read_error_codes(fields: FieldRoles, types: Column) -> dict[int, tuple[Any, Any]]:
     """Return the `code` and the `status` by record. A field counts if only failures have it."""
     found: list[dict[int, Any]] = [{}, {}]
     for cells, role, kinds in zip(found, ("code", "status"), ((str,), (str, int)), strict=True):
         for name in fields.find_unassigned_fields(role):
-            given = {at: one for at, one in enumerate(fields.read_raw_column(name)) if one not in (None, "")}
-            if all(types[at] in ("fail", "info") and type(one) in kinds for at, one in given.items()):
-                cells.update(given)
+            column = fields.read_raw_column(name)
+            rows = np.flatnonzero(~column.is_in(None, ""))
+            if types[rows].is_in("fail", "info").all() and all(type(one) in kinds for one in column[rows]):
+                cells.update(zip(rows.tolist(), column[rows], strict=True))
                 fields.unused.remove(name)
     codes, statuses = found
     return {at: (codes.get(at), statuses.get(at)) for at in codes | statuses}
 
 
-def _read_event_types(fields: FieldRoles) -> list[str]:
+def _read_event_types(fields: FieldRoles) -> Column:
     names = fields.find_unassigned_fields("type")
     column = (
         fields.read_column("type")
         if fields.has_role("type") or not names
         else fields.read_raw_column(names[0])
     )
-    if set(map(type, column)) <= {str, int}:
-        known = {one: type_ for one in set(column) if (type_ := fields.parse_event_type(one))}
-        if len(known) == len(set(column)):
-            return list(map(known.__getitem__, column))
-    types = [fields.parse_event_type(one) or "" for one in column]
-    if all(types):
+    types = column.map(fields.parse_event_type)
+    if (at := find_first(types.is_in(None))) is None:
         return types
-    at = types.index("")
     wrong = column[at]
     if wrong in (None, ""):
         present = format_field_list(fields.records.maps[at]) or "an empty map"
@@ -247,31 +244,30 @@ def _assign_process_numbers(table: EventTable) -> None:
 
     If a process has a name and all its events have the type `info`, it is treated as the nemesis.
     """
-    process = table.process
-    if set(map(type, process)) != {int} or min(process) < 0:
-        if not set(map(type, process)) <= {int, str, type(None)}:
-            process = [_normalize_key_or_process_id(one) for one in process]
-        names = {one: _normalize_process(one) for one in set(process)}
-        process = table.process = list(map(names.__getitem__, process))
-        numbers = [one for one in names.values() if isinstance(one, int)]
-        active = {one for one, type_ in set(zip(process, table.type, strict=True)) if type_ != "info"}
-        named = [one for one in dict.fromkeys(process) if isinstance(one, str) and one in active]
+    if not table.process.is_natural().all():
+        process = table.process = table.process.map(
+            lambda one: _normalize_process(_normalize_key_or_process_id(one)), ~table.process.is_natural()
+        )
+        numbers = [one for one in process.list_distinct() if isinstance(one, int)]
+        is_named = process.is_object()
+        active = set(process[is_named & ~table.type.is_in("info")].list_distinct())
+        named = [one for one in process[is_named].number()[0] if isinstance(one, str) and one in active]
         named = [one for one in named if one != NEMESIS]
         if NEMESIS in active:
             table.warn("the nemesis has events of other types than info; they are read as info")
-            table.type = [
-                "info" if one == NEMESIS else was for one, was in zip(process, table.type, strict=True)
-            ]
-        if None in names.values():
+            table.type[process.is_in(NEMESIS)] = "info"
+        if None in process:
             _assign_missing_processes(table, no_event_has_process=not numbers and not named)
         given = {name: number for number, name in enumerate(named, max(numbers, default=-1) + 1)}
-        table.process = [one if isinstance(one, int) else given.get(one, NEMESIS) for one in process]
+        table.process = process.map(
+            lambda one: one if isinstance(one, int) else given.get(one, NEMESIS), is_named
+        )
         if given:
             table.warn(
                 "processes have names; below, "
                 f"{format_field_list(f'{_quote_name(a)} is {b}' for a, b in given.items())}"
             )
-    largest = max((one for one in set(table.process) if one != NEMESIS), default=0)
+    largest = max((one for one in table.process.list_distinct() if one != NEMESIS), default=0)
     if largest > _INT64.max - len(table):
         raise table.make_error_at(
             table.process.index(largest), "the process number does not fit into 64 bits"
@@ -302,28 +298,28 @@ def _assign_missing_processes(table: EventTable, no_event_has_process: bool) -> 
     """
     has_invocations = "invoke" in table.type
     open_: dict[tuple[Any, str], list[int]] = {}
-    count = 0
-    for at, process in enumerate(table.process):
+    count, processes = 0, table.process.tolist()
+    events = zip(processes, table.type, table.f, table.key, table.value, strict=True)
+    for at, (process, type_, f, key, value) in enumerate(events):
         if process is not None:
             continue
         if not no_event_has_process:
             raise table.make_error_at(
                 at, "an event without a process, where others have one: it cannot be paired"
             )
-        candidates = open_.setdefault(
-            (table.f[at], _build_pairing_key(table.f[at], table.key[at], table.value[at])), []
-        )
-        if table.type[at] == "invoke" or not has_invocations:
-            table.process[at] = count
+        candidates = open_.setdefault((f, _build_pairing_key(f, key, value)), [])
+        if type_ == "invoke" or not has_invocations:
+            processes[at] = count
             candidates.append(count)
             count += 1
         elif len(candidates) == 1:
-            table.process[at] = candidates.pop()
+            processes[at] = candidates.pop()
         else:
             why = f"an event without a process, and {len(candidates) or 'no'} operations that it may end"
             raise table.make_error_at(
                 at, f"{why}; pass --field=process=NAME if another field identifies the client"
             )
+    table.process[:] = table.process.pool.build_column(processes)
 
 
 def _build_pairing_key(f: str | None, key: Any, value: Any) -> str:
@@ -343,41 +339,27 @@ def _add_missing_invocations(table: EventTable) -> None:
 
     Each operation is assumed to begin when the previous one of its process ended.
     """
-    if "invoke" in table.type or set(table.process) == {NEMESIS}:
+    if "invoke" in table.type or table.process.is_in(NEMESIS).all():
         return
-    following: dict[int, list[int]] = {}  # the events that are invoked after each event; -1: before all
-    last: dict[int, int] = {}
-    for at, process in enumerate(table.process):
-        if process != NEMESIS:
-            following.setdefault(last.get(process, -1), []).append(at)
-            last[process] = at
-    order: list[int] = []
-    invoked: list[tuple[int, int]] = []
-    for at in range(-1, len(table)):
-        order += [at] * (at >= 0)
-        for begun in following.get(at, ()):
-            invoked.append((len(order), table.time[at] if at >= 0 else 0))
-            order.append(begun)
-    table.keep_events(order)
-    for at, time in invoked:
-        table.type[at], table.time[at], table.error[at], table.version[at] = "invoke", time, None, None
-        if table.f[at] in READS:
-            table.value[at] = None
+    clients = np.flatnonzero(table.process.is_natural())
+    previous = find_previous_events(table.process.cells)[clients]
+    events = np.arange(len(table))
+    order = np.argsort(np.append(events, previous), kind="stable")
+    times = np.append(table.time.cells, np.where(previous >= 0, table.time.cells[previous], 0))
+    is_new = order >= len(table)
+    table.keep_events(np.append(events, clients)[order])
+    table.time.cells = times[order]
+    table.type[is_new], table.error[is_new], table.version[is_new] = "invoke", None, None
+    table.value[is_new & table.f.is_in(*READS)] = None
     table.warn(
         "no operation has a start time: each is assumed to start when its process's previous operation ended"
     )
 
 
-def _match_completions_to_invocations(table: EventTable) -> list[int]:
+def _match_completions_to_invocations(table: EventTable) -> Integers:
     """Return the position of each completion's invocation, and -1 for other events."""
-    found = [-1] * len(table)
-    open_: dict[Any, int] = {}
-    for at, (process, type_) in enumerate(zip(table.process, table.type, strict=True)):
-        if type_ == "invoke":
-            open_[process] = at
-        else:
-            found[at] = open_.pop(process, -1)
-    return found
+    previous, is_invocation = find_previous_events(table.process.cells), table.type.is_in("invoke")
+    return np.where(~is_invocation & is_invocation[previous], previous, -1)
 
 
 def _renumber_crashed_processes(table: EventTable) -> None:
@@ -385,20 +367,18 @@ def _renumber_crashed_processes(table: EventTable) -> None:
 
     That operation stays open, and a process may have only one open operation.
     """
-    crashed = set(compress(table.process, map("info".__eq__, table.type))) - {NEMESIS}
-    if not crashed:
+    process, is_info = table.process.cells, table.type.is_in("info")
+    if not (is_info & table.process.is_natural()).any():
         return
-    free = max(one for one in set(table.process) if one != NEMESIS) + 1
-    current: dict[int, int] = {}
-    last_type: dict[int, str] = {}
-    count = 0
-    for at, process in enumerate(table.process):
-        if process in crashed:
-            if table.type[at] == "invoke" and last_type.get(process) == "info":
-                current[process], count = free + count, count + 1
-            last_type[process] = table.type[at]
-            table.process[at] = current.get(process, process)
-    if count:
+    order = sort_positions(process)
+    is_first = np.append(True, np.diff(process[order]) != 0)
+    continues = ~is_first & table.type.is_in("invoke")[order] & np.roll(is_info[order], 1)
+    if count := np.count_nonzero(continues):
+        free, numbers = int(process.max()) + 1, process.astype(np.int64)
+        numbers[np.sort(order[continues])] = free + np.arange(count)
+        starts = np.flatnonzero(is_first | continues)
+        numbers[order] = numbers[order[starts]].repeat(np.diff(starts, append=len(order)))
+        table.process.cells = numbers
         table.warn(
             f"processes continue after operations of unknown outcome ({count}), which may still take effect: "
             f"they get new process numbers, from {free} on"
@@ -408,36 +388,33 @@ def _renumber_crashed_processes(table: EventTable) -> None:
 # --- Functions, keys and values ------------------------------------------------------------------------
 
 
-def _fill_in_functions_and_keys(table: EventTable, invocation_positions: list[int]) -> None:
+def _fill_in_functions_and_keys(table: EventTable, invocation_positions: Integers) -> None:
     """Fill in each event's missing function or key from the other event of the same operation.
 
     An operation without any function becomes "txn". `invocation_positions` has the position of each
     completion's invocation.
     """
     for column in (table.f, table.key):
-        if 0 < column.count(None) < len(column):
-            for at, begun in enumerate(invocation_positions):
-                if begun >= 0 and column[at] is None:
-                    column[at] = column[begun]
-                elif begun >= 0 and column[begun] is None:
-                    column[begun] = column[at]
-    if None in table.f:
-        table.f = [f or "txn" for f in table.f]
+        is_missing = column.is_in(None)
+        if is_missing.any() and not is_missing.all():
+            ended = np.flatnonzero(
+                (invocation_positions >= 0) & (is_missing != is_missing[invocation_positions])
+            )
+            begun = invocation_positions[ended]
+            column[begun] = column[ended] = column[np.where(is_missing[ended], begun, ended)]
+    table.f[table.f.is_in(None)] = "txn"
 
 
-def _rename_functions(table: EventTable, options: ReadOptions) -> list[int]:
+def _rename_functions(table: EventTable, options: ReadOptions) -> Mask:
     """Rename functions to the model's synonyms, such as "get" to "read". Return where deletions are."""
-    renamed = find_function_synonyms(set(compress(table.f, map("invoke".__eq__, table.type))), options)
-    names = {f for f in renamed if f.lower() in DELETIONS}
-    deletions = (
-        [at for at, f in enumerate(table.f) if f in names and table.process[at] != NEMESIS] if names else []
-    )
-    for at in deletions:
-        argument = table.value[at] if table.type[at] == "invoke" and table.key[at] is None else None
-        if argument and not isinstance(argument, list):  # it names a key or an element
-            return []
+    is_invocation = table.type.is_in("invoke")
+    renamed = find_function_synonyms(table.f[is_invocation].list_distinct(), options)
+    deletions = table.f.is_in(*(f for f in renamed if f.lower() in DELETIONS)) & ~table.process.is_in(NEMESIS)
+    arguments = table.value[deletions & is_invocation & table.key.is_in(None)]
+    if arguments.test(bool, ~arguments.is_list()).any():  # it names a key or an element
+        return np.zeros_like(deletions)
     if renamed:
-        table.f = [renamed.get(f, f) for f in table.f]
+        table.f = table.f.map(lambda f: renamed.get(f, f))
         table.warn(
             "functions are renamed for the model: "
             f"{format_field_list(f'{a} is {b}' for a, b in renamed.items())}"
@@ -447,46 +424,39 @@ def _rename_functions(table: EventTable, options: ReadOptions) -> list[int]:
 
 def _has_arithmetic(table: EventTable) -> bool:
     """Return whether values are added or ordered, as in a bank, a counter or a priority queue."""
-    reads = compress(table.value, map("read".__eq__, table.f))
+    reads = table.value[table.f.is_in("read")]
     is_counter = "add" in table.f and any(isinstance(one, int | float | str) for one in reads)
     return is_counter or "transfer" in table.f or "delete-min" in table.f
 
 
-def _split_key_value_pair(f: str, value: Any) -> tuple[Any, Any] | None:
-    """Split a `[key value]` tuple of jepsen.independent into its two parts. Return None for any other value.
-
-    A cas may also have the form `[key old new]`.
-    """
-    if type(value) is not list or not (len(value) == 2 or (len(value) == 3 and f == "cas")):
-        return None
-    return value[0], value[1] if len(value) == 2 else value[1:]
+def _find_tuples(table: EventTable) -> tuple[Mask, Mask]:
+    """Return which values have the form `[key value]`, and which are a cas of the form `[key old new]`."""
+    lengths = table.value.count_items()
+    return lengths == 2, (lengths == 3) & table.f.is_in("cas")
 
 
-def _has_key_value_pairs(table: EventTable, is_client_event: list[bool]) -> bool:
+def _has_key_value_pairs(table: EventTable, is_client_event: Mask) -> bool:
     """Guess whether the events' values are `[key value]` tuples, as jepsen.independent writes them.
 
     The main sign is that every read is invoked with `[key nil]`. In a register's history, it is enough that
     some of the writes have tuples. `_split_key_value_pairs` then reports the other writes as errors.
     """
-    has_reads = False
-    for at in compress(range(len(table)), map(READS.__contains__, table.f)):
-        if table.type[at] == "invoke":
-            match table.value[at]:
-                case [int() | str(), None] if table.key[at] is None:
-                    has_reads = True
-                case _:
-                    return False
-    if not has_reads:
+    is_read, is_invocation = table.f.is_in(*READS), table.type.is_in("invoke")
+    asks = is_read & is_invocation
+    if not asks.any() or (asks & ~(table.key.is_in(None) & table.value.is_list())).any():
         return False
-    is_register = not {"write", "put", "cas"}.isdisjoint(table.f)
-    are_tuples = {
-        _split_key_value_pair(table.f[at], table.value[at]) is not None
-        for at in compress(range(len(table)), is_client_event)
-        if (
-            table.type[at] == "ok" and not is_register if table.f[at] in READS else table.type[at] == "invoke"
-        )
-    }
-    if False in are_tuples and not (is_register and True in are_tuples):
+    reads = table.value[asks]
+    reads = reads.map(list, reads.test(lambda one: type(one) is not list, reads.is_object()))  # EDN's sets
+    is_pair = reads.count_items() == 2
+    keys, values = reads.get_item(0, is_pair), reads.get_item(1, is_pair)
+    if not (keys.test(lambda key: isinstance(key, int | str)) & values.is_in(None)).all():
+        return False
+    is_register = bool(table.f.is_in("write", "put", "cas").any())
+    counts = is_client_event & (
+        (is_read & table.type.is_in("ok") & (not is_register)) | (~is_read & is_invocation)
+    )
+    is_tuple = np.logical_or(*_find_tuples(table))
+    if (counts & ~is_tuple).any() and not (is_register and (counts & is_tuple).any()):
         table.warn(
             "reads are invoked with [key nil], but other values are no pairs: there is only one object"
         )
@@ -495,7 +465,7 @@ def _has_key_value_pairs(table: EventTable, is_client_event: list[bool]) -> bool
     return True
 
 
-def _split_key_value_pairs(table: EventTable, invocation_positions: list[int]) -> None:
+def _split_key_value_pairs(table: EventTable, invocation_positions: Integers) -> None:
     """Move the key out of each event's `[key value]` tuple, in place: `["x" 5]` becomes key "x" and value 5.
 
     Nemesis events, and events that already have a key, are skipped. `invocation_positions` has the position
@@ -507,49 +477,41 @@ def _split_key_value_pairs(table: EventTable, invocation_positions: list[int]) -
 
     Raises BrokenHistory for any other event without a tuple.
     """
-    failed = {begun for begun, type_ in zip(invocation_positions, table.type, strict=True) if type_ == "fail"}
-    for at, value in enumerate(table.value):
-        if table.key[at] is not None or table.process[at] == NEMESIS:
-            continue
-        pair, begun = _split_key_value_pair(table.f[at], value), invocation_positions[at]
-        if pair is not None and (begun < 0 or table.type[at] == "ok" or table.key[begun] in (None, pair[0])):
-            table.key[at], table.value[at] = pair
-            if begun >= 0 and table.key[begun] is None:
-                table.key[begun] = pair[0]
-        elif begun >= 0 and (table.type[at] != "ok" or _is_result_without_key(table, at, begun)):
-            table.key[at] = table.key[begun]
-        elif begun >= 0 or (value is not None and at not in failed):
-            raise table.make_error_at(at, f"not a [key value] tuple: {edn.dumps(value)}"[:120])
+    value, begun = table.value, invocation_positions
+    is_pair, is_triple = _find_tuples(table)
+    needs_key = table.key.is_in(None) & ~table.process.is_in(NEMESIS)
+    is_split, is_end, is_ok = needs_key & (is_pair | is_triple), begun >= 0, table.type.is_in("ok")
+    key = table.key.replace(is_split, value.get_item(0, is_split))
+    had_key = is_end & ~key.is_in(None)[begun]
+    rows = np.flatnonzero(is_split & had_key & ~is_ok)
+    is_split[rows] = key[rows].equals(key[begun[rows]])
+    inherits = needs_key & ~is_split & is_end & (~is_ok | (had_key & ~value.is_list()))
+    is_exempt = ~is_end & value.is_in(None)
+    is_exempt[begun[is_end & table.type.is_in("fail")]] = True
+    if (at := find_first(needs_key & ~(is_split | inherits | is_exempt))) is not None:
+        raise table.make_error_at(at, f"not a [key value] tuple: {edn.dumps(value[at])}"[:120])
+    key[inherits] = key[begun[inherits]]
+    rows = np.flatnonzero(is_split & is_end & ~had_key)
+    key[begun[rows]] = key[rows]
+    table.key, table.value = key, value.replace(is_split, value.get_item(1, is_split))
+    if (is_triple := is_triple & is_split).any():
+        table.value[is_triple] = table.value[is_triple].pair_with(value.get_item(2, is_triple)[is_triple])
 
 
-def _is_result_without_key(table: EventTable, completion: int, invocation: int) -> bool:
-    """Return whether an operation was invoked with a key, but returned a bare result.
-
-    A bare result is a value such as 7, as opposed to a `[key value]` tuple. `completion` and `invocation` are
-    the positions of the operation's events in `table`.
-    """
-    return table.key[invocation] is not None and not isinstance(table.value[completion], list)
-
-
-def _reclassify_refused_operations(table: EventTable, invocation_positions: list[int]) -> None:
+def _reclassify_refused_operations(table: EventTable, invocation_positions: Integers) -> None:
     """Change the type of `ok` events whose result `false` suggests a refusal, in place.
 
     A cas or an acquire becomes `fail`. A function in AMBIGUOUS_IF_FALSE, such as a write or a release,
     becomes `info`, because `false` may mean "refused" or "no previous value". Other functions stay `ok`. So
     does an operation that was invoked with the value `false`, because its result may only repeat that value.
     """
-    if bool not in set(map(type, table.value)):
-        return
-    changed: Counter[str] = Counter()
-    for at, value in enumerate(table.value):
-        is_refusal = value is False and table.type[at] == "ok" and table.f[at] in TRIES | AMBIGUOUS_IF_FALSE
-        if is_refusal and (
-            invocation_positions[at] < 0 or table.value[invocation_positions[at]] is not False
-        ):
-            table.type[at] = "fail" if table.f[at] in TRIES else "info"
-            changed[table.type[at]] += 1
-    if changed["info"]:
-        table.warn(f"{changed['info']} writes ended as ok, and with false: whether they happened is unknown")
+    is_false = table.value.is_in(False)
+    rows = np.flatnonzero(is_false & table.type.is_in("ok"))
+    rows = rows[(invocation_positions[rows] < 0) | ~is_false[invocation_positions[rows]]]
+    table.type[rows[table.f[rows].is_in(*TRIES)]] = "fail"
+    if len(unknown := rows[table.f[rows].is_in(*AMBIGUOUS_IF_FALSE)]):
+        table.type[unknown] = "info"
+        table.warn(f"{len(unknown)} writes ended as ok, and with false: whether they happened is unknown")
 
 
 def is_transaction(value: Any) -> bool:
@@ -569,13 +531,31 @@ def normalize_transaction(value: Any) -> Any:
         return value
     micros = []
     for micro in value:
-        if not isinstance(micro, list) or not 2 <= len(micro) <= 3 or not isinstance(micro[0], str):
+        if not isinstance(micro, list) or not 2 <= len(micro) <= 3:
             return value
-        f = micro[0].removeprefix(":").lower()
-        if f not in _MICRO or (len(micro) == 2 and f[0] != "r"):
+        f = _normalize_step_function(micro[0])
+        if f is None or (len(micro) == 2 and f[0] != "r"):
             return value
         micros.append([f, micro[1], micro[2] if len(micro) == 3 else None])
     return micros
+
+
+def _normalize_step_function(f: Any) -> str | None:
+    return name if isinstance(f, str) and (name := f.removeprefix(":").lower()) in _MICRO else None
+
+
+def _normalize_transactions(values: Column) -> Column:
+    """Apply `normalize_transaction`, but build no lists where only the steps' functions can change."""
+    is_nested = values.get_item(0, values.count_items() > 0).is_list()
+    if len(rows := np.flatnonzero(is_nested & (values.cells <= LIST))):
+        steps, bounds = values[rows].flatten()
+        functions = steps.get_item(0, (steps.cells <= LIST) & (steps.count_items() == 3))
+        functions = functions.map(_normalize_step_function)
+        is_complete = ~np.logical_or.reduceat(functions.is_in(None), bounds[:-1])
+        is_renamed = is_complete.repeat(np.diff(bounds))
+        steps[is_renamed].set_item(0, functions[is_renamed])
+        is_nested[rows] = ~is_complete
+    return values.map(normalize_transaction, is_nested)
 
 
 def _normalize_key_or_process_id(value: Any) -> Any:
@@ -588,50 +568,31 @@ def _normalize_key_or_process_id(value: Any) -> Any:
     return value if value is None or type(value) in (int, str) else edn.dumps(value)
 
 
-def _normalize_keys(keys: list[Any]) -> list[Any]:
+def _normalize_keys(keys: Column) -> Column:
     """Convert keys to integers and strings. Strings get quotes if "1.5" would otherwise equal 1.5."""
-    normal = list(map(_normalize_key_or_process_id, keys))
-    strings = {key for key in keys if isinstance(key, str)}
-    if strings.isdisjoint(new for key, new in zip(keys, normal, strict=True) if not isinstance(key, str)):
-        return normal
-    return [edn.dumps(key) if isinstance(key, str) else new for key, new in zip(keys, normal, strict=True)]
+    is_other = ~keys.is_natural()
+    distinct = keys[is_other].list_distinct()
+    if set(map(type, distinct)) <= {int, str, type(None)}:
+        return keys
+    strings = {key for key in distinct if isinstance(key, str)}
+    if not strings.isdisjoint(_normalize_key_or_process_id(key) for key in distinct if type(key) is not str):
+        keys = keys.map(lambda key: edn.dumps(key) if isinstance(key, str) else key, is_other)
+    return keys.map(_normalize_key_or_process_id, is_other)
 
 
-def _build_ops(table: EventTable) -> list[Op]:
-    def has_only_types(column: list[Any], *types: type) -> bool:
-        return set(map(type, column)) <= {*types, type(None)}
-
-    key = table.key if has_only_types(table.key, int, str) else _normalize_keys(table.key)
-    value = (
-        table.value
-        if has_only_types(table.value, int, str)
-        else list(map(normalize_transaction, table.value))
+def _normalize_columns(table: EventTable) -> None:
+    """Give keys, transactions, errors, nodes and versions the forms that `Op` has, in place."""
+    table.key = _normalize_keys(table.key)
+    table.value = _normalize_transactions(table.value)
+    table.error = table.error.map(_to_optional_string)
+    table.node = table.node.map(lambda one: (name := _to_optional_string(one)) and name.removeprefix(":"))
+    version = table.version = table.version.map(
+        lambda one: _normalize_process(_normalize_key_or_process_id(one)) if one != -1 else None,
+        ~table.version.is_natural(),
     )
-    error, node = (
-        column if has_only_types(column, str) else [_to_optional_string(one) for one in column]
-        for column in (table.error, table.node)
-    )
-    names = {one: one and one.removeprefix(":") for one in set(node)}
-    node = list(map(names.__getitem__, node))
-    version = table.version
-    if version.count(None) < len(version):
-        version = [
-            _normalize_process(_normalize_key_or_process_id(one)) if one != -1 else None for one in version
-        ]
-        for at, one in enumerate(version):
-            if one is not None and not (isinstance(one, int) and one <= _INT64.max):
-                why = (
-                    f"the version {format_truncated_repr(one)} is no integer from 0 to 2^63: "
-                    "pass --ignore-field=version"
-                )
-                raise table.make_error_at(at, why)
-    columns = (table.time, table.type, table.process, table.f, key, value, error, node, version)
-    ops = list(map(Op, range(len(table)), *columns))
-    for at, source in enumerate(table.source if table.codes else ()):
-        if source in table.codes and table.type[at] != "invoke":
-            code, status = table.codes[source]
-            ops[at] = msgspec.structs.replace(ops[at], code=code, status=status)
-    return ops
+    if (at := find_first(version.is_object())) is not None:
+        why = f"the version {format_truncated_repr(version[at])} is no integer from 0 to 2^63"
+        raise table.make_error_at(at, f"{why}: pass --ignore-field=version")
 
 
 def _to_optional_string(value: Any) -> str | None:

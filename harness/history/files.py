@@ -229,10 +229,19 @@ def read_decompressed(path: Path) -> bytes:
 
     Raises BrokenHistory, LimitExceeded, OSError.
     """
+    with open_seekable(path) as file:
+        return file.read()
+
+
+def open_seekable(path: Path) -> IO[bytes]:
+    """Open the content that `read_decompressed` returns, without loading an uncompressed file."""
     if not is_uncompressed_file(path):
-        return b"".join(read_chunks(path))
+        content = io.BytesIO()
+        content.writelines(read_chunks(path))
+        content.seek(0)
+        return content
     _check_line_lengths(path)
-    return path.read_bytes()
+    return path.open("rb")
 
 
 def convert_to_utf8(path: Path, data: bytes, is_whole: bool = True) -> bytes:

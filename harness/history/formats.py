@@ -4,22 +4,26 @@ A file passes through these modules:
 
     files                           finds the file, unpacks it and converts it to UTF-8
     json_text, edn_text, csv_text   parse the text to `records`
+    chunks, tokens                  do that faster for a large file with one record on each line
     roles, missed_key               decide which field has which role
     spellings, long_fractions       keep different keys and values apart
     operations, intervals           split records of whole operations into events
     events, results, chronology     interpret and order the events
-    native                          skips all of that for splitbrain's own format
+    table_events                    hands them to `History`
+    native                          skips all of that for a stored run
+
+After the parser, all formats are columns (`cells`), and a rule runs once for each distinct value.
 """
 
 from __future__ import annotations
 
-import gc
+import codecs
+import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal
+from typing import IO, Literal
 
 import msgspec
 import numpy as np
@@ -42,7 +46,9 @@ from splitbrain.harness.history.json_array import write_json
 from splitbrain.harness.history.long_fractions import may_have_long_fractions
 from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import ROLES
+from splitbrain.harness.history.stored import pause_garbage_collection
 from splitbrain.harness.history.writers import WRITERS, write_edn
+from splitbrain.harness.kernels.dispatch import get_interpreter_budget
 
 __all__ = [
     "WRITERS",
@@ -56,6 +62,12 @@ __all__ = [
     "write_json",
 ]
 
+Progress = Callable[[float], None]
+"""A callback that receives the share of a large file that has been read."""
+
+_BYTES_PER_SECOND = {"json": 25e6, "edn": 6e6, "csv": 5e6}
+"""The speed of the parsers that need no compiled code."""
+_RECORD_LINE = re.compile(rb"[{#].*\}[ \t\r,]*\n")
 _KNOWN = "JSON, EDN, CSV with a header such as process,type,f,value, Jepsen's history.txt or log"
 _PREAMBLE_LINES = 200
 _LOG_SAMPLE_BYTES = 1 << 18
@@ -96,15 +108,17 @@ def read(
     return read_with_options(path, ReadOptions(keyed=keyed, fields=names, ignored=ignore), keep=keep)
 
 
-def read_with_options(path: str | Path, options: ReadOptions, *, keep: bool = False) -> History:
+def read_with_options(
+    path: str | Path, options: ReadOptions, *, keep: bool = False, on_progress: Progress = lambda share: None
+) -> History:
     """Read the history in a file or in a run's directory. Like `read`, but it takes a `ReadOptions`."""
-    with _pause_garbage_collection():
+    with pause_garbage_collection():
         return _copy_written_values_to_invocations(
-            _read_any_format(files.resolve_history_path(Path(path)), options, keep)
+            _read_any_format(files.resolve_history_path(Path(path)), options, keep, on_progress)
         )
 
 
-def _read_any_format(path: Path, options: ReadOptions, keep: bool) -> History:
+def _read_any_format(path: Path, options: ReadOptions, keep: bool, on_progress: Progress) -> History:
     is_run = files.is_stored_run(path)
     if (
         is_run
@@ -112,26 +126,47 @@ def _read_any_format(path: Path, options: ReadOptions, keep: bool) -> History:
         and (history := native.read_run(path, keep)) is not None
     ):
         return history
-    data = files.read_decompressed(path)
-    if not is_run and not options.has_field_or_value_overrides:
-        history = native.read_file(path, data, options)
-        if history is not None:
-            return history
-    records = _parse_records(path, files.convert_to_utf8(path, data), options)
-    del data
+    with files.open_seekable(path) as file:
+        records = _parse_in_chunks(path, file, options, on_progress)
+        if records is None:
+            file.seek(0)
+            records = _parse_records(path, files.convert_to_utf8(path, file.read()), options)
     return events.build_history(records, options)
 
 
-@contextmanager
-def _pause_garbage_collection() -> Iterator[None]:
-    """Pause the cycle collector, which would scan millions of new objects again and again."""
-    was_enabled = gc.isenabled()
-    gc.disable()
+def _parse_in_chunks(
+    path: Path, file: IO[bytes], options: ReadOptions, on_progress: Progress
+) -> ParsedRecords | None:
+    """Parse a large file in UTF-8 with one record on each line. Return None for any other file."""
+    head, size = file.read(2 * _LOG_SAMPLE_BYTES), file.seek(0, os.SEEK_END)
+    text = head.removeprefix(codecs.BOM_UTF8)
+    if size < native.LARGE_BYTES or files.convert_to_utf8(path, head, is_whole=False) != text:
+        return None
+    format_ = detect_format(text, options)
+    if format_.name not in _BYTES_PER_SECOND or format_.start > _LOG_SAMPLE_BYTES:
+        return None
+    if size / _BYTES_PER_SECOND[format_.name] < get_interpreter_budget():
+        return None
+    if format_.name != "csv" and not _RECORD_LINE.match(text, format_.start):
+        return None
+    from splitbrain.harness.history import chunks  # small files need no threads
+
+    file.seek(len(head) - len(text) + format_.start)
     try:
-        yield
-    finally:
-        if was_enabled:
-            gc.enable()
+        records = chunks.ChunkReader(path, format_.name, format_.separator).read(
+            file, text.count(b"\n", 0, format_.start) + 1, lambda: on_progress(file.tell() / size)
+        )
+    except chunks.IrregularText:
+        return None
+    records.notes += _describe_preamble(path, format_)
+    return records
+
+
+def _describe_preamble(path: Path, format_: DetectedFormat) -> list[str]:
+    if not format_.preamble:
+        return []
+    count, first = len(format_.preamble), format_truncated_repr(format_.preamble[0])
+    return [f"{path}: {count} lines before the history are skipped; the first is {first}"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,12 +224,9 @@ def _is_csv_data_row(data: bytes, position: int, separator: str, header: str) ->
 
 def _parse_records(path: Path, data: bytes, options: ReadOptions) -> ParsedRecords:
     format_ = detect_format(data, options)
-    notes: list[str] = []
+    notes = _describe_preamble(path, format_)
     if format_.name == "empty":
         return ParsedRecords(path, [], [], [f"{path}: the file is empty"])
-    if format_.preamble:
-        count, first = len(format_.preamble), format_truncated_repr(format_.preamble[0])
-        notes.append(f"{path}: {count} lines before the history are skipped; the first is {first}")
     if format_.start:
         data = b"\n" * data.count(b"\n", 0, format_.start) + data[format_.start :]
     if format_.name == "csv":
@@ -228,9 +260,9 @@ def _copy_written_values_to_invocations(history: History) -> History:
     """
     operations, values = history.operations, history.values
     writes = np.array([f in events.WRITES for f in history.fs] or [False])[operations.f]
-    writes &= operations.outcome == OK
+    writes &= (operations.outcome == OK) & (values.first == NOTHING)[operations.invoke]
     begun, ended = operations.invoke[writes], operations.complete[writes]
-    silent = (values.kind[begun] == PLAIN) & (values.first[begun] == NOTHING)
+    silent = values.kind[begun] == PLAIN
     silent &= (values.kind[ended] != PLAIN) | (values.first[ended] != NOTHING)
     if not silent.any():
         return history

@@ -13,6 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.history import sidecar, stored
+from splitbrain.harness.history.cells import Integers, Mask, find_first
 from splitbrain.harness.history.columns import (
     NEMESIS_CODE,
     NOTHING,
@@ -30,6 +31,7 @@ from splitbrain.harness.history.op import (
     BrokenHistory,
     Op,
 )
+from splitbrain.harness.history.order import find_previous_events
 from splitbrain.harness.history.stored import EventData
 
 
@@ -125,8 +127,15 @@ class History:
         if ops.partner is not None:
             self._partner = ops.partner
             return
-        order, self._partner = self._pair_events()
-        broken = self._find_first_malformed_event(order, ops.index)
+        previous = find_previous_events(self.process)
+        previous[self.process < 0] = -1
+        before = np.append(self.type, np.int8(OPEN))[previous]
+        # A process runs one operation at a time, so its next event after an invocation is the completion.
+        ended = np.flatnonzero((before == INVOKE) & (self.type != INVOKE))
+        begun = previous[ended].astype(np.int64)
+        self._partner = np.full(len(self), -1, np.int64)
+        self._partner[begun], self._partner[ended] = ended, begun
+        broken = self._find_first_malformed_event(before, begun, ended, ops.index)
         if broken is not None:
             position, why = broken
             raise BrokenHistory(self.source, self.get_line_number(position), why)
@@ -212,6 +221,10 @@ class History:
         if isinstance(self.ops, list):
             ops = self.ops
             return [ops[i].value if i >= 0 else None for i in events.tolist()]
+        if self._events.value_column is not None:
+            column = self._events.value_column[events]
+            column[events < 0] = None
+            return column.tolist()
         values = self.values
         kind = np.where(events >= 0, values.kind[events], PLAIN)
         first = np.where(events >= 0, values.first[events], NOTHING)
@@ -241,91 +254,39 @@ class History:
         events = [self.ops[i] for i in np.flatnonzero(self.process < 0).tolist()]
         return [(events[i], events[i + 1] if i + 1 < len(events) else None) for i in range(0, len(events), 2)]
 
-    def _pair_events(self) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-        """Match each client invocation with its completion, and return two arrays of event indices.
-
-        The first array lists the client events, sorted by process. The second has an entry for each event:
-        the other event of the same operation, or -1 if there is none.
-
-        A process runs one operation at a time, so its next event after an invocation is the completion.
-        """
-        clients = np.flatnonzero(self.process >= 0)
-        processes = self.process[clients]
-        # Use the narrowest integer type: numpy uses radix sort for up to 16 bits.
-        narrow = processes.astype(np.min_scalar_type(int(processes.max(initial=0))))
-        order = clients[np.argsort(narrow, kind="stable")]
-        partner = np.full(len(self), -1, np.int64)
-        first, second = order[:-1], order[1:]
-        paired = (
-            (self.process[first] == self.process[second])
-            & (self.type[first] == INVOKE)
-            & (self.type[second] != INVOKE)
-        )
-        partner[first[paired]] = second[paired]
-        partner[second[paired]] = first[paired]
-        return order, partner
-
     def _find_first_malformed_event(
-        self, order: NDArray[np.int64], index: NDArray[np.int64] | None
+        self, before: Integers, begun: Integers, ended: Integers, index: NDArray[np.int64] | None
     ) -> tuple[int, str] | None:
         """Return (position, reason) for the first malformed event, or None if all events are well-formed.
 
-        An example is a completion without an invocation. `order` has the positions of the client events,
-        sorted by process. `index` has the sequence number that each event carries, which must equal its
-        position. Pass None to skip that check.
+        An example is a completion without an invocation. `before` has the type of the same client's
+        previous event, or OPEN. `begun` and `ended` have the events of the completed operations. `index` has
+        the sequence number that each event carries, which must equal its position, or is None.
         """
-        count = len(self)
-        if not count:
-            return None
         found: list[tuple[int, str]] = []
 
-        def record_first_malformed_event(
-            is_malformed: NDArray[np.bool_], positions: NDArray[np.int64], reason: str
-        ) -> None:
-            if is_malformed.any():
-                found.append((int(positions[is_malformed].min()), reason))
+        def record(is_malformed: Mask, reason: str, positions: Integers | None = None) -> None:
+            if (at := find_first(is_malformed)) is not None:
+                found.append((at if positions is None else int(positions[at]), reason))
 
-        everything = np.arange(count)
+        is_client, begins = self.process >= 0, self.type == INVOKE
         if index is not None:
-            record_first_malformed_event(
-                index != everything,
-                everything,
-                "the index is not the previous one plus 1: events are missing",
+            record(
+                index != np.arange(len(self)), "the index is not the previous one plus 1: events are missing"
             )
-        record_first_malformed_event(
-            self.time[1:] < self.time[:-1], everything[1:], "the time is before the previous event's"
+        record(np.append(False, self.time[1:] < self.time[:-1]), "the time is before the previous event's")
+        record(~is_client & (self.type != INFO), "the nemesis's events are all info")
+        record(self.process < NEMESIS_CODE, "a process is a number from 0 up, or the nemesis")
+        record(
+            begins & (before == INVOKE), "the process begins an operation while its last one is still open"
         )
-        others = np.flatnonzero(self.process < 0)
-        record_first_malformed_event(self.type[others] != INFO, others, "the nemesis's events are all info")
-        strangers = self.process[others] != NEMESIS_CODE
-        record_first_malformed_event(strangers, others, "a process is a number from 0 up, or the nemesis")
-
-        before, after = order[:-1], order[1:]
-        same = self.process[before] == self.process[after]
-        record_first_malformed_event(
-            same & (self.type[before] == INVOKE) & (self.type[after] == INVOKE),
-            after,
-            "the process begins an operation while its last one is still open",
-        )
-        record_first_malformed_event(
-            same & (self.type[before] == INFO),
-            after,
+        record(
+            before == INFO,
             "the process is dead: its last operation ended as info, and it may do nothing more",
         )
-        completions = order[(self.type[order] != INVOKE) & (self._partner[order] < 0)]
-        record_first_malformed_event(
-            np.ones(len(completions), np.bool_), completions, "a completion without an operation that is open"
-        )
-        completed = order[(self.type[order] != INVOKE) & (self._partner[order] >= 0)]
-        invoked = self._partner[completed]
-        record_first_malformed_event(
-            self.f[completed] != self.f[invoked], completed, "the completion's f is not its invocation's"
-        )
-        record_first_malformed_event(
-            self.key[completed] != self.key[invoked],
-            completed,
-            "the completion's key is not its invocation's",
-        )
+        record(is_client & ~begins & (before != INVOKE), "a completion without an operation that is open")
+        record(self.f[ended] != self.f[begun], "the completion's f is not its invocation's", ended)
+        record(self.key[ended] != self.key[begun], "the completion's key is not its invocation's", ended)
         if not found:
             return None
         position, reason = min(found)

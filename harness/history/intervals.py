@@ -3,29 +3,36 @@
 from __future__ import annotations
 
 import re
-from typing import Any
+
+import numpy as np
 
 from splitbrain.harness.history import times
+from splitbrain.harness.history.cells import (
+    NONE,
+    Column,
+    find_first,
+)
 from splitbrain.harness.history.records import format_field_list, format_truncated_repr
 from splitbrain.harness.history.roles import EVENT, FieldRoles
-from splitbrain.harness.history.table import parse_timestamps
+from splitbrain.harness.history.table import convert_times, parse_timestamps
 
 _NEVER = 2**63 - 1
 """The end that Go programs give an operation that did not return."""
 _PLAIN_NUMBER = re.compile(r"\s*-?[0-9]*(?:[.,][0-9]*)?(?:[eE][+-]?[0-9]+)?\s*")
 
 
-def read_intervals(fields: FieldRoles, warnings: list[str]) -> tuple[list[Any], list[Any]]:
+def read_intervals(fields: FieldRoles, warnings: list[str]) -> tuple[Column, Column]:
     """Return each operation's start time, and its end time or None, in nanoseconds. Raises BrokenHistory."""
     _refuse_rounded_times(fields)
     has_both = fields.has_role("start") and fields.has_role("end")
     starts, ends = (_read_both_ends if has_both else _apply_durations)(fields, warnings)
-    for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
-        if start is None:
-            raise fields.records.make_error_at(at, "the operation has no start time")
-        if end is not None and end < start:
-            raise fields.records.make_error_at(at, "the operation ends before it starts")
-    distinct = len({*starts, *ends} - {None})
+    has_end = ends.is_natural()
+    if (at := find_first(starts.is_in(None) | (has_end & (ends.cells < starts.cells)))) is not None:
+        why = "has no start time" if starts[at] is None else "ends before it starts"
+        raise fields.records.make_error_at(at, f"the operation {why}")
+    distinct = np.count_nonzero(np.diff(np.maximum.accumulate(starts.cells)))  # a lower bound
+    if 2 * distinct <= len(starts):
+        distinct = 1 + np.count_nonzero(np.diff(np.sort((starts + ends[has_end]).cells)))
     if 2 * distinct <= len(starts):
         warnings.append(
             f"{fields.records.path}: {len(starts)} operations have only {distinct} different times. Those "
@@ -37,7 +44,10 @@ def read_intervals(fields: FieldRoles, warnings: list[str]) -> tuple[list[Any], 
 def _refuse_rounded_times(fields: FieldRoles) -> None:
     if not fields.records.untyped:
         return
-    cells = [cell for role in ("start", "end") for cell in fields.read_column(role) if cell]
+    columns = [fields.read_column(role) for role in ("start", "end")]
+    if any(column.is_natural().any() for column in columns):
+        return
+    cells = [cell for column in columns for cell in column if cell]
     if all(times.ROUNDED_BY_SPREADSHEET.fullmatch(cell.strip()) for cell in cells) and len(set(cells)) < len(
         cells
     ):
@@ -47,21 +57,22 @@ def _refuse_rounded_times(fields: FieldRoles) -> None:
         )
 
 
-def _read_both_ends(fields: FieldRoles, warnings: list[str]) -> tuple[list[Any], list[Any]]:
+def _read_both_ends(fields: FieldRoles, warnings: list[str]) -> tuple[Column, Column]:
     if len({fields.detect_time_unit_ns(role) for role in ("start", "end")} - {None}) > 1:
         raise fields.records.make_error_at(
             0, "the start and the end have different units: convert one of them"
         )
     starts, ends = fields.read_column("start"), fields.read_column("end")
-    for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
-        is_zero = end in (0, "0") and start not in (0, "0") and not str(start).startswith("-")
-        if is_zero or end in (_NEVER, str(_NEVER), "0001-01-01T00:00:00Z"):
-            ends[at] = None
+    is_unusual = ends.is_object() | ends.is_in(0, _NEVER)
+    is_zero = ends.test(lambda end: end in (0, "0"), is_unusual)
+    is_zero = starts.test(lambda start: start not in (0, "0") and not str(start).startswith("-"), is_zero)
+    is_never = ends.test(lambda end: end in (_NEVER, str(_NEVER), "0001-01-01T00:00:00Z"), is_unusual)
+    ends[is_zero | is_never] = None
     both = parse_timestamps(fields, "start", starts + ends, warnings)
     return both[: len(starts)], both[len(starts) :]
 
 
-def _apply_durations(fields: FieldRoles, warnings: list[str]) -> tuple[list[Any], list[Any]]:
+def _apply_durations(fields: FieldRoles, warnings: list[str]) -> tuple[Column, Column]:
     """Compute the intervals from one time and a duration."""
     records, name = fields.records, fields.format_fields_with_role("duration")
     role = next((role for role in ("start", "end") if fields.has_role(role)), None)
@@ -73,7 +84,7 @@ def _apply_durations(fields: FieldRoles, warnings: list[str]) -> tuple[list[Any]
         )
     column = fields.read_column(role)
     unit, duration_unit = fields.detect_time_unit_ns(role), fields.detect_time_unit_ns("duration")
-    first = str(next((one for one in column if one not in (None, "")), 0))
+    first = str(next(iter(column[~column.is_in(None, "")][:1]), 0))
     if unit is None and _PLAIN_NUMBER.fullmatch(first):
         unit = _guess_unit_ns(first, column)
         if duration_unit is None:
@@ -86,32 +97,28 @@ def _apply_durations(fields: FieldRoles, warnings: list[str]) -> tuple[list[Any]
     if duration_unit is None:
         raise records.make_error_at(0, f"{name} needs a unit: name it as in duration_ms")
     lengths = fields.read_column("duration")
-    for at, one in enumerate(lengths):
-        if str(one).strip().startswith("-") or ":" in str(one):
-            raise records.make_error_at(
-                at, f"{format_truncated_repr(one)} is no duration: give a number, or none"
-            )
-    moments, _ = times.to_nanoseconds(column, unit, records.make_error_at)
-    durations, _ = times.to_nanoseconds(lengths, duration_unit, records.make_error_at)
-    sign = 1 if role == "start" else -1
-    others = [
-        None if a is None or b is None else a + sign * b for a, b in zip(moments, durations, strict=True)
-    ]
-    origin = min(0, min((one for one in others if one is not None), default=0))
-    both, _ = times.to_nanoseconds(
-        [
-            None if one is None else one - origin
-            for one in (moments + others if sign > 0 else others + moments)
-        ],
-        1,
-        lambda at, why: records.make_error_at(at % len(column), why),
-    )
+    is_wrong = lengths.test(lambda one: str(one).strip()[:1] == "-" or ":" in str(one), ~lengths.is_natural())
+    if (at := find_first(is_wrong)) is not None:
+        why = f"{format_truncated_repr(lengths[at])} is no duration: give a number, or none"
+        raise records.make_error_at(at, why)
+    moments, _ = convert_times(fields, column, unit)
+    durations, _ = convert_times(fields, lengths, duration_unit)
+    is_known = moments.is_natural() & durations.is_natural()
+    may_overflow = int(moments.cells.max()) + int(durations.cells.max()) > _NEVER
+    given = moments.cells.astype(object if may_overflow else np.int64)
+    others = given + durations.cells if role == "start" else given - durations.cells
+    origin = others[is_known].min(initial=0)
+    halves = np.where(given >= 0, given - origin, NONE), np.where(is_known, others - origin, NONE)
+    cells = np.concatenate(halves if role == "start" else halves[::-1])
+    both = Column(records.pool, cells)
+    if may_overflow:
+        both, _ = convert_times(fields, records.pool.build_column(cells.tolist()), 1)
     return both[: len(column)], both[len(column) :]
 
 
-def _guess_unit_ns(first: str, column: list[Any]) -> int | None:
+def _guess_unit_ns(first: str, column: Column) -> int | None:
     """Return the unit that makes the first time a recent Unix time, or seconds for fractions, or None."""
     digits = re.split("[.,]", first.strip())[0]
     if len(digits) in (10, 13, 16, 19) and digits[0] in "12":
         return int(10 ** (19 - len(digits)))
-    return 10**9 if any(re.search("[.,]", str(one)) for one in column) else None
+    return 10**9 if any(re.search("[.,]", str(one)) for one in column[~column.is_natural()]) else None

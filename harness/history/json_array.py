@@ -6,7 +6,8 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.history import History, encode
+from splitbrain.harness.history import History
+from splitbrain.harness.history.stored import LazyEvents, pause_garbage_collection
 
 
 def write_json(history: History, path: str | Path) -> None:
@@ -14,8 +15,12 @@ def write_json(history: History, path: str | Path) -> None:
 
     If an event has a key, its value is written as `[key, value]`, as in jepsen.independent.
     """
-    with Path(path).open("wb") as file:
-        for number, op in enumerate(history.ops):
-            plain = op if op.key is None else msgspec.structs.replace(op, key=None, value=[op.key, op.value])
-            file.write((b",\n" if number else b"[") + encode(plain)[:-1])
+    blocks = history.ops.iter_blocks() if isinstance(history.ops, LazyEvents) else [history.ops]
+    with Path(path).open("wb") as file, pause_garbage_collection():
+        for number, block in enumerate(filter(None, blocks)):
+            ops = (
+                op if op.key is None else msgspec.structs.replace(op, key=None, value=[op.key, op.value])
+                for op in block
+            )
+            file.write((b",\n" if number else b"[") + b",\n".join(map(msgspec.json.encode, ops)))
         file.write(b"]\n" if len(history) else b"[]\n")

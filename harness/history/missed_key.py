@@ -7,10 +7,15 @@ it, its values repeat, and they do not follow from the process, the function or 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from typing import Any
 
+import numpy as np
+
 from splitbrain.harness.history import NEMESIS
+from splitbrain.harness.history.cells import (
+    Column,
+    Integers,
+)
 from splitbrain.harness.history.roles import IGNORABLE_FIELDS, FieldRoles
 from splitbrain.harness.history.table import EventTable
 
@@ -33,26 +38,30 @@ def refuse_unrecognised_key_field(fields: FieldRoles, table: EventTable) -> None
         *fields.find_unassigned_fields(_NO_KEY),
     }
     names = [name for name in fields.unused if name not in exempt]
-    if not names or fields.has_role("key") or table.key.count(None) < len(table):
+    if not names or fields.has_role("key") or not table.key.is_in(None).all():
         return
     # The start shows keys that are used briefly, and the rest shows keys that change seldom.
     count = len(table)
-    sample = [*range(min(count, _SAMPLE_EVENTS)), *range(_SAMPLE_EVENTS, count, count // _SAMPLE_EVENTS | 1)]
+    sample = np.r_[
+        : min(count, _SAMPLE_EVENTS),
+        _SAMPLE_EVENTS : max(count, _SAMPLE_EVENTS) : count // _SAMPLE_EVENTS | 1,
+    ]
     # A transaction has its keys in its value.
-    sample = [at for at in sample if table.process[at] != NEMESIS and table.f[at] != "txn"]
-    begun = [at for at in sample if table.type[at] == "invoke"]
-    ended = [at for at in sample if table.type[at] != "invoke"]
+    sample = sample[~table.process[sample].is_in(NEMESIS) & ~table.f[sample].is_in("txn")]
+    is_invocation = table.type[sample].is_in("invoke")
+    begun, ended = sample[is_invocation], sample[~is_invocation]
+    maps = {at: fields.records.maps[table.source[at]] for at in sample.tolist()}
     objects = set(fields.find_unassigned_fields(_OBJECT))
 
-    def get_field_values(name: Any, events: Sequence[int]) -> list[Any]:
-        return [fields.records.maps[table.source[at]].get(name) for at in events]
+    def get_field_values(name: Any, events: Integers) -> list[Any]:
+        return [maps[at].get(name) for at in events]
 
-    def is_field_dependent_on_column(name: Any, column: Sequence[Any], events: Sequence[int]) -> bool:
-        causes, effects = [column[at] for at in events], list(map(str, get_field_values(name, events)))
+    def is_field_dependent_on_column(name: Any, column: Column, events: Integers) -> bool:
+        causes, effects = column[events].tolist(), list(map(str, get_field_values(name, events)))
         return len(set(zip(causes, effects, strict=True))) == len(set(causes)) and len(set(effects)) > 1
 
     for name in names:
-        if not all(type(get_field_values(name, [at])[0]) in (int, str) for at in begun):
+        if not all(type(maps[at].get(name)) in (int, str) for at in begun):
             continue
         distinct = set(get_field_values(name, begun))
         if len(distinct) < 2 or "" in distinct:

@@ -14,12 +14,23 @@ from __future__ import annotations
 
 import heapq
 import re
-from itertools import pairwise
 from typing import Any
 
+import numpy as np
+
 from splitbrain.harness.history import NEMESIS, edn, words
+from splitbrain.harness.history.cells import (
+    Column,
+    Integers,
+    Mask,
+    find_first,
+    group_positions,
+    narrow,
+    sort_positions,
+)
 from splitbrain.harness.history.intervals import read_intervals
-from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_truncated_repr
+from splitbrain.harness.history.order import sort_and_find_ties
+from splitbrain.harness.history.records import ColumnarMaps, ParsedRecords, ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import (
     EVENT,
     OPERATION,
@@ -96,7 +107,10 @@ def flatten_nested_fields(records: ParsedRecords, options: ReadOptions) -> None:
     if "input" not in first and not dotted:
         return
     known = re.compile("|".join(re.sub(r"\?P<\w+>", "?:", one) for one in OPERATION.values() if one))
-    names = {name: normalize_name(name) for name in set().union(*records.maps)}
+    names = {name: normalize_name(name) for name in records.list_fields()}
+    if isinstance(records.maps, ColumnarMaps) and dict not in map(type, records.pool.objects):
+        return
+    records.maps = list(records.maps)
     if {"input", "output"} <= set(names.values()):
         for record in records.maps:
             _translate_etcd_record(record)
@@ -165,7 +179,7 @@ def has_operation_records(fields: FieldRoles) -> bool:
     )
     if not ((start and end) or (duration and (start or end or fields.find_unassigned_fields(EVENT["time"])))):
         return False
-    types = {one for one in fields.read_column("type") if isinstance(one, str)}
+    types = {one for one in fields.read_column("type").list_distinct() if isinstance(one, str)}
     return all(fields.parse_event_type(one) != "invoke" for one in types)
 
 
@@ -181,40 +195,47 @@ def build_event_table(fields: FieldRoles) -> EventTable:
     f = normalize_function_names(fields.read_column("f"), fields.options, records.make_error_at)
     f = _translate_function_codes_to_names(fields, f, warnings)
     keep_spellings_apart(fields, f)
-    error = [one if _is_error(one) else None for one in read_and_parse_column(fields, "error")]
+    error = read_and_parse_column(fields, "error").map(lambda one: one if _is_error(one) else None)
     found = _read_flags(fields, "found")
     missing = fields.find_missing_keys()
     if fields.options.is_model_built_in:
-        missing.update(at for at, one in enumerate(error) if one and words.is_missing_key(one))
-    missing = {at for at in missing if f[at] in READS and end[at] is not None}
-    for at in missing:
-        error[at], found[at] = None, False
+        missing |= error.test(words.is_missing_key)
+    missing &= f.is_in(*READS) & end.is_natural()
+    error[missing], found[missing] = None, False
     ok = _read_flags(fields, "ok")
     outcome = _determine_outcomes(fields, f, end, error, ok, missing, warnings)
     arguments, results, given_results = _extract_arguments_and_results(fields, f, found)
-    end = [began if ended is None else ended for began, ended in zip(start, end, strict=True)]
-    process = _assign_processes(fields, start, end, warnings)
-    table = EventTable(
+    end = end.replace(end.is_in(None), start)
+    order, ties = sort_and_find_ties(start.cells)
+    tied = order[ties]
+    order[ties] = tied[np.lexsort((end.cells[tied], start.cells[tied]))]
+    process = _assign_processes(fields, order, start.cells, end.cells, warnings)
+    nothing, begin = records.pool.repeat(None, count), records.pool.repeat("invoke", count)
+    begin[process.is_in(NEMESIS)] = "info"
+
+    def interleave(*halves: Column) -> Column:
+        """Return each operation's entry of the first column, followed by its entry of the last."""
+        cells = [half.cells[order] for half in halves]
+        return Column(records.pool, np.column_stack([cells[0], cells[-1]]).ravel())
+
+    return EventTable(
         path=records.path,
-        line=records.lines * 2,
-        source=[*range(count)] * 2,
-        type=["info" if one == NEMESIS else "invoke" for one in process] + outcome,
-        process=process * 2,
-        f=f * 2,
-        key=read_and_parse_column(fields, "key") * 2,
-        value=arguments + results,
-        time=start + end,
-        error=[None] * count + error,
-        node=read_and_parse_column(fields, "node") * 2,
-        version=[None] * count + read_and_parse_column(fields, "version"),
+        line=interleave(records.read_lines()),
+        source=narrow(order).repeat(2),
+        type=interleave(begin, outcome),
+        process=interleave(process),
+        f=interleave(f),
+        key=interleave(read_and_parse_column(fields, "key")),
+        value=interleave(arguments, results),
+        time=interleave(start, end),
+        error=interleave(nothing, error),
+        node=interleave(read_and_parse_column(fields, "node")),
+        version=interleave(nothing, read_and_parse_column(fields, "version")),
         warnings=warnings,
         by_time=True,
-        is_stated=[True] * count if fields.has_role("type") else list(map(bool, ok)),
+        is_stated=ok.is_in(True) | fields.has_role("type"),
         results=given_results,
     )
-    order = sorted(range(count), key=lambda at: (start[at], end[at]))
-    table.keep_events([event for at in order for event in (at, at + count)])
-    return table
 
 
 def _is_error(cell: Any) -> bool:
@@ -230,49 +251,50 @@ def _is_error(cell: Any) -> bool:
     )
 
 
-def _read_flags(fields: FieldRoles, role: str) -> list[bool | None]:
+def _read_flags(fields: FieldRoles, role: str) -> Column:
     """Return a column of booleans, with None for empty cells. Raises BrokenHistory for any other word."""
-    flags = read_and_parse_column(fields, role)
-    for at, cell in enumerate(flags if fields.has_role(role) else ()):
-        flags[at] = words.parse_flag(cell)
-        if flags[at] is None and cell not in (None, ""):
-            name = fields.format_fields_with_role(role)
-            remedy = f"pass --field=type={name} and --type" if role == "ok" else "replace it"
-            raise fields.records.make_error_at(
-                at, f"{name} is {format_truncated_repr(cell)}, not true or false: {remedy}"
-            )
+    cells = read_and_parse_column(fields, role)
+    flags = cells.map(words.parse_flag)
+    if (at := find_first(flags.is_in(None) & ~cells.is_in(None, ""))) is not None:
+        name = fields.format_fields_with_role(role)
+        remedy = f"pass --field=type={name} and --type" if role == "ok" else "replace it"
+        raise fields.records.make_error_at(
+            at, f"{name} is {format_truncated_repr(cells[at])}, not true or false: {remedy}"
+        )
     return flags
 
 
-def _translate_function_codes_to_names(fields: FieldRoles, f: list[Any], warnings: list[str]) -> list[Any]:
+def _translate_function_codes_to_names(fields: FieldRoles, f: Column, warnings: list[str]) -> Column:
     """Replace numeric function codes by names, such as 0 by "get", as Porcupine's example models define them.
 
     Raises BrokenHistory if the records have numeric codes but fit none of those models.
     """
-    numbers = {one for one in set(f) if one is not None and (one.isdecimal() or one in ("true", "false"))}
+    numbers = {
+        one for one in f.list_distinct() if one is not None and (one.isdecimal() or one in ("true", "false"))
+    }
     if not numbers:
         return f
     present = {name for role in ("key", "value", "new") for name in fields.list_fields_with_role(role)}
     codes = next((codes for names, codes in _CODES.items() if present == set(names)), {})
-    has_argument = {one for one, value in zip(f, fields.read_column("value"), strict=True) if value}
-    if fields.options.functions or not numbers <= codes.keys() or "0" in has_argument:
+    has_argument = fields.read_column("value").test(bool, f.is_in("0")).any()
+    if fields.options.functions or not numbers <= codes.keys() or has_argument:
         at = next(at for at, one in enumerate(f) if one in numbers)
         why = f"the function is {f[at][:40]}: name each code, as in --function=read=0 --function=write=1"
         raise fields.records.make_error_at(at, why)
     meanings = ", ".join(f"{code} is {name}" for code, name in codes.items())
     warnings.append(f"{fields.records.path}: functions are numbered as in Porcupine's tests: {meanings}")
-    return [codes.get(one, one) for one in f]
+    return f.map(lambda one: codes.get(one, one))
 
 
 def _determine_outcomes(
     fields: FieldRoles,
-    f: list[Any],
-    end: list[Any],
-    error: list[Any],
-    ok: list[bool | None],
-    missing: set[int],
+    f: Column,
+    end: Column,
+    error: Column,
+    ok: Column,
+    missing: Mask,
     warnings: list[str],
-) -> list[str]:
+) -> Column:
     """Return the outcome of each operation: "ok", "fail" or "info" (unknown).
 
     An outcome of "fail" or "info" in the record is kept. Otherwise it is inferred: for example, an operation
@@ -280,37 +302,28 @@ def _determine_outcomes(
     have the details. The reads at `missing` found no value, which is a success.
     """
     unknown = _read_flags(fields, "unknown")
-    confirmed = reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
-    if not any(name.startswith("output.") for name in fields.list_fields_with_role("ok")):
-        reports_ok = set(f)
-    outcomes = []
-    inferred = 0
-    for at, type_ in enumerate(fields.read_column("type")):
-        stated = fields.parse_event_type(type_)
-        if stated is None and type_ not in (None, ""):
-            why = f"its outcome is {format_truncated_repr(type_)}, not ok, fail (no effect) or info (unknown)"
-            others = (one for one in fields.read_column("type") if not fields.parse_event_type(one))
-            why += f": {suggest_type_option(type_, others)}"
-            raise fields.records.make_error_at(at, why)
-        is_refused = ok[at] is not None and not ok[at]
-        if at in missing:
-            outcomes.append("ok")
-        elif stated in ("fail", "info"):
-            outcomes.append(stated)
-        elif end[at] is None or unknown[at] or (error[at] and stated is None):
-            outcomes.append("info")
-            inferred += 1
-        elif is_refused and f[at] in _TRIES:
-            outcomes.append("fail")
-        elif (is_refused and f[at] in reports_ok) or (
-            stated is None and (fields.has_role("type") or (ok[at] is None and f[at] in confirmed))
-        ):
-            outcomes.append("info")
-            inferred += 1
-        else:
-            outcomes.append("ok")
-    doubtful = [at for at, outcome in enumerate(outcomes) if error[at] and outcome == "ok"]
-    if doubtful:
+    types = fields.read_column("type")
+    stated = types.map(fields.parse_event_type)
+    is_unstated = stated.is_in(None)
+    if (at := find_first(is_unstated & ~types.is_in(None, ""))) is not None:
+        why = f"its outcome is {format_truncated_repr(types[at])}, not ok, fail (no effect) or info (unknown)"
+        raise fields.records.make_error_at(at, f"{why}: {suggest_type_option(types[at], types[is_unstated])}")
+    is_confirmed = f.test(set(f[ok.is_in(True)].list_distinct()).__contains__)
+    always_reports = not any(name.startswith("output.") for name in fields.list_fields_with_role("ok"))
+    has_error, is_refused = ~error.is_in(None), ok.is_in(False)
+    outcomes, is_open, inferred = stated.copy(), missing | ~stated.is_in("fail", "info"), 0
+    for applies, outcome in (  # the first that applies decides
+        (missing, "ok"),
+        (end.is_in(None) | unknown.is_in(True) | (has_error & is_unstated), "info"),
+        (is_refused & f.is_in(*_TRIES), "fail"),
+        (is_refused & (is_confirmed | always_reports), "info"),
+        (is_unstated & ((ok.is_in(None) & is_confirmed) | fields.has_role("type")), "info"),
+    ):
+        outcomes[is_open & applies] = outcome
+        inferred += int(np.count_nonzero(is_open & applies)) if outcome == "info" else 0
+        is_open &= ~applies
+    outcomes[is_open] = "ok"
+    if len(doubtful := np.flatnonzero(has_error & outcomes.is_in("ok"))):
         warnings.append(format_ok_with_error_warning(fields.records, doubtful))
     if inferred:
         warnings.append(
@@ -321,10 +334,10 @@ def _determine_outcomes(
 
 
 def _extract_arguments_and_results(
-    fields: FieldRoles, f: list[Any], found: list[bool | None]
-) -> tuple[list[Any], list[Any], list[Any]]:
+    fields: FieldRoles, f: Column, found: Column
+) -> tuple[Column, Column, Column]:
     """Return the values of the invocations, those of the completions, and the file's own results."""
-    kv = is_kv_workload(set(f), fields.options)
+    kv = is_kv_workload(f.list_distinct(), fields.options)
     arguments, results, olds, news = (
         (read_string_column if kv else read_and_parse_column)(fields, role)
         for role in ("value", "result", "old", "new")
@@ -332,53 +345,56 @@ def _extract_arguments_and_results(
     given_results = results.copy()
     # A single field holds both the argument of a write and the result of a read.
     is_shared = not any(name.startswith(("input", "arg")) for name in fields.list_fields_with_role("value"))
-    for at, function in enumerate(f):
-        if function == "cas" and fields.has_role("old"):
-            arguments[at] = [olds[at], news[at] if fields.has_role("new") else arguments[at]]
-        elif function == "cas" and fields.has_role("new"):
-            arguments[at] = [arguments[at], news[at]]
-        if function in READS:
-            if is_shared and results[at] is None:
-                arguments[at], results[at] = None, arguments[at]
-            if found[at] is not None and not found[at]:
-                results[at] = None
-            if kv and results[at] is None:
-                results[at] = ""
-        elif function in ("write", "put", "cas") and results[at] is not False:
-            results[at] = arguments[at] = "" if kv and arguments[at] is None else arguments[at]
-        elif results[at] is None and (is_shared or not fields.has_role("result") or function == "append"):
-            results[at] = arguments[at]
+    is_cas, is_read = f.is_in("cas"), f.is_in(*READS)
+    if fields.has_role("old") or fields.has_role("new"):
+        olds, news = (
+            olds if fields.has_role("old") else arguments,
+            news if fields.has_role("new") else arguments,
+        )
+        arguments[is_cas] = olds[is_cas].pair_with(news[is_cas])
+    is_overwrite = f.is_in("write", "put", "cas") & ~results.is_in(False)
+    if kv:
+        arguments[is_overwrite & arguments.is_in(None)] = ""
+    may_echo = ~is_read & (f.is_in("append") | (not fields.has_role("result")))
+    is_copied = results.is_in(None) & (may_echo | is_shared)
+    results = results.replace(is_overwrite | is_copied, arguments)
+    arguments[is_read & is_copied] = None
+    results[is_read & found.is_in(False)] = None
+    if kv:
+        results[is_read & results.is_in(None)] = ""
     return arguments, results, given_results
 
 
-def _assign_processes(fields: FieldRoles, start: list[int], end: list[int], warnings: list[str]) -> list[Any]:
+def _assign_processes(
+    fields: FieldRoles, order: Integers, start: Integers, end: Integers, warnings: list[str]
+) -> Column:
     """Return a process for each operation. If operations of one client overlap, they get separate
-    processes.
+    processes. `order` sorts the operations by their start and end.
     """
-    process: list[Any] = [
-        NEMESIS if normalize_keyword(one) == NEMESIS else one
-        for one in read_and_parse_column(fields, "process")
-    ]
-    clients: dict[str, list[int]] = {}
-    for at in sorted(range(len(process)), key=lambda at: (start[at], end[at])):
-        if process[at] != NEMESIS:
-            clients.setdefault(str(process[at]), []).append(at)
-    overlap = any(start[after] < end[before] for rows in clients.values() for before, after in pairwise(rows))
-    is_default = clients.keys() <= {"0"} and fields.list_fields_with_role("process") == ["clientid"]
-    if not overlap and not is_default and None not in process:
-        return process
-    count = 0
-    for rows in clients.values():
+    given = read_and_parse_column(fields, "process")
+    given[given.test(lambda one: normalize_keyword(one) == NEMESIS, given.is_object())] = NEMESIS
+    order = order[~given.is_in(NEMESIS)[order]]
+    clients, client = given[order].map(str).number()
+    own = sort_positions(client)
+    rows = order[own]
+    overlap = ((np.diff(client[own]) == 0) & (start[rows[1:]] < end[rows[:-1]])).any()
+    is_default = set(clients) <= {"0"} and fields.list_fields_with_role("process") == ["clientid"]
+    if not overlap and not is_default and None not in given:
+        return given
+    count, processes = 0, []
+    for group in group_positions(client):
         idle_from: list[tuple[int, int]] = []
-        for at in rows:
-            if idle_from and idle_from[0][0] < start[at]:
-                process[at] = heapq.heappop(idle_from)[1]
+        for began, ended in zip(start[order[group]].tolist(), end[order[group]].tolist(), strict=True):
+            if idle_from and idle_from[0][0] < began:
+                process = heapq.heappop(idle_from)[1]
             else:
-                process[at], count = count, count + 1
-            heapq.heappush(idle_from, (end[at], process[at]))
+                process, count = count, count + 1
+            heapq.heappush(idle_from, (ended, process))
+            processes.append(process)
+    given[rows] = given.pool.build_column(processes)
     if count > len(clients) or not fields.has_role("process"):
         warnings.append(
             f"{fields.records.path}: clients are missing or have overlapping operations: the operations are "
             f"spread over {count} processes"
         )
-    return process
+    return given

@@ -15,6 +15,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.harness.history.cells import Integers, narrow, sort_positions
 from splitbrain.harness.history.op import FAIL, INVOKE, OK
 
 Order = NDArray[np.int64]
@@ -23,7 +24,7 @@ Order = NDArray[np.int64]
 
 def order_by_time(
     time: NDArray[np.int64],
-    process: NDArray[np.int64],
+    process: Integers,
     type_: NDArray[np.int8],
     *,
     reverse_process_ties: bool = False,
@@ -33,24 +34,46 @@ def order_by_time(
     Remaining ties are broken by process number: ascending, or descending if `reverse_process_ties` is true.
     Return an empty array if the timestamps of some process decrease.
     """
-    own = np.argsort(process, kind="stable")
-    same = process[own][1:] == process[own][:-1]
-    step = np.diff(time[own])
-    if (same & (step < 0)).any():
+    own = sort_positions(process)
+    processes, times = process[own], time[own]
+    same = processes[1:] == processes[:-1]
+    if (same & (times[1:] < times[:-1])).any():
         return np.empty(0, np.int64)
+    del own, processes, times
+    order, ties = sort_and_find_ties(time)
+    own = order[ties][sort_positions(process[order[ties]])]
+    time, process = time[own], process[own].astype(np.int64)
     # Events of one process with equal timestamps keep their order. Otherwise operations overlap as much as
     # possible: an invocation that is its process's first event at that time sorts first, and a completion
     # that is its last sorts last. The remaining events are grouped by process, which orders the fewest pairs
     # of operations.
-    places = np.arange(len(own))
-    first = np.concatenate([[True], ~same | (step > 0)])
-    last = np.append(first[1:], True)
-    place, rank = np.empty((2, len(own)), np.int64)
-    place[own] = places
+    first = np.ones(len(own), np.bool_)
+    first[1:] = (process[1:] != process[:-1]) | (time[1:] > time[:-1])
+    last = np.roll(first, -1)
     begins = type_[own] == INVOKE
-    rank[own] = np.where(first & begins, 0, np.where(last & ~begins, 2, 1))
+    rank = np.where(first & begins, 0, np.where(last & ~begins, 2, 1))
     turn = np.where(rank == 1, -process if reverse_process_ties else process, 0)
-    return np.lexsort((place, turn, rank, time))
+    order[ties] = own[np.lexsort((narrow(turn), narrow(rank), time))]
+    return order
+
+
+def find_previous_events(process: Integers) -> Integers:
+    """Return the position of the previous event of each event's process, or -1 for its first."""
+    process = narrow(process)
+    order = sort_positions(process)
+    previous = np.empty(len(order), np.min_scalar_type(~len(order)))
+    previous[order[1:]] = order[:-1]
+    grouped = process[order]
+    previous[order[:1]] = previous[order[1:][grouped[1:] != grouped[:-1]]] = -1
+    return previous
+
+
+def sort_and_find_ties(time: Integers) -> tuple[Order, NDArray[np.int64]]:
+    """Return the positions that sort the times stably, and the places in that order of repeated times."""
+    order = np.argsort(time, kind="stable")
+    times = time[order]
+    is_repeated = times[1:] == times[:-1]
+    return order, np.flatnonzero(np.append(is_repeated, False) | np.append(False, is_repeated))
 
 
 def order_treating_ties_as_concurrent(

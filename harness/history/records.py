@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+from numpy.typing import NDArray
+
 from splitbrain.harness.history import BrokenHistory
+from splitbrain.harness.history.cells import (
+    Column,
+    Integers,
+    Pool,
+    find_first,
+    group_positions,
+)
+
+_BLOCK_ROWS = 1 << 15
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +54,33 @@ class ReadOptions:
 
 
 @dataclass(slots=True)
+class ColumnarMaps(Sequence[Any]):
+    """Records that are stored as a column for each field, and become dicts on demand."""
+
+    columns: dict[str, Column]
+    places: dict[str, NDArray[np.int8]]
+    """The position of a field within each record, from 1, or 0 if the record lacks it."""
+
+    def __len__(self) -> int:
+        return len(next(iter(self.places.values())))
+
+    def __getitem__(self, at: int | slice) -> Any:
+        if isinstance(at, slice):
+            places = {name: place[at] for name, place in self.places.items() if place[at].any()}
+            return ColumnarMaps({name: self.columns[name][at] for name in places}, places)
+        order = sorted((place.item(at), name) for name, place in self.places.items())
+        return {name: self.columns[name][at] for place, name in order if place}
+
+    def __iter__(self) -> Iterator[Any]:
+        maps: list[Any] = [None] * len(self)
+        for rows in group_positions(*self.places.values()):
+            names = list(self[rows[0]])
+            for at, *values in zip(rows.tolist(), *(self.columns[name][rows] for name in names), strict=True):
+                maps[at] = dict(zip(names, values, strict=True))
+        return iter(maps)
+
+
+@dataclass(slots=True)
 class ParsedRecords:
     """The records that were parsed from a history file, as dicts with the file's own field names.
 
@@ -48,14 +88,55 @@ class ParsedRecords:
     """
 
     path: Path
-    maps: list[Any]
-    lines: list[int]
+    maps: Sequence[Any]
+    lines: Sequence[int]
     """The line where each map starts."""
     notes: list[str] = field(default_factory=list)
     """Warnings about text that is not part of any map."""
     untyped: bool = False
     """All values are the text of CSV cells. A map may leave out empty ones."""
     may_have_long_fractions: bool = False
+    pool: Pool = field(default_factory=Pool)
+    _columns: dict[Any, Column] = field(default_factory=dict, init=False)
+
+    def list_fields(self) -> set[Any]:
+        return set(self.maps.columns) if isinstance(self.maps, ColumnarMaps) else set().union(*self.maps)
+
+    def read_lines(self) -> Column:
+        return self.lines if isinstance(self.lines, Column) else self.pool.build_column(self.lines)
+
+    def read_field(self, name: Any) -> Column:
+        """Return each record's value of a field, or an empty one. `maps` must not change afterwards."""
+        if isinstance(self.maps, ColumnarMaps):
+            return self.maps.columns[name].copy()
+        if name not in self._columns:
+            absent = "" if self.untyped else None
+            values = [record.get(name, absent) for record in self.maps]
+            self._columns[name] = self.pool.build_column(values, self.untyped)
+        return self._columns[name].copy()
+
+    def find_fields(
+        self, rows: Integers, names: Collection[Any], predicate: Callable[[Any, Any], object]
+    ) -> Iterator[tuple[Any, int]]:
+        """Yield each of `names` with the first of `rows` where `predicate(name, value)` holds, as met."""
+        left, maps = set(names), self.maps
+        for start in range(0, len(rows), _BLOCK_ROWS):
+            block = rows[start : start + _BLOCK_ROWS]
+            if isinstance(maps, ColumnarMaps):
+                firsts = {
+                    find_first(
+                        maps.columns[name][block].test(partial(predicate, name), maps.places[name][block] > 0)
+                    )
+                    for name in left
+                }
+                block = block[sorted(first for first in firsts if first is not None)]
+            for at in block.tolist():
+                for name, value in maps[at].items():
+                    if name in left and predicate(name, value):
+                        left.remove(name)
+                        yield name, at
+                if not left:
+                    return
 
     def make_error_at(self, position: int, reason: str) -> BrokenHistory:
         """Return a `BrokenHistory` error that points to the line of record number `position`."""

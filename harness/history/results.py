@@ -13,12 +13,20 @@ Rules
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterator
 from functools import cache, cached_property, lru_cache
 from http import HTTPStatus
 from typing import Any
 
+import numpy as np
+
 from splitbrain.harness.history import edn, words
+from splitbrain.harness.history.cells import (
+    Column,
+    Integers,
+    Mask,
+    group_positions,
+)
 from splitbrain.harness.history.records import ReadOptions, format_field_list, format_truncated_repr
 from splitbrain.harness.history.roles import normalize_keyword, normalize_name
 from splitbrain.harness.history.table import READS, EventTable
@@ -44,18 +52,18 @@ _HTTP_STATUSES = frozenset(map(int, HTTPStatus))
 
 
 def interpret_results(
-    table: EventTable, invocations: Sequence[int], deletions: Iterable[int], options: ReadOptions
+    table: EventTable, invocations: Integers, deletions: Mask, options: ReadOptions
 ) -> None:
     """Correct the types and values of `ok` completions, in place. Raises BrokenHistory.
 
     `invocations` has the position of each completion's invocation. The events at `deletions` become writes of
     nothing.
     """
-    _Interpreter(table, invocations, set(deletions), options).run()
+    _Interpreter(table, invocations, deletions, options).run()
 
 
 def interpret_read_errors(
-    table: EventTable, invocations: Sequence[int], missing: set[int], options: ReadOptions
+    table: EventTable, invocations: Integers, missing: Mask, options: ReadOptions
 ) -> None:
     """Make the reads of the records at `missing` return no value, and warn of other reads' errors.
 
@@ -63,16 +71,13 @@ def interpret_read_errors(
     """
     has_events = table.results is None  # `operations` has already applied `missing` to whole operations
     nothing = "" if "append" in options.model_functions or "append" in table.f else None
-    errors: dict[str, None] = {}
-    for at, begun in enumerate(invocations):
-        if begun < 0 or table.type[at] == "ok" or table.f[at] not in READS:
-            continue
-        if has_events and table.source[at] in missing:
-            table.type[at], table.error[at] = "ok", None
-            table.value[at] = nothing if table.f[at] == "get" else None
-            table.codes.pop(table.source[at], None)
-        elif table.error[at]:
-            errors[_spell(table.error[at])] = None
+    rows = np.flatnonzero((invocations >= 0) & ~table.type.is_in("ok") & table.f.is_in(*READS))
+    empty = rows[missing[table.source[rows]] & has_events]
+    table.type[empty], table.error[empty] = "ok", None
+    table.value[empty] = table.f[empty].map(lambda f: nothing if f == "get" else None)
+    for source in table.source[empty].tolist():
+        table.codes.pop(source, None)
+    errors = dict.fromkeys(_spell(error) for error in table.error[rows].number()[0] if error)
     suspects = [one for one in errors if words.is_reason_for_empty_result(one)]
     if shown := dict.fromkeys(suspects) | ({} if has_events else errors):
         example = shlex.quote(ascii(suspects[0][:200])[1:-1]) if suspects else "ERROR"
@@ -88,11 +93,13 @@ def _spell(value: Any) -> str:
 
 
 class _Interpreter:
+    """An interpreter of results. Its methods take `rows`: completions that no rule can tell apart."""
+
     def __init__(
-        self, table: EventTable, invocations: Sequence[int], deletions: set[int], options: ReadOptions
+        self, table: EventTable, invocations: Integers, deletions: Mask, options: ReadOptions
     ) -> None:
         self._table, self._invocations, self._deletions = table, invocations, deletions
-        self._options = options
+        self._options, self._has_deletions = options, bool(deletions.any())
         self._types = {normalize_keyword(theirs): ours for theirs, ours in options.types.items()}
         self._missing = set(map(_spell, options.missing))
         self._list_results = cache(self._collect_results)
@@ -101,53 +108,66 @@ class _Interpreter:
 
     def run(self) -> None:
         table = self._table
-        is_told = bool(self._missing or self._types)
-        for at, begun in enumerate(self._invocations):
-            if begun < 0 or table.type[at] != "ok" or (result := self._get_result(at)) is None:
-                continue
-            if table.f[at] in _QUERIES:
-                if is_told or isinstance(result, str | dict):
-                    self._interpret_query(at, result)
-            elif table.f[at] in _UPDATES and not isinstance(result, list) and result != table.value[begun]:
-                self._interpret_update(at, result)
-        for at in self._deletions:
-            table.value[at] = None
+        for rows, f, result in self._group_unclear_results():
+            (self._interpret_query if f in _QUERIES else self._interpret_update)(rows, f, result)
+        table.value[self._deletions] = None
         if self._missing:
             self._erase_missing_arguments()
         for meaning, results in self._assumed.items():
             table.warn(f"results that {meaning}: {format_field_list(map(repr, results))}")
 
-    def _get_result(self, at: int) -> Any:
+    def _group_unclear_results(self) -> Iterator[tuple[Integers, str, Any]]:
+        """Yield the `ok` completions whose result may be no value, with their function and result."""
         table = self._table
-        if table.results is None or table.f[at] not in _OVERWRITES:
-            return table.value[at]
-        result = table.results[table.source[at]]
-        return table.value[at] if isinstance(result, list) else result  # it may repeat [key value]
+        results = self._get_results(slice(None))
+        is_open = (
+            (self._invocations >= 0) & table.type.is_in("ok") & ~results.is_in(None) & ~results.is_list()
+        )
+        is_unclear = results.test(
+            lambda one: (
+                isinstance(one, dict)
+                or (self._missing and _spell(one) in self._missing)
+                or (isinstance(one, str) and not self._is_value(one))
+            ),
+            is_open & table.f.is_in(*_QUERIES) & (results.is_object() | bool(self._missing)),
+        )
+        updates = np.flatnonzero(is_open & table.f.is_in(*_UPDATES))
+        is_unclear[updates] = ~results[updates].equals(table.value[self._invocations[updates]])
+        rows = np.flatnonzero(is_unclear)
+        results, f, arguments = results[rows], table.f[rows], table.value[self._invocations[rows]]
+        is_stated = table.is_stated[table.source[rows]]
+        for group in group_positions(
+            np.where(is_stated & results.is_natural(), 0, results.cells),  # such as versions
+            f.cells,
+            is_stated,
+            self._deletions[rows],
+            table.value[rows].is_in(False),
+            arguments.test(lambda one: isinstance(one, dict), arguments.is_object()),
+        ):
+            yield rows[group], f[group.item(0)], results[group.item(0)]
+
+    def _get_results(self, where: Mask | slice) -> Column:
+        table = self._table
+        if table.results is None:
+            return table.value[where]
+        results = table.results[table.source[where]]  # a list may repeat [key value]
+        return table.value[where].replace(table.f[where].is_in(*_OVERWRITES) & ~results.is_list(), results)
 
     def _collect_results(self, f: str) -> set[Any]:
         """Return the distinct numbers that a function returns. Deletions return counts, and are left out."""
-        ended = (at for at, begun in enumerate(self._invocations) if begun >= 0 and self._table.f[at] == f)
-        results = (self._get_result(at) for at in ended if at not in self._deletions)
-        return {one for one in results if isinstance(one, int | float)}
+        results = self._get_results((self._invocations >= 0) & self._table.f.is_in(f) & ~self._deletions)
+        return {one for one in results.list_distinct() if isinstance(one, int | float)}
 
     @cached_property
     def _written(self) -> set[Any]:
         """The scalars that clients tried to write, and `dict` if they wrote a map."""
-        table = self._table
-        found: set[Any] = set()
-        for at, begun in enumerate(self._invocations):
-            is_late = (
-                begun >= 0
-                and table.value[begun] is None
-                and table.results is None
-                and table.f[at] in _OVERWRITES
-            )
-            if table.f[at] in _UPDATES and (begun < 0 or is_late) and at not in self._deletions:
-                value = table.value[at]
-                if table.f[at] == "cas" and isinstance(value, list) and value:
-                    value = value[-1]
-                found.add(type(value) if isinstance(value, list | dict) else value)
-        return found
+        table, begun = self._table, self._invocations
+        is_late = table.value.is_in(None)[begun] & table.f.is_in(*_OVERWRITES) & (table.results is None)
+        is_written = table.f.is_in(*_UPDATES) & ((begun < 0) | is_late) & ~self._deletions
+        values = table.value[is_written].map(
+            lambda one: one[-1] if isinstance(one, list) and one else one, table.f[is_written].is_in("cas")
+        )
+        return {dict if isinstance(one, dict) else one for one in values[~values.is_list()].list_distinct()}
 
     @cached_property
     def _has_appends(self) -> bool:
@@ -157,11 +177,9 @@ class _Interpreter:
     def _cas_echoes_argument(self) -> bool:
         """Whether each cas returns its old value, or each returns its new value."""
         table = self._table
-        calls = [
-            (table.value[begun], self._get_result(at))
-            for at, begun in enumerate(self._invocations)
-            if begun >= 0 and table.f[at] == "cas" and not words.is_failure(self._get_result(at))
-        ]
+        is_cas = (self._invocations >= 0) & table.f.is_in("cas")
+        ended = zip(table.value[self._invocations[is_cas]], self._get_results(is_cas), strict=True)
+        calls = [(pair, result) for pair, result in ended if not words.is_failure(result)]
         return any(
             all(isinstance(pair, list) and result in (None, *pair[half : half + 1]) for pair, result in calls)
             for half in (0, 1)
@@ -173,18 +191,23 @@ class _Interpreter:
     def _assume(self, meaning: str, result: Any) -> None:
         self._assumed.setdefault(meaning, {})[_spell(result)[:36]] = None
 
-    def _set_outcome(self, at: int, outcome: str, result: Any) -> None:
+    def _set_outcome(self, rows: Integers, outcome: str, result: Any) -> None:
         table = self._table
         if outcome != "ok":
-            table.type[at], table.error[at] = outcome, table.error[at] or _spell(result)
-            table.value[at] = table.value[self._invocations[at]]
+            table.type[rows] = outcome
+            table.error[rows[[not one for one in table.error[rows]]]] = _spell(result)
+            self._repeat_arguments(rows)
 
-    def _set_unknown(self, at: int, result: Any) -> None:
-        self._set_outcome(at, "info", result)
+    def _repeat_arguments(self, rows: Integers) -> None:
+        self._table.value[rows] = self._table.value[self._invocations[rows]]
+
+    def _set_unknown(self, rows: Integers, result: Any) -> None:
+        self._set_outcome(rows, "info", result)
         self._assume("make the outcome unknown (see --type)", result)
 
-    def _unwrap(self, at: int, result: dict[Any, Any]) -> Any:
+    def _unwrap(self, rows: Integers, result: dict[Any, Any]) -> Any:
         """Return the content of a tagged result such as {"type": "value", "value": 1}, or else the map."""
+        at = rows.item(0)
         members = {normalize_name(name): one for name, one in result.items()}
         tag = next((members[name] for name in _TAGS if isinstance(members.get(name), str)), None)
         payloads = [members[name] for name in _PAYLOADS if name in members]
@@ -195,11 +218,11 @@ class _Interpreter:
         stated = self._types.get(_spell(word).lower()) or self._types.get(normalize_keyword(tag))
         is_missing = words.is_nothing(word) or _spell(word) in self._missing
         if stated in ("fail", "info"):
-            self._set_outcome(at, stated, word)
+            self._set_outcome(rows, stated, word)
         elif (is_missing or members.get("found") is False) and self._table.f[at] != "cas":
             return None
         elif not stated and (errors or is_missing or words.is_failure(tag) or members.get("ok") is False):
-            self._set_unknown(at, word or result)
+            self._set_unknown(rows, word or result)
         elif tag and not (stated or words.is_success(tag) or normalize_name(tag) in _PAYLOADS):
             raise self._make_error(at, tag)
         elif payloads or len(members) == 1:
@@ -207,62 +230,63 @@ class _Interpreter:
             return payloads[0] if payloads else None
         return result
 
-    def _interpret_query(self, at: int, result: Any) -> None:
-        table, may_guess = self._table, self._options.is_model_built_in
+    def _interpret_query(self, rows: Integers, f: str, result: Any) -> None:
+        table, at, may_guess = self._table, rows.item(0), self._options.is_model_built_in
         if isinstance(result, dict) and may_guess:
-            result = self._unwrap(at, result)
+            result = self._unwrap(rows, result)
             if table.type[at] != "ok":
                 return
-            table.value[at] = result
+            table.value[rows] = result
         if isinstance(result, list | dict):
             return
-        is_kv = table.f[at] == "get" and (self._has_appends or "append" in self._options.model_functions)
+        is_kv = f == "get" and (self._has_appends or "append" in self._options.model_functions)
         nothing = "" if is_kv else None
         if self._missing and _spell(result) in self._missing:
-            table.value[at] = nothing
+            table.value[rows] = nothing
         elif not isinstance(result, str) or self._is_value(result):
             return
         elif not table.is_stated[table.source[at]] and (stated := self._types.get(normalize_keyword(result))):
-            self._set_outcome(at, stated, result)
+            self._set_outcome(rows, stated, result)
         elif not may_guess or (is_kv and self._starts_with_written_text(result)):
             return
-        elif self._is_nothing(result) or (result == "" and self._deletions):
-            table.value[at] = nothing
+        elif self._is_nothing(result) or (result == "" and self._has_deletions):
+            table.value[rows] = nothing
             self._assume("no client wrote are read as missing (see --missing)", result)
         elif not table.is_stated[table.source[at]] and words.is_failure(result):
-            self._set_unknown(at, result)
+            self._set_unknown(rows, result)
 
     def _starts_with_written_text(self, text: str) -> bool:
         return any(text[:length] in self._written for length in range(1, min(len(text), 200) + 1))
 
-    def _interpret_update(self, at: int, result: Any) -> None:
-        table = self._table
-        f, argument = table.f[at], table.value[self._invocations[at]]
-        is_stated, is_deletion = table.is_stated[table.source[at]], at in self._deletions
+    def _interpret_update(self, rows: Integers, f: str, result: Any) -> None:
+        table, at = self._table, rows.item(0)
+        is_stated, is_deletion = table.is_stated[table.source[at]], self._deletions[at]
         # The words of `--type` may be meant for another field, where 1 is a status and not a value.
         is_word = isinstance(result, str) and not self._is_value(result)
         if self._types and (is_word or not is_stated) and (stated := self._types.get(_spell(result).lower())):
-            table.value[at] = argument
-            self._set_outcome(at, stated, result)
+            self._repeat_arguments(rows)
+            self._set_outcome(rows, stated, result)
             return
         if not self._options.is_model_built_in and (table.results is None or f not in _OVERWRITES):
             return
-        if isinstance(result, dict) and not isinstance(argument, dict):
-            result = self._unwrap(at, result)
+        if isinstance(result, dict) and not isinstance(table.value[self._invocations.item(at)], dict):
+            result = self._unwrap(rows, result)
             if table.type[at] != "ok":
                 return
-            if not isinstance(result, dict):
-                table.value[at] = result if isinstance(result, bool) else argument
+            if isinstance(result, bool):
+                table.value[rows] = result
+            elif not isinstance(result, dict):
+                self._repeat_arguments(rows)
         if isinstance(result, str) and f == "append" and self._starts_with_written_text(result):
             return
         if (result is False and is_deletion) or (words.is_failure(result) and not self._is_value(result)):
-            self._set_unknown(at, result)
+            self._set_unknown(rows, result)
         elif not (is_stated or self._is_acknowledgement(f, result, is_deletion=is_deletion)):
             if "*" not in self._types:
                 raise self._make_error(at, result)
-            self._set_outcome(at, self._types["*"], result)
+            self._set_outcome(rows, self._types["*"], result)
         if table.results is not None and f in _OVERWRITES and table.value[at] is not False:
-            table.value[at] = argument
+            self._repeat_arguments(rows)
 
     def _is_acknowledgement(self, f: str, result: Any, *, is_deletion: bool) -> bool:
         if result in (None, "", {}) or isinstance(result, bool | list) or words.is_success(result):
@@ -289,11 +313,13 @@ class _Interpreter:
     def _erase_missing_arguments(self) -> None:
         """Apply `--missing` to the values of writes, and to both halves of a cas."""
         table = self._table
-        for at, (f, value) in enumerate(zip(table.f, table.value, strict=True)):
-            if f == "cas" and isinstance(value, list):
-                table.value[at] = [None if _spell(one) in self._missing else one for one in value]
-            elif f == "write" and _spell(value) in self._missing:
-                table.value[at] = None
+
+        def erase(value: Any) -> Any:
+            return None if _spell(value) in self._missing else value
+
+        is_pair = table.f.is_in("cas") & table.value.is_list()
+        table.value = table.value.map(lambda pair: list(map(erase, pair)), is_pair)
+        table.value = table.value.map(erase, table.f.is_in("write"))
 
     def _make_error(self, at: int, result: Any) -> Exception:
         word = shlex.quote(ascii(_spell(result)[:60])[1:-1])

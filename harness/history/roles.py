@@ -18,7 +18,15 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
 from splitbrain.harness.history import BrokenHistory, words
+from splitbrain.harness.history.cells import (
+    Column,
+    Integers,
+    Mask,
+    group_positions,
+)
 from splitbrain.harness.history.records import ParsedRecords, ReadOptions, format_field_list
 
 TYPES = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
@@ -186,7 +194,7 @@ def describe_ignored_fields(path: Path, names: Iterable[Any]) -> list[str]:
     ]
 
 
-def format_ok_with_error_warning(records: ParsedRecords, rows: Sequence[int]) -> str:
+def format_ok_with_error_warning(records: ParsedRecords, rows: Integers) -> str:
     """Return the warning about records that have both the type `ok` and an error."""
     return (
         f"{records.path}:{records.lines[rows[0]]}: {len(rows)} operations are ok but have an error; they "
@@ -207,6 +215,10 @@ def suggest_type_option(value: Any, others: Iterable[Any] = ()) -> str:
     )
 
 
+def _join(groups: Iterable[Integers]) -> Integers:
+    return np.concatenate([np.empty(0, np.int32), *groups])
+
+
 class FieldRoles:
     """A mapping from a history file's field names to the standard fields of an event, called roles.
 
@@ -224,7 +236,7 @@ class FieldRoles:
         self._sources: dict[str, list[Any]] = {}
         self._customary: dict[str, str] = {}
         ignored = set(map(normalize_name, options.ignored))
-        names = sorted(set().union(*records.maps), key=str)
+        names = sorted(records.list_fields(), key=str)
         self._normal = {name: normalize_name(name) for name in names}
         self.unused = [name for name in names if self._normal[name] not in ignored]
         """The fields that have no role so far."""
@@ -240,18 +252,18 @@ class FieldRoles:
         # An update with such a status has an unknown outcome. For reads, see `find_missing_keys`.
         self.types = {normalize_keyword(word) or "": "info" for word in options.missing if word} | self.types
 
-    def find_missing_keys(self) -> set[int]:
-        """Return the positions of the records whose status or error is a word of `--missing`."""
+    def find_missing_keys(self) -> Mask:
+        """Return which records have a word of `--missing` as their status or error."""
         missing = {normalize_keyword(word) for word in self.options.missing if word}
-        return {
-            at
-            for role in (("type", "error") if missing else ())
-            for at, cell in enumerate(self.read_column(role))
-            if (role == "type" or words.has_error(cell))
-            and cell is not None
-            and (word := normalize_keyword(str(cell))) in missing
-            and self.types.get(word or "") != "ok"
-        }
+        if not missing:
+            return np.zeros(len(self.records.maps), np.bool_)
+
+        def is_missing(cell: Any) -> bool:
+            word = normalize_keyword(str(cell))
+            return cell is not None and word in missing and self.types.get(word or "") != "ok"
+
+        types, errors = self.read_column("type"), self.read_column("error")
+        return types.test(is_missing) | errors.test(lambda cell: words.has_error(cell) and is_missing(cell))
 
     def _assign_role(self, role: str, names: Sequence[Any]) -> None:
         if names:
@@ -281,7 +293,7 @@ class FieldRoles:
                 *states,
             ]
         ):
-            values = self.read_raw_column(name)
+            values = self.read_raw_column(name).list_distinct()
             if self._normal[name] == "result":
                 is_type = bool(self.find_unassigned_fields("value")) and all(
                     self.parse_event_type(one) for one in values
@@ -354,50 +366,44 @@ class FieldRoles:
                 return _NANOSECONDS.get(match["unit"][:3]) or _NANOSECONDS[match["unit"][0]]
         return None
 
-    def read_raw_column(self, name: Any) -> list[Any]:
+    def read_raw_column(self, name: Any) -> Column:
         """Return each record's value for the field `name`, with None for records that lack it."""
-        absent = "" if self.records.untyped else None
-        return [record.get(name, absent) for record in self.records.maps]
+        return self.records.read_field(name)
 
-    def read_column(self, role: str) -> list[Any]:
+    def read_column(self, role: str) -> Column:
         """Return each record's value for a role such as "process", whatever the file calls that field.
 
         Raises BrokenHistory if two fields have the role and disagree.
         """
         if not self.has_role(role):
-            return [None] * len(self.records.maps)
+            return self.records.pool.repeat(None, len(self.records.maps))
         first, *others = self._sources[role]
         column = self.read_raw_column(first)
+        empty = (None, "") if self.records.untyped else (None,)
         for name in others:
-            for at, value in enumerate(self.read_raw_column(name)):
-                if self._is_empty_value(column[at]):
-                    column[at] = value if value is not None else column[at]
-                elif (
-                    role not in self.options.fields
-                    and not self._is_empty_value(value)
-                    and value != column[at]
-                ):
-                    why = (
-                        f"the fields {format_field_list(self._sources[role])} "
-                        f"disagree about the {role}: choose one "
-                        f"with --field={role}={format_field_list([name])}, or use --ignore-field"
-                    )
-                    raise self.records.make_error_at(at, why)
+            other, is_empty = self.read_raw_column(name), column.is_in(*empty)
+            both = np.flatnonzero(~is_empty & ~other.is_in(*empty) & (role not in self.options.fields))
+            for at in both[~column[both].equals(other[both])]:
+                why = (
+                    f"the fields {format_field_list(self._sources[role])} "
+                    f"disagree about the {role}: choose one "
+                    f"with --field={role}={format_field_list([name])}, or use --ignore-field"
+                )
+                raise self.records.make_error_at(at, why)
+            column = column.replace(is_empty, other)
         return column
 
     def _is_empty_value(self, value: Any) -> bool:
         return value is None or (self.records.untyped and value == "")
 
-    def check_unassigned_fields(
-        self, source: Sequence[int], events: Iterable[tuple[str, str, Any]]
-    ) -> list[str]:
+    def check_unassigned_fields(self, source: Integers, events: Iterable[Column]) -> list[str]:
         """Check the fields that were not recognised, and return warnings about them.
 
         Raises BrokenHistory if such a field seems to hold a value, key, time or outcome that is otherwise
-        missing. `events` has the type, function and value of each client event. `source` has, for each of
+        missing. `events` has the types, functions and values of client events. `source` has, for each of
         those events, the position of the record that it came from.
         """
-        path, maps = self.records.path, self.records.maps
+        path = self.records.path
         taken = [f"{name} as {role}" for name, role in self._customary.items()]
         warnings = [f"{path}: fields are read by their customary names: {', '.join(taken[:16])}"] * bool(
             taken
@@ -412,51 +418,53 @@ class FieldRoles:
                 for name in self.find_unassigned_fields(_SIMILAR_NAMES[role]):
                     raise self.build_ambiguous_field_error(present[name], name, role)
         for name in () if self.has_role("type") else self.find_unassigned_fields("status|outcome|state"):
-            seen = {str(maps[at].get(name)) for at in source}
+            seen = set(map(str, self.read_raw_column(name)[source].list_distinct()))
             if len(seen) > 1 or not all(one == "0" or words.is_success(one) for one in seen):
                 raise self.build_ambiguous_field_error(present[name], name, "type")
-        succeeded: dict[str, list[int]] = {}
-        valued: dict[str, list[int]] = {}
-        for at, (type_, f, value) in zip(source, events, strict=True):
-            if type_ == "ok":
-                succeeded.setdefault(f, []).append(at)
-            if value is not None and (type_ == "ok" or f not in ("read", "get")):
-                valued.setdefault(f, []).append(at)
+        types, functions, values = events
+
+        def group_records_by_function(where: Mask) -> dict[str, Integers]:
+            names, rows = functions[where], source[where]
+            return {names[int(group[0])]: rows[group] for group in group_positions(names.cells)}
+
+        def is_refusal(_: Any, cell: Any) -> bool:
+            return cell is False or normalize_keyword(cell) in ("false", "no") or words.is_failure(cell)
+
+        is_ok = types.is_in("ok")
+        succeeded = group_records_by_function(is_ok)
+        valued = group_records_by_function(~values.is_in(None) & (is_ok | ~functions.is_in("read", "get")))
+        updates = _join(rows for f, rows in succeeded.items() if f in valued and f not in ("read", "get"))
         for name in self.find_unassigned_fields(_SIMILAR_NAMES["outcome"]):
-            for f, rows in succeeded.items():
-                for at in rows if f in valued and f not in ("read", "get") else ():
-                    cell = maps[at].get(name)
-                    if cell is False or normalize_keyword(cell) in ("false", "no") or words.is_failure(cell):
-                        raise self.build_ambiguous_field_error(
-                            at, name, "ok" if self.has_role("start") else "value"
-                        )
-        self._check_for_unrecognised_error_field([at for rows in succeeded.values() for at in rows])
+            for _, at in self.records.find_fields(updates, [name], is_refusal):
+                raise self.build_ambiguous_field_error(at, name, "ok" if self.has_role("start") else "value")
+        self._check_for_unrecognised_error_field(_join(succeeded.values()))
         self._check_for_unrecognised_value_field(
             {f: rows for f, rows in succeeded.items() if f not in valued}, valued
         )
         return warnings + describe_ignored_fields(path, self.unused)
 
-    def _check_for_unrecognised_error_field(self, succeeded: Sequence[int]) -> None:
+    def _check_for_unrecognised_error_field(self, succeeded: Integers) -> None:
         """Raise BrokenHistory if a record counts as ok only because a field with its error is not read."""
         types = self.read_column("type")
-        rows = [at for at in succeeded if types[at] is None or normalize_keyword(types[at]) == "return"]
+        rows = succeeded[types.test(lambda one: one is None or normalize_keyword(one) == "return")[succeeded]]
         suspects = set(self.unused) - set(
             self.find_unassigned_fields("(?:input|node|host|server|region|zone).*")
         )
         errors = set(self.find_unassigned_fields(_ERROR_NAMES))
         codes = set(self.find_unassigned_fields(_CODE_NAMES))
         is_failure = lru_cache(1024)(words.is_failure)
-        for at in rows:
-            for name, cell in self.records.maps[at].items():
-                if name in codes and words.has_error(cell) and not words.is_success(cell):
-                    raise self.build_ambiguous_field_error(at, name, "type")
-                if (name in errors and words.has_error(cell)) or (
-                    name in suspects and isinstance(cell, str) and is_failure(cell)
-                ):
-                    raise self.build_ambiguous_field_error(at, name, "error")
+
+        def guess_role(name: Any, cell: Any) -> str:
+            if name in codes and words.has_error(cell) and not words.is_success(cell):
+                return "type"
+            is_error = name in errors and words.has_error(cell)
+            return "error" * (is_error or (name in suspects and isinstance(cell, str) and is_failure(cell)))
+
+        for name, at in self.records.find_fields(rows, codes | errors | suspects, guess_role):
+            raise self.build_ambiguous_field_error(at, name, guess_role(name, self.records.maps[at][name]))
 
     def _check_for_unrecognised_value_field(
-        self, rows_without_values: Mapping[str, list[int]], rows_with_values: Mapping[str, list[int]]
+        self, rows_without_values: Mapping[str, Integers], rows_with_values: Mapping[str, Integers]
     ) -> None:
         """Raise BrokenHistory if a function such as "write" seems to have its values in an unrecognised
         field.
@@ -469,9 +477,7 @@ class FieldRoles:
             return
         unused = set(self.unused) - set(self.find_unassigned_fields(IGNORABLE_FIELDS))
         # A field that also accompanies values, such as a region, is no value itself.
-        general = self._find_first_record_with_each_field(
-            (at for rows in rows_with_values.values() for at in rows), unused
-        )
+        general = self._find_first_record_with_each_field(_join(rows_with_values.values()), unused)
         value_like = set(self.find_unassigned_fields(_SIMILAR_NAMES["value"]))
         for f, rows in rows_without_values.items():
             role = "result" if self.has_role("start") and f not in ("write", "put", "cas") else "value"
@@ -484,20 +490,11 @@ class FieldRoles:
                 if name in value_like or not (is_stated or name in general):
                     raise self.build_ambiguous_field_error(found[name], name, role)
 
-    def _find_first_record_with_each_field(
-        self, rows: Iterable[int], names: Collection[Any]
-    ) -> dict[Any, int]:
+    def _find_first_record_with_each_field(self, rows: Integers, names: Collection[Any]) -> dict[Any, int]:
         """Return, for each field in `names`, the first record among `rows` in which that field is
         not empty.
         """
-        found: dict[Any, int] = {}
-        for at in rows:
-            for name, value in self.records.maps[at].items():
-                if name in names and name not in found and not self._is_empty_value(value):
-                    found[name] = at
-            if len(found) == len(names):
-                break
-        return found
+        return dict(self.records.find_fields(rows, names, lambda _, value: not self._is_empty_value(value)))
 
     def build_ambiguous_field_error(self, position: int, name: Any, role: str) -> BrokenHistory:
         """Return an error that asks the user whether the unrecognised field `name` has the given role."""

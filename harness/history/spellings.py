@@ -21,6 +21,7 @@ from splitbrain.harness.history.roles import FieldRoles
 
 _VALUE_ROLES = ("value", "result", "old", "new")
 _STORING = frozenset({"write", "put", "set", "w", "enqueue", "push"})
+_MAY_BE_NATURAL = re.compile(r"\s*(?:[0-9]|-0|-.*[eE])")
 _MAY_COLLIDE = re.compile(r"-?[0-9]+[.e].*|-0|null|nil|none|true|false", re.IGNORECASE)
 
 
@@ -40,6 +41,7 @@ def keep_spellings_apart(fields: FieldRoles, f: Sequence[Any], types: Sequence[s
     groups = _group_equal_cells(cells)
     if not groups or not fields.has_role("value"):
         return
+    f, types = list(f), types and list(types)
     keys_by_spelling: dict[str, set[Any]] = {}
     for at, (key, cell) in enumerate(
         zip(fields.read_column("key"), fields.read_column("value"), strict=True)
@@ -67,9 +69,15 @@ def keep_spellings_apart(fields: FieldRoles, f: Sequence[Any], types: Sequence[s
 
 
 def _collect_cells(fields: FieldRoles, roles: Sequence[str]) -> set[str]:
-    """Return the distinct cells without surrounding spaces. Warn of cells that may have lost a difference."""
+    """Return the distinct cells without surrounding spaces. Warn of cells that may have lost a difference.
+
+    Plain integers are left out, unless another cell may spell a number.
+    """
     records = fields.records
-    raw = {cell for role in roles if fields.has_role(role) for cell in fields.read_column(role)}
+    columns = [fields.read_column(role) for role in roles if fields.has_role(role)]
+    raw = {cell for column in columns for cell in column[column.is_object()].list_distinct()}
+    if any(map(_MAY_BE_NATURAL.match, raw)):
+        raw.update(*(column.list_distinct() for column in columns))
     cells = set(map(str.strip, raw))
     if padded := [cell for cell in raw - cells if cell.strip() and cell.strip() in raw]:
         what = f"{min(padded)[:40]!r} and {min(padded).strip()[:40]!r} are read as one {roles[0]}"

@@ -6,14 +6,19 @@ raises `BrokenHistory`. `harness.history.sidecar` caches the columns of a histor
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import gc
+from abc import abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import chain, islice
 from pathlib import Path
 from typing import overload
 
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.harness.history.cells import Column
 from splitbrain.harness.history.columns import (
     AutoNumberingDict,
     EventColumns,
@@ -33,8 +38,10 @@ from splitbrain.harness.history.op import (
 
 _SCAN_BYTES = 4 << 20
 """The file size from which the compiled scanner saves more time than it takes to load."""
+_HEAD_ROWS = 10_000
+_BLOCK_ROWS = 2000
 _SINGLE_ROWS_MAX = 2000
-"""The number of rows that are decoded individually before the whole file is decoded."""
+"""The number of rows that are decoded individually, besides 1% of all, before all are decoded."""
 
 Inspect = Callable[[bytes, int], None]
 """A callback that receives lines and the first one's number before they are decoded. It raises to reject
@@ -59,19 +66,27 @@ class EventData:
     """The `index` field of each event, or None if the indices are known to be consecutive."""
     partner: NDArray[np.int64] | None = None
     """The index of the other event of each operation. None if the events are not yet paired and validated."""
+    value_column: Column | None = None
+    """The events' values, if they can be had without building `rows`."""
 
 
-class LazyEventList(Sequence[Op]):
-    """The events in a file of JSON lines, decoded on demand."""
+@contextmanager
+def pause_garbage_collection() -> Iterator[None]:
+    """Pause the cycle collector, which would scan millions of new objects again and again."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
-    def __init__(self, path: Path, start: NDArray[np.int64]) -> None:
-        self._path = path
-        self._start = start
-        self._all: list[Op] | None = None
-        self._asked = 0
 
-    def __len__(self) -> int:
-        return len(self._start) - 1
+class LazyEvents(Sequence[Op]):
+    """Events that become `Op` objects on demand."""
+
+    _all: list[Op] | None = None
+    _asked = 0
 
     @overload
     def __getitem__(self, index: int) -> Op: ...
@@ -79,24 +94,55 @@ class LazyEventList(Sequence[Op]):
     def __getitem__(self, index: slice) -> list[Op]: ...
     def __getitem__(self, index: int | slice) -> Op | list[Op]:
         self._asked += 1
-        if isinstance(index, slice) or self._all is not None or self._asked > _SINGLE_ROWS_MAX:
+        if (
+            isinstance(index, slice)
+            or self._all is not None
+            or self._asked > _SINGLE_ROWS_MAX + len(self) // 100
+        ):
             return self._load_all()[index]
         at = range(len(self))[index]
         [op] = self._read_range(at, at + 1)
         return op
 
     def __iter__(self) -> Iterator[Op]:
-        return iter(self._load_all())
+        def iter_parts() -> Iterator[Iterable[Op]]:  # some callers look only at the first events
+            head = (
+                self._read_range(0, _HEAD_ROWS) if self._all is None and len(self) > 10 * _HEAD_ROWS else []
+            )
+            yield head
+            yield islice(self._load_all(), len(head), None)
+
+        return chain.from_iterable(iter_parts())
 
     def __eq__(self, other: object) -> bool:
-        return self._load_all() == (other._load_all() if isinstance(other, LazyEventList) else other)
+        return self._load_all() == (other._load_all() if isinstance(other, LazyEvents) else other)
 
     __hash__ = None  # type: ignore[assignment]
 
+    def iter_blocks(self) -> Iterator[list[Op]]:
+        """Yield all events in short lists, without keeping them."""
+        for first in range(0, len(self), _BLOCK_ROWS):
+            yield self._read_range(first, min(first + _BLOCK_ROWS, len(self)))
+
     def _load_all(self) -> list[Op]:
         if self._all is None:
-            self._all = self._read_range(0, len(self))
+            with pause_garbage_collection():
+                self._all = self._read_range(0, len(self))
         return self._all
+
+    @abstractmethod
+    def _read_range(self, first: int, last: int) -> list[Op]: ...
+
+
+class LazyEventList(LazyEvents):
+    """The events in a file of JSON lines, decoded on demand."""
+
+    def __init__(self, path: Path, start: NDArray[np.int64]) -> None:
+        self._path = path
+        self._start = start
+
+    def __len__(self) -> int:
+        return len(self._start) - 1
 
     def _read_range(self, first: int, last: int) -> list[Op]:
         begin, end = int(self._start[first]), int(self._start[last])

@@ -1,13 +1,27 @@
-"""A foreign history as columns of Python values, and the conversion of a record's fields to them."""
+"""A foreign history as columns, and the conversion of a record's fields to them."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+from numpy.typing import NDArray
+
+from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, csv_text, times
+from splitbrain.harness.history.cells import (
+    NONE,
+    Column,
+    Integers,
+    Mask,
+    Pool,
+    find_first,
+)
+from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.records import ReadOptions, format_truncated_repr
 from splitbrain.harness.history.roles import FieldRoles, normalize_keyword
 
@@ -35,34 +49,35 @@ DELETIONS = frozenset({"delete", "del", "remove"})
 _SYNONYMS |= dict.fromkeys(DELETIONS, "write")
 READS = frozenset({"read", "get"})
 
+_MISSING_SPELLINGS_MAX = 8
 _COLUMNS = ("line", "source", "type", "process", "f", "key", "value", "time", "error", "node", "version")
 
 
 @dataclass(slots=True)
 class EventTable:
-    """The events of an imported history as parallel lists, which are cleaned up before they become a
+    """The events of an imported history as columns, which are cleaned up before they become a
     `History`."""
 
     path: Path
-    line: list[int]
-    source: list[int]
+    line: Column
+    source: Integers
     """The position of each event's record."""
-    type: list[str]
-    process: list[Any]
-    f: list[Any]
-    key: list[Any]
-    value: list[Any]
-    time: list[Any]
+    type: Column
+    process: Column
+    f: Column
+    key: Column
+    value: Column
+    time: Column
     """Nanoseconds from 0 up, or None."""
-    error: list[Any]
-    node: list[Any]
-    version: list[Any]
+    error: Column
+    node: Column
+    version: Column
     warnings: list[str] = field(default_factory=list)
     by_time: bool = False
     """Whether only the timestamps order the events. See `History.by_time`."""
-    is_stated: Sequence[bool] = ()
+    is_stated: Mask = field(default_factory=lambda: np.empty(0, np.bool_))
     """For each record, whether it states its outcome. One that only says "return" does not."""
-    results: Sequence[Any] | None = None
+    results: Column | None = None
     """For each record of a whole operation, its result as the file has it."""
     codes: dict[int, tuple[Any, Any]] = field(default_factory=dict)
     """The code and the status of the error, for each record that has one."""
@@ -70,10 +85,18 @@ class EventTable:
     def __len__(self) -> int:
         return len(self.line)
 
-    def keep_events(self, positions: Sequence[int]) -> None:
+    def keep_events(self, positions: Sequence[int] | Integers) -> None:
         """Keep the events at these positions, in this order. A position may be repeated."""
+        rows = np.asarray(positions, np.int64)
         for name in _COLUMNS:
-            setattr(self, name, list(map(getattr(self, name).__getitem__, positions)))
+            setattr(self, name, getattr(self, name)[rows])
+
+    def encode_types(self) -> NDArray[np.int8]:
+        """Return the events' types as in `History.type`."""
+        codes = np.zeros(len(self), np.int8)
+        for name, code in TYPE_CODES.items():
+            codes += self.type.is_in(name) * np.int8(code)
+        return codes
 
     def make_error_at(self, position: int, reason: str) -> BrokenHistory:
         return BrokenHistory(self.path, self.line[position], reason)
@@ -82,7 +105,7 @@ class EventTable:
         self.warnings.append(f"{self.path}: {text}")
 
 
-def read_and_parse_column(fields: FieldRoles, role: str) -> list[Any]:
+def read_and_parse_column(fields: FieldRoles, role: str) -> Column:
     """Return each record's value for a standard field such as "key", whatever the file calls that field.
 
     The text of CSV cells is parsed, so "7" becomes 7. Raises BrokenHistory, LimitExceeded.
@@ -91,32 +114,35 @@ def read_and_parse_column(fields: FieldRoles, role: str) -> list[Any]:
     if not records.untyped or not fields.has_role(role):
         return column
     if role in ("error", "node"):
-        return [
-            None if normalize_keyword(cell) in ("", "null", "nil", "none") else cell.strip()
-            for cell in column
-        ]
-    verbatim = fields.verbatim.get(role)
-    known: dict[str, Any] = (
-        {cell: cell.strip() for cell in column if cell.strip() in verbatim} if verbatim else {}
-    )
-    for at, cell in enumerate(column):
-        if cell not in known:
-            try:
-                known[cell] = csv_text.parse_cell(cell, f"{records.path}:{records.lines[at]}")
-            except ValueError as error:
-                raise records.make_error_at(at, str(error)) from None
-        column[at] = known[cell]
-    return column
+        empty = ("", "null", "nil", "none")
+        return column.map(lambda cell: None if normalize_keyword(cell) in empty else cell.strip())
+    verbatim = fields.verbatim.get(role, ())
+    errors: dict[str, Exception] = {}
+
+    def parse(cell: str) -> Any:
+        try:
+            return cell.strip() if cell.strip() in verbatim else csv_text.parse_cell(cell, "")
+        except (ValueError, limits.LimitExceeded) as error:
+            errors[cell] = error.with_traceback(None)
+            return None
+
+    parsed = column.map(parse, None if verbatim else column.is_object())
+    if errors:
+        at = int(column.test(errors.__contains__).argmax())
+        if isinstance(error := errors[column[at]], limits.LimitExceeded):
+            raise limits.LimitExceeded(f"{records.path}:{records.lines[at]}", error.limit)
+        raise records.make_error_at(at, str(error))
+    return parsed
 
 
-def read_string_column(fields: FieldRoles, role: str) -> list[Any]:
+def read_string_column(fields: FieldRoles, role: str) -> Column:
     """Return each record's value for a standard field such as "value", without parsing the text of CSV cells.
 
     The `kv` model needs this, because its values are strings even if they look like numbers. An empty cell
     becomes None.
     """
     column = fields.read_column(role)
-    return [cell or None for cell in column] if fields.records.untyped else column
+    return column.map(lambda cell: cell or None) if fields.records.untyped else column
 
 
 def is_kv_workload(functions: Collection[Any], options: ReadOptions) -> bool:
@@ -125,9 +151,7 @@ def is_kv_workload(functions: Collection[Any], options: ReadOptions) -> bool:
     return "get" in clients and clients <= _KV and "append" in {*clients, *options.model_functions}
 
 
-def parse_timestamps(
-    fields: FieldRoles, role: str, column: Sequence[Any], warnings: list[str]
-) -> list[int | None]:
+def parse_timestamps(fields: FieldRoles, role: str, column: Column, warnings: list[str]) -> Column:
     """Convert timestamps, as a history file spells them, to integer nanoseconds. Missing ones become None.
 
     `column` has one timestamp per record of the file, or several such sequences joined, such as all start
@@ -138,27 +162,40 @@ def parse_timestamps(
     record's line, for an invalid timestamp.
     """
     records = fields.records
-    converted, assumed = times.to_nanoseconds(
-        column,
-        fields.detect_time_unit_ns(role),
-        lambda at, why: records.make_error_at(at % len(records.lines), why),
-    )
+    converted, assumed = convert_times(fields, column, fields.detect_time_unit_ns(role))
     if assumed is not None:
         warnings.append(f"{records.path}: times have fractions, so they are read as {assumed}")
     return converted
 
 
+def convert_times(fields: FieldRoles, column: Column, unit_ns: int | None) -> tuple[Column, str | None]:
+    """Apply `times.to_nanoseconds` to one or several joined columns of the records."""
+
+    def make_error(at: int, why: str) -> BrokenHistory:
+        return fields.records.make_error_at(at % len(fields.records.lines), why)
+
+    # If all times are natural numbers or missing, the largest shows what happens to the others.
+    is_natural, largest, scale = column.is_natural(), int(column.cells.max(initial=0)), unit_ns or 1
+    others = column[~is_natural].list_distinct()
+    with suppress(BrokenHistory):
+        if len(others) <= _MISSING_SPELLINGS_MAX:
+            sample, _ = times.to_nanoseconds([largest, *others], unit_ns, make_error)
+            if sample == [largest * scale] + [None] * len(others):
+                cells = np.multiply(column.cells, scale, dtype=np.int64)
+                cells[~is_natural] = NONE
+                return Column(column.pool, cells), None
+    converted, assumed = times.to_nanoseconds(column, unit_ns, make_error)
+    return column.pool.build_column(converted), assumed
+
+
 def normalize_function_names(
     column: Sequence[Any], options: ReadOptions, make_error: Callable[[int, str], BrokenHistory]
-) -> list[Any]:
+) -> Column:
     """Normalize each function name in the column, such as ":Read" to "read". A missing name becomes None."""
-    if not set(map(type, column)) <= {str, type(None)}:
-        column = [str(f).lower() if isinstance(f, int) else f for f in column]
-        for at, f in enumerate(column):
-            if not isinstance(f, str | None):
-                raise make_error(at, f"not an event: its function is {format_truncated_repr(f)}, not a name")
-    names = {f: normalize_function_name(f, options) for f in set(column)}
-    return list(map(names.__getitem__, column))
+    names = column if isinstance(column, Column) else Pool().build_column(column)
+    if (at := find_first(names.test(lambda f: not isinstance(f, str | int | None)))) is not None:
+        raise make_error(at, f"not an event: its function is {format_truncated_repr(names[at])}, not a name")
+    return names.map(lambda f: normalize_function_name(str(f).lower() if isinstance(f, int) else f, options))
 
 
 def normalize_function_name(f: str | None, options: ReadOptions) -> str | None:

@@ -321,6 +321,7 @@ MOVED_NAMES = {
     "harness.history.columns.values_of": "harness.history.columns.build_value_columns",
     "harness.history.edn.Pairs": "harness.history.edn.MapAsPairs",
     "harness.history.lines.Scanned": "harness.history.lines.ScannedLines",
+    "harness.history.native.read_file": "_compat.native_history.read_file",
     "harness.history.order.loosely": "harness.history.order.order_treating_ties_as_concurrent",
     "harness.history.sidecar.checksum": "harness.history.sidecar.compute_checksum",
     "harness.history.sidecar.path_of": "harness.history.sidecar.get_cache_path",

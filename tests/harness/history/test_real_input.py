@@ -11,8 +11,9 @@ import pytest
 from splitbrain.checkers.elle import reader
 from splitbrain.checkers.elle.cli import main as elle_py
 from splitbrain.harness import cli
-from splitbrain.harness.history import BrokenHistory, Op, encode, native, stored
+from splitbrain.harness.history import BrokenHistory, Op, encode
 from splitbrain.harness.history.formats import read
+from tests.harness.history.large_files import is_read_in_chunks, read_as_large
 
 INPUTS = Path(__file__).parent / "inputs"
 VALID, INVALID, UNKNOWN, BROKEN = 0, 1, 2, 65
@@ -139,11 +140,10 @@ def test_the_fast_path_reads_what_the_general_reader_reads(saved, monkeypatch, c
     text = b"".join(encode(Op(index=at, time=at, **event)) for at, event in enumerate(stale())).decode()
     path = saved(change(text), "history.jsonl")
     general = outcome()
-    monkeypatch.setattr(native, "LARGE_BYTES", 200)
-    monkeypatch.setattr(stored, "_SCAN_BYTES", 0)
+    read_as_large(monkeypatch)
     assert outcome() == general
     assert os.listdir(path.parent) == [path.name]
-    assert (native.read_file(path, path.read_bytes(), native.ReadOptions()) is None) == (change(text) != text)
+    assert is_read_in_chunks(path) != ('"value":2,"value"' in change(text))
 
 
 # --- Times ---------------------------------------------------------------------------------------------

@@ -8,9 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness import cli
-from splitbrain.harness.history import Op, csv_text, encode, native
+from splitbrain.harness.history import Op, csv_text, encode
 from splitbrain.harness.history.formats import read
 from splitbrain.harness.history.long_fractions import parse_fraction
+from tests.harness.history.large_files import read_as_large
 
 VALID, INVALID, UNKNOWN, BROKEN = 0, 1, 2, 65
 LONG = ("1729000000.000000001", "1729000000.000000002")
@@ -125,7 +126,7 @@ def test_a_key_differs_from_the_string_that_spells_it(check):
 
 
 def test_long_fractions_are_exact_in_every_reader(check, monkeypatch):
-    monkeypatch.setattr(native, "LARGE_BYTES", 200)
+    read_as_large(monkeypatch)
     a, b = LONG
     text = events(("write", a, a), ("write", b, b), ("read", "null", a))
     check(text, INVALID)

@@ -1,0 +1,221 @@
+"""Reads a large file with one record on each line into columns, in chunks and on several cores.
+
+`harness.history.tokens` splits the lines, and the format's own parser reads each distinct token. This module
+never reports damage. It raises `IrregularText` for whatever it is not sure of, and the format's parser then
+reads the whole file.
+"""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import os
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
+from threading import Lock
+from typing import IO, Any, NamedTuple
+
+import msgspec
+import numpy as np
+from numpy.typing import NDArray
+
+from splitbrain.harness import limits
+from splitbrain.harness.history import BrokenHistory, csv_text, edn_text, json_text, tokens
+from splitbrain.harness.history.cells import LIST, NONE, Column, Integers, Pool, narrow
+from splitbrain.harness.history.long_fractions import may_have_long_fractions
+from splitbrain.harness.history.records import ColumnarMaps, ParsedRecords, ReadOptions
+
+CHUNK_BYTES = 2 << 20
+_THREADS_MAX = 4
+_SYNTAXES = {"json": tokens.JSON, "edn": tokens.EDN, "csv": tokens.CSV}
+
+
+class IrregularText(ValueError):
+    """The text is damaged, or does not have exactly one record on each line that is not blank."""
+
+
+class _Chunk(NamedTuple):
+    is_record: NDArray[np.bool_]
+    """For each line, whether it is not blank."""
+    fields: dict[str, tuple[Integers, NDArray[np.int8]]]
+    """The cells and the places of each field. See `ColumnarMaps`."""
+
+
+class ChunkReader:
+    """A reader of one file. `syntax` is "json", "edn" or "csv", and `separator` is that of CSV."""
+
+    def __init__(self, path: Path, syntax: str, separator: str) -> None:
+        self._path, self._syntax, self._separator = path, _SYNTAXES[syntax], separator
+        self._classes = tokens.classify_bytes(self._syntax, separator)
+        self._is_csv = syntax == "csv"
+        self._column_names: list[str] = []
+        self._tail = b""
+        """The last line, if it has no line feed."""
+        self._lock = Lock()
+        """Guards the attributes below."""
+        self._pool = Pool()
+        self._items: dict[int, Integers] = {}
+        self._item_count = 0
+        self._may_have_long_fractions = False
+
+    def read(self, file: IO[bytes], line: int, on_progress: Callable[[], None]) -> ParsedRecords:
+        """Read the rest of the file, which starts in the line with this number. Raises IrregularText."""
+        try:
+            return self._read(file, line, on_progress)
+        except (ValueError, csv.Error, msgspec.MsgspecError, BrokenHistory, limits.LimitExceeded) as error:
+            raise IrregularText from error
+
+    def _read(self, file: IO[bytes], line: int, on_progress: Callable[[], None]) -> ParsedRecords:
+        header: list[str] = []
+        if self._is_csv:
+            [header] = self._split_csv([file.readline().removesuffix(b"\n").removesuffix(b"\r")])
+            self._column_names = csv_text.parse_column_names(self._path, line, header)
+            line += 1
+        chunks, notes = [], []
+        for chunk in self._iter_chunks(file):
+            chunks.append(chunk)
+            on_progress()
+        try:
+            chunks.append(self._split(self._tail + b"\n"))
+        except IrregularText:
+            notes = self._describe_torn_line(line + sum(len(one.is_record) for one in chunks))
+        lines = narrow(np.flatnonzero(np.concatenate([one.is_record for one in chunks])) + line)
+        if len(lines) < 2:  # one object may have the history inside
+            raise IrregularText
+        maps, pool = self._join(chunks), self._pool
+        records = ParsedRecords(
+            self._path, maps, Column(pool, lines), notes, self._is_csv, self._may_have_long_fractions, pool
+        )
+        if self._is_csv:
+            if csv_text.may_have_other_rows(list(maps.columns.values()), header):
+                raise IrregularText
+            csv_text.warn_of_unfinished_cell(records, self._tail.decode())
+        return records
+
+    def _iter_chunks(self, file: IO[bytes]) -> Iterator[_Chunk]:
+        threads = min(os.cpu_count() or 1, _THREADS_MAX)
+        pending: deque[Future[_Chunk]] = deque()
+        yield self._split(b"")  # compiles in this thread, where Ctrl-C can interrupt it
+        with ThreadPoolExecutor(threads) as executor:
+            while data := file.read(CHUNK_BYTES):
+                if self._tail:
+                    raise IrregularText
+                if b"\n" not in data:
+                    data += file.readline(limits.LINE.default)
+                if end := data.rfind(b"\n") + 1:
+                    file.seek(end - len(data), os.SEEK_CUR)
+                    pending.append(executor.submit(self._split, data))
+                else:
+                    self._tail = data
+                if len(pending) > threads:
+                    yield pending.popleft().result()
+            yield from (one.result() for one in pending)
+
+    def _split(self, data: bytes) -> _Chunk:
+        """Convert the lines to cells. Text after the last line feed is ignored."""
+        text = np.frombuffer(data, np.uint8)
+        shape = (tokens.FIELDS_MAX, int(np.count_nonzero(text == ord("\n"))))
+        # These sizes are for the worst case. Only the pages that are touched take memory.
+        cells, (items, stack) = np.empty(shape, np.int64), (np.empty(len(data), np.int64) for _ in range(2))
+        for capacity in (len(data) // 200, len(data) // 2 + 512):  # a small hash table is faster
+            places, recent = np.zeros(shape, np.int8), np.zeros(tokens.FIELDS_MAX + 1, np.int64)
+            table, slots = np.empty((capacity, 3), np.int64), np.zeros(2 << capacity.bit_length(), np.int32)
+            token_count, item_count = tokens.split_lines(
+                text, self._syntax, self._classes, cells, places, items, table, slots, stack, recent
+            )
+            if token_count >= 0:
+                break
+        else:
+            raise IrregularText
+        starts, ends, named = table[:token_count].T.tolist()
+        with self._lock:
+            values = self._parse_tokens([data[start:end] for start, end in zip(starts, ends, strict=True)])
+            meanings = self._pool.build_column(values[::-1], self._is_csv).cells
+            offset = self._item_count
+            self._item_count += item_count
+
+        def translate(local: Integers) -> Integers:
+            low = local.min(initial=0)
+            if low > LIST and local.max(initial=-1) < 0:
+                return narrow(meanings.take(local))
+            if low < 0:
+                rows = np.flatnonzero((local < 0) & (local > LIST))
+                local[rows] = meanings.take(local[rows])
+            return narrow(local) if low > LIST else local - offset * (local <= LIST)
+
+        if item_count:
+            self._items[offset] = translate(items[:item_count])
+        names = dict(enumerate(self._column_names))
+        names |= {field: name for field, name in zip(named, values, strict=True) if field >= 0}
+        widths = places.max(axis=0)
+        is_record = widths > 0
+        if len({name for name in names.values() if isinstance(name, str)}) < len(names) or (
+            self._is_csv and (len(names) > tokens.FIELDS_MAX or (widths[is_record] != len(names)).any())
+        ):
+            raise IrregularText
+        fields = {}
+        lines = slice(None) if is_record.all() else is_record
+        for field, name in names.items():
+            place, column = places[field][lines].copy(), cells[field][lines]
+            column[place == 0] = 0
+            column = translate(column)
+            column[place == 0] = NONE
+            fields[name] = column, place
+        return _Chunk(is_record, fields)
+
+    def _parse_tokens(self, texts: list[bytes]) -> list[Any]:
+        joined = b"[%s]" % b"]\n[".join(texts) if texts else b""
+        self._may_have_long_fractions |= may_have_long_fractions(joined)
+        if self._is_csv:
+            rows = [row or [""] for row in self._split_csv(texts)]
+        elif self._syntax == tokens.JSON:
+            json_text.check_json_limits(self._path, joined)
+            rows = json_text.DECODER.decode_lines(joined)
+        else:
+            rows = [row for _, row in edn_text.parse_elements_with_limits(joined.decode(), "")]
+        return [value for _, [value] in zip(texts, rows, strict=True)]
+
+    def _split_csv(self, texts: list[bytes]) -> list[list[str]]:
+        limits.LINE.check(max(map(len, texts), default=0), self._path)
+        joined = b"".join(texts)
+        if any(mark in joined for mark in (codecs.BOM_UTF8, b"\x1a", b"\r")):  # see `files.convert_to_utf8`
+            raise IrregularText
+        return list(csv_text.split_rows(map(bytes.decode, texts), self._separator))
+
+    def _describe_torn_line(self, line: int) -> list[str]:
+        """Return the parser's warnings about a last line that is cut short."""
+        if (
+            self._is_csv
+            or b"\r" in self._tail
+            or b"\x1a" in self._tail
+            or not self._tail.startswith((b"{", b"#"))
+        ):
+            raise IrregularText
+        data = b"{}" + b"\n" * (line - 1) + self._tail
+        if self._syntax == tokens.JSON:
+            records = json_text.parse(self._path, data, ReadOptions())
+        else:
+            records = edn_text.parse(self._path, data.decode(), False, ReadOptions())
+        if len(records.maps) != 1:
+            raise IrregularText
+        self._may_have_long_fractions |= may_have_long_fractions(self._tail)
+        return records.notes
+
+    def _join(self, chunks: list[_Chunk]) -> ColumnarMaps:
+        names = dict.fromkeys(name for chunk in chunks for name in chunk.fields)
+        if len(names) > tokens.FIELDS_MAX:
+            raise IrregularText
+        if self._items:
+            self._pool.items = np.concatenate([self._items.pop(offset) for offset in sorted(self._items)])
+        sizes = [np.count_nonzero(chunk.is_record) for chunk in chunks]
+        maps = ColumnarMaps({}, {})
+        for name in names:
+            parts = [
+                chunk.fields.pop(name, None) or (np.full(size, NONE, np.int8), np.zeros(size, np.int8))
+                for chunk, size in zip(chunks, sizes, strict=True)
+            ]
+            maps.columns[name] = Column(self._pool, np.concatenate([one for one, _ in parts]), self._is_csv)
+            maps.places[name] = np.concatenate([one for _, one in parts])
+        return maps

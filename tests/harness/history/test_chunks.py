@@ -1,0 +1,51 @@
+"""A file gives the same history or the same error, however it is read."""
+
+import gzip
+from random import Random
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from splitbrain.harness.history import formats
+from tests.harness.history.large_files import is_read_in_chunks, read_as_large
+from tests.harness.history.random_files import describe_reading, draw_file, draw_records, format_records
+
+
+@pytest.mark.parametrize("examples", [150, pytest.param(3000, marks=pytest.mark.nightly)])
+def test_every_way_of_reading_gives_the_same_history_or_error(tmp_path, examples):
+    @settings(max_examples=examples, deadline=None)
+    @given(st.randoms(use_true_random=True).map(draw_file), st.integers(1, 3000), st.booleans())
+    def compare(file, chunk_bytes, is_packed):
+        (data, options), path = file, tmp_path / "history"
+        path.write_bytes(data)
+        whole = describe_reading(path, options)
+        path.write_bytes(gzip.compress(data) if is_packed else data)
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            read_as_large(monkeypatch, chunk_bytes)
+            assert describe_reading(path, options) == whole
+
+    compare()
+
+
+@pytest.mark.parametrize("syntax", ["json", "edn", "csv"])
+def test_ordinary_files_are_read_in_chunks(tmp_path, monkeypatch, syntax):
+    read_as_large(monkeypatch)
+    path = tmp_path / "history"
+    for random in map(Random, range(8)):
+        records = draw_records(random)
+        records[1]["error"] = {"text": 'no "leader" é', "after": [-1.5]}
+        text = format_records(records * 2, syntax, random)
+        torn = text[: -1 if syntax == "csv" else -2]
+        for variant in (text, torn, "\ufeffA title\n" + text.replace("\n", "\r\n\n")):
+            path.write_bytes(variant.encode())
+            assert is_read_in_chunks(path), variant
+
+
+def test_progress_rises_to_the_whole_file(tmp_path, monkeypatch):
+    read_as_large(monkeypatch)
+    path, shares = tmp_path / "history", []
+    path.write_text("process,type,f,value\n" + "0,invoke,write,1\n0,ok,write,1\n" * 100)
+    formats.read_with_options(path, formats.ReadOptions(), on_progress=shares.append)
+    assert shares == sorted(shares)
+    assert shares[0] < shares[-1] == 1
