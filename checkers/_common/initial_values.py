@@ -80,7 +80,8 @@ def infer_initial_values(history: History, columns: RegisterOperations) -> dict[
     """
     written = np.full(columns.values, columns.horizon, np.int64)
     writes = columns.written >= 0
-    np.minimum.at(written, columns.written[writes], columns.start[writes])
+    # `at` is fast only with NumPy's own dtype object, and a cached kernel returns a copy of it.
+    np.minimum.at(written, columns.written[writes], columns.start[writes].view(np.int64))
     early = _find_reads_before_first_write(columns)
     early = early[columns.finish[early] < written[columns.observed[early]]]
     if (columns.observed[early] < columns.keys).any():
@@ -117,7 +118,7 @@ def _find_reads_before_first_write(columns: RegisterOperations) -> NDArray[np.in
     """Return the operations that observed a value and began before any write to their key completed."""
     over = np.full(columns.keys, columns.horizon, np.int64)
     writes = columns.written >= 0
-    np.minimum.at(over, columns.key[writes], columns.finish[writes])
+    np.minimum.at(over, columns.key[writes], columns.finish[writes].view(np.int64))
     return np.flatnonzero((columns.observed >= 0) & (columns.start < over[columns.key]))
 
 

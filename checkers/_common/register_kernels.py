@@ -15,6 +15,8 @@ Bytes = NDArray[np.int8]
 Shorts = NDArray[np.int32]
 Ints = NDArray[np.int64]
 
+_LOW_BITS = np.uint64(2**63 - 1)
+
 NO_ERROR, NO_PAIR, OTHER_VALUE = range(3)
 """The status of `select_register_operations`: no problem, a cas without two values, or a value that is not an
 integer."""
@@ -82,14 +84,15 @@ def select_register_operations(
             if value != NOTHING:
                 # Keep consecutive values in adjacent slots: values mostly count upwards, so memory is read in
                 # order, and they do not collide.
-                mixed = multiply_add(np.uint64(value) >> np.uint64(bits), GOLDEN_RATIO, np.uint64(value))
-                # Keys that share a value diverge at the second probe. An odd stride reaches every slot.
-                scattered = multiply_add(
-                    np.add(np.uint64(key[i]), mixed >> np.uint64(14)), MIXER, np.uint64(0)
-                )
-                stride = np.int64(scattered >> np.uint64(32)) | 1
-                slot = np.int64(mixed & np.uint64(capacity - 1))
+                mixed = value
+                if value >> bits:
+                    high = np.uint64(value) >> np.uint64(bits)
+                    mixed = np.int64(multiply_add(high, GOLDEN_RATIO, np.uint64(value)) & _LOW_BITS)
+                slot = mixed & (capacity - 1)
                 while slots[slot] >= 0 and (value_of[slots[slot]] != value or in_key[slots[slot]] != key[i]):
+                    # Keys that share a value diverge at the second probe. An odd stride reaches every slot.
+                    scattered = multiply_add(np.uint64(key[i] + (mixed >> 14)), MIXER, np.uint64(0))
+                    stride = np.int64(scattered >> np.uint64(32)) | 1
                     slot = (slot + stride) & (capacity - 1)
                 if slots[slot] < 0:
                     slots[slot] = total

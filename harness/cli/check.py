@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import limits
 from splitbrain.harness.cli import machine_output
+from splitbrain.harness.cli._large_files import put_off_first_compilation, show_reading_progress
 from splitbrain.harness.cli._output import (
     BROKEN_INPUT,
     CommandError,
@@ -128,6 +129,7 @@ def _run_check(options: argparse.Namespace) -> int:
             try:
                 with (
                     show_compilation_progress("splitbrain check:", sys.stderr),
+                    put_off_first_compilation(history),
                     _allow_imports_near(history) if options.trust else nullcontext(),
                 ):
                     results, advice = _run_checkers_on_path(history, options)
@@ -314,7 +316,8 @@ def _check_run_or_history(
     functions = _list_supported_operations(options.model or _DEFAULT_MODEL) if uses_model else ()
     is_built_in = uses_model and not _is_custom_model(options.model or _DEFAULT_MODEL)
     reading = arguments.build_read_options(options, functions, is_model_built_in=is_built_in)
-    history = formats.read_with_options(path, reading, keep=True)
+    with show_reading_progress(sys.stderr) as show:
+        history = formats.read_with_options(path, reading, keep=True, on_progress=show)
     for warning in history.warnings:
         print_error(warning)
     if uses_model:

@@ -19,9 +19,12 @@ import traceback
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, get_args
 
+import numpy as np
+
 from splitbrain.harness import store
 from splitbrain.harness.faults.timeline import ANY_NODE, is_node_exit_excused_by_fault
-from splitbrain.harness.history import History
+from splitbrain.harness.history import FAIL, INFO, OK, OPEN, History
+from splitbrain.harness.history.cells import Column, Pool
 from splitbrain.harness.kernels.timing import COMPILATION, read_checker_clock
 from splitbrain.harness.run import lateness
 from splitbrain.harness.run.crowding import CpuLoadMonitor
@@ -286,13 +289,13 @@ def _make_unknown_verdict(checker: Checker, summary: str, trace: str) -> Verdict
 
 def _count_outcomes(history: History) -> dict[str, dict[str, int]]:
     """For each type of client operation, such as "read", count the ok, fail, info and unfinished ones."""
-    counts: dict[str, dict[str, int]] = {}
-    for invocation, completion in history.pairs():
-        if isinstance(invocation.process, str):
-            continue
-        count = counts.setdefault(invocation.f, {"ok": 0, "fail": 0, "info": 0, "open": 0})
-        count["open" if completion is None else completion.type] += 1
-    return counts
+    operations, width = history.operations, OPEN + 1
+    counts = np.bincount(operations.f * width + operations.outcome, minlength=len(history.fs) * width)
+    outcomes = {"ok": OK, "fail": FAIL, "info": INFO, "open": OPEN}
+    return {
+        history.fs[f]: {name: int(counts[f * width + code]) for name, code in outcomes.items()}
+        for f in Column(Pool(), operations.f).number()[0]
+    }
 
 
 # Its place in earlier releases.

@@ -1,0 +1,48 @@
+"""What `splitbrain check` does differently for a large file: it shows progress, and may put off compiling."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from pathlib import Path
+from typing import TextIO
+
+from splitbrain.harness.kernels.dispatch import extend_interpreter_budget
+
+_INTERPRETED_BYTES = range(1 << 20, 32 << 20)
+"""The sizes of files that would need compiled code, but are checked without it sooner than it compiles."""
+_INTERPRETER_SECONDS = 10.0
+_CLEAR_LINE = "\r\x1b[K"
+
+
+def put_off_first_compilation(path: Path) -> AbstractContextManager[None]:
+    """Interpret the kernels within the `with` block, if this is a machine's first check and that is faster.
+
+    A CI job may never check a second file. A machine that does finds the cache's directory, and compiles.
+    """
+    if path.stat().st_size in _INTERPRETED_BYTES:
+        from splitbrain.harness.kernels import cache  # Numba is slow to import
+
+        if not cache.get_cache_directory().parent.exists():
+            cache.is_cache_writable()  # creates the directory
+            return extend_interpreter_budget(_INTERPRETER_SECONDS)
+    return nullcontext()
+
+
+@contextmanager
+def show_reading_progress(file: TextIO) -> Iterator[Callable[[float], None]]:
+    """Yield a callback that shows how much of a history has been read, if `file` is a terminal."""
+    shown = ""
+
+    def show(share: float) -> None:
+        nonlocal shown
+        status = f"reading: {share:.0%}" if share < 1 else "ordering the events"
+        if status != shown and file.isatty():
+            shown = status
+            print(f"{_CLEAR_LINE}splitbrain check: {status}", end="", file=file, flush=True)
+
+    try:
+        yield show
+    finally:
+        if shown:
+            print(_CLEAR_LINE, end="", file=file, flush=True)
