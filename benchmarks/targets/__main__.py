@@ -6,7 +6,8 @@ Times vary between machines, so every target is a ratio. The two sides are measu
 figure is the median of its rounds. `first-run` has one round, because it takes minutes. The baseline is taken
 from this repository's history, and runs its own benchmarks with this environment's libraries.
 
-`porcupine` needs Go. `consul` needs `wrk` and a Consul binary. Run it on an idle machine.
+`porcupine` and `files` need Go. `consul` needs `wrk` and a Consul binary. `files-large` writes 6 GB, and
+`files-fresh` and `files-transactions` always compare with version 0.2.0. Run it on an idle machine.
 """
 
 from __future__ import annotations
@@ -17,12 +18,16 @@ import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from benchmarks.targets import peers, releases
+from benchmarks.targets import files, peers, releases
 from benchmarks.targets.comparison import Comparison, MeasurementFailed, Setup, export_commit
 
 GROUPS: dict[str, Callable[[Setup], Iterator[Comparison]]] = {
     "first-run": releases.compare_first_run,
     "small-checks": releases.compare_small_checks,
+    "files": files.compare_with_porcupine,
+    "files-fresh": files.compare_fresh_machines,
+    "files-transactions": files.compare_transactions,
+    "files-large": files.compare_sizes,
     "simulator": releases.compare_simulator,
     "run-loop": releases.compare_run_loop,
     "rw-register": releases.compare_register_analysis,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,7 +24,7 @@ class Comparison:
 
     work: str
     unit: str
-    """Either "s" for a duration, or the unit of a rate."""
+    """"s" for a duration, "GB" for memory, or the unit of a rate."""
     ours: float
     theirs: float
     other: str
@@ -32,7 +33,7 @@ class Comparison:
     """How many times as fast this checkout should be."""
 
     def format_row(self) -> str:
-        ratio = self.theirs / self.ours if self.unit == "s" else self.ours / self.theirs
+        ratio = self.theirs / self.ours if self.unit in ("s", "GB") else self.ours / self.theirs
         ours, theirs = (
             f"{figure:,.0f} {self.unit}" if figure >= 100 else f"{figure:.3g} {self.unit}"
             for figure in (self.ours, self.theirs)
@@ -60,8 +61,7 @@ class Setup:
 
 def export_commit(commit: str, directory: Path) -> Path:
     """Write a commit's source tree below `directory`, and return its path. Raises MeasurementFailed."""
-    archive, tree = directory / "baseline.tar", directory / "baseline"
-    tree.mkdir()
+    archive, tree = directory / "baseline.tar", Path(tempfile.mkdtemp(dir=directory))
     run_command(["git", "archive", f"--output={archive}", "--end-of-options", commit])
     run_command(["tar", "-xf", str(archive), "-C", str(tree)])
     return tree
