@@ -83,8 +83,8 @@ def test_a_pass_prints_no_result_and_its_report_confirms_a_planted_bug(tmp_path,
     monkeypatch.setattr(
         Hunt, "run", lambda self, *given, output: run(self, *given, "--trials=1", output=output)
     )
-    broken = Release("planted", "AppliesNondeterministically")
-    real = replace(ROW, affected=broken, fixed=Release("planted", ""), symptom="problem/violation")
+    broken = Release("proconsul", "AppliesNondeterministically")
+    real = replace(ROW, affected=broken, fixed=Release("proconsul", ""), symptom="problem/violation")
     rows = [real, replace(real, number=2, fixed=broken)]
     for _ in range(2):
         command.run_pass(rows, tmp_path, TREE)
