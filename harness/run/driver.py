@@ -53,7 +53,6 @@ class PhaseDriver:
         stop_when: Callable[[Op], bool] | None = None,
         await_clients: bool = True,
         patient: bool = False,
-        is_paced: bool = False,
     ) -> Generator | None:
         """Perform a generator's operations, and return the generator of those that were not started.
 
@@ -68,7 +67,6 @@ class PhaseDriver:
                 stop_when=stop_when,
                 await_clients=await_clients,
                 patient=patient,
-                is_paced=is_paced,
             )
         except (UnwritableHistory, StoppedAtViolation):
             raise

@@ -18,7 +18,7 @@ Rules
 
 Theory of operation
 -------------------
-`_dispatch_due_operations` takes operations from the generator until none is due. It runs after a
+`_dispatch_due_operations` takes operations from the generator until none is due. It runs after every
 completion, and at the time of the next operation. A worker is a task that waits for its next operation, so an
 operation costs two wake-ups. An overdue worker gets a successor, and exits when its operation ends. The
 design is that of `jepsen.generator.interpreter`, with tasks for threads. Jepsen has no successors, so clients
@@ -54,9 +54,6 @@ A healthy system responds far sooner, and most elections take longer."""
 _PENDING_POLL = 0.005
 """The seconds between polls of a pending generator, which may be waiting for something other than an
 event."""
-
-_PACED_SLACK_NS = 10_000_000
-"""If a paced client's operation is due this soon, another client's completion causes no dispatch."""
 
 _CLOSE_TIMEOUT = 1.0
 
@@ -139,9 +136,6 @@ class Interpreter:
         self._alarm = Alarm(self._dispatch_due_operations)
         """The cheaper timer for the next dispatch in real time."""
         self._pump_soon = False
-        self._is_paced = False
-        self._next_paced_ns: int | None = None
-        """When the operation is due for which the alarm is set, if it is a paced client's."""
 
     async def run(
         self,
@@ -152,7 +146,6 @@ class Interpreter:
         stop_when: Callable[[Op], bool] | None = None,
         await_clients: bool = True,
         patient: bool = False,
-        is_paced: bool = False,
     ) -> Generator:
         """Perform a generator's operations, and return the generator of those that were not started.
 
@@ -166,9 +159,6 @@ class Interpreter:
         A thread normally moves on when its operation is slow. With `patient`, it waits for the full operation
         timeout. Use this for large reads, which only get slower if they are started several times.
 
-        `is_paced` says that one `stagger` times all clients, so that a free thread seldom brings the next
-        operation forward. In real time, this saves a third of the generator's calls.
-
         Exceptions from the generator propagate.
         """
         assert self._finished is None, "one run at a time"
@@ -181,7 +171,6 @@ class Interpreter:
         self._deadline, self._stop_when, self._ending = deadline, stop_when, False
         self._awaited = self._threads.all if await_clients else self._threads.nemesis.bit
         self._await_clients, self._patient = await_clients, patient
-        self._is_paced = is_paced and self._virtual is None
         self._finished = self._loop.create_future()
         try:
             if self._virtual is None:
@@ -255,8 +244,6 @@ class Interpreter:
                 assert operation.time is not None
                 if operation.time > now:
                     self._set_dispatch_timer(operation.time, now)
-                    if self._is_paced and operation.process != NEMESIS:
-                        self._next_paced_ns = operation.time
                     return
                 if self._virtual is not None and self._acted[operation.process != NEMESIS] == now:
                     self._set_dispatch_timer(now + 1, now)
@@ -287,7 +274,6 @@ class Interpreter:
 
     def _cancel_timer(self) -> None:
         self._alarm.clear()
-        self._next_paced_ns = None
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -351,9 +337,7 @@ class Interpreter:
                 self._start_draining()
         except Exception as failure:  # as in `_dispatch_due_operations`
             self.abort_with_error(failure)
-        due_ns = self._next_paced_ns
-        if due_ns is None or due_ns - event.time > _PACED_SLACK_NS or thread is threads.nemesis:
-            self._on_thread_freed()
+        self._on_thread_freed()
         return event
 
     def _on_thread_freed(self) -> None:

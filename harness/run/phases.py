@@ -171,7 +171,6 @@ class PhaseRunner:
             clients if faults is gen.EXHAUSTED else gen.any_of(clients, gen.nemesis(faults)),
             deadline=gen.nanoseconds(test.time_limit),
             await_clients=test.script is None,
-            is_paced=test.script is None,
         )
         stopped = self.problems.has_kind("interrupted") or self.problems.is_fatal()
         if left is not None and test.script is not None and not stopped:
