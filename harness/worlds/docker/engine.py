@@ -33,6 +33,7 @@ HUB = "hub"
 
 _DEFAULT_URL = "unix:///var/run/docker.sock"
 _TIMEOUT_SECONDS = 120.0
+_WAIT_SECONDS = 2.0
 _HEADER = struct.Struct(">BxxxL")
 """The header of each frame on an attached stream: stdout or stderr, and the length."""
 _STDERR = 2
@@ -257,17 +258,24 @@ class Engine:
 
     def await_exit(self, container: str) -> None:
         """Wait until the container has stopped or does not exist."""
-        try:
-            self.api.wait(container)
-        except self._errors.NotFound:
-            pass
+        self._await_condition(container, "not-running")
 
     def await_removal(self, container: str) -> None:
         """Wait until a container that has exited, or is about to, has been removed."""
-        try:
-            self.api.wait(container, condition="removed")
-        except self._errors.NotFound:
-            pass
+        self._await_condition(container, "removed")
+
+    def _await_condition(self, container: str, condition: str) -> None:
+        """Wait in short requests. The engine may never answer one that arrives during the removal."""
+        with suppress(self._errors.NotFound):
+            while True:
+                try:
+                    self.api.wait(container, timeout=_WAIT_SECONDS, condition=condition)
+                    return
+                except self._errors.APIError:
+                    raise
+                except OSError:  # a timeout, unless the next request fails too
+                    if self.api.inspect_container(container)["State"]["Status"] == "dead":
+                        return
 
     def remove_container(self, container: str) -> None:
         """Kill and remove the container, and wait until it is gone."""
