@@ -213,7 +213,9 @@ class ChunkReader:
         maps = ColumnarMaps({}, {})
         for name in names:
             parts = [
-                chunk.fields.pop(name, None) or (np.full(size, NONE, np.int8), np.zeros(size, np.int8))
+                chunk.fields.pop(name)
+                if name in chunk.fields
+                else (np.full(size, NONE, np.int8), np.zeros(size, np.int8))
                 for chunk, size in zip(chunks, sizes, strict=True)
             ]
             maps.columns[name] = Column(self._pool, np.concatenate([one for one, _ in parts]), self._is_csv)

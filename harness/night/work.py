@@ -53,7 +53,7 @@ from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.simulation import sweep
 from splitbrain.harness.simulation.stored_run import store_run
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord, night
-from splitbrain.harness.store.night import RERUNS, EntryRecord, RunRecord
+from splitbrain.harness.store.night import RERUNS, EntryRecord, NightRecord, RunRecord
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.signatures import list_failure_signatures
 from splitbrain.harness.workers import capacity, pool
@@ -88,7 +88,7 @@ class TrialContext(msgspec.Struct, kw_only=True):
     """How many trials had each error in their logs."""
 
     @classmethod
-    def from_record(cls, record: night.NightRecord, directory: str, before: str | None = None) -> Self:
+    def from_record(cls, record: NightRecord, directory: str, before: str | None = None) -> Self:
         """Collect what a hunt knows, or what it knew before the run in the directory `before`."""
         trials = [run.trial for run in record.list_first_runs(before) if run.trial is not None]
         return cls(

@@ -25,7 +25,7 @@ _MESSAGES = {
     "clear": ("purge", "purge-to-sequence", "purge-keeping-last", "roll-up-all"),
     "trim": ("purge-keeping-some", "erase-first"),
 }
-_STREAMS = {"create": ("create",), "update": ("update",), "delete": ("delete",)}
+_STREAMS: dict[str, tuple[str, ...]] = {"create": ("create",), "update": ("update",), "delete": ("delete",)}
 REQUESTS: RequestTable = {
     "bucket": _MESSAGES,
     "stream": _MESSAGES | _STREAMS,
