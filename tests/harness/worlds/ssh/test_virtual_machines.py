@@ -218,12 +218,8 @@ def test_namespaces_have_their_links_shaped_by_netem_where_the_kernel_has_it(
 ) -> None:
     async def scenario() -> None:
         cluster: Any = await lent.open(("n1", "n2", "n3"), tmp_path)
-        netlink = delivery.bundle_client_package_for_upload("pyroute2", cluster._machines["n1"].kind)
-        assert netlink is not None
-        await cluster.write("n1", "netlink", netlink.build_archive())
         home = cluster.get_home_directory("n1")
-        (await cluster.run("n1", ["tar", "-xzf", f"{home}/netlink", f"--directory={home}"], 100)).check()
-        path = f"PYTHONPATH={delivery.bundle_harness_for_upload().path}:{home}"
+        path = f"PYTHONPATH={delivery.bundle_harness_for_upload().path}"
         done = await cluster.run("n1", ["env", path, "python3", "-c", NAMESPACES, f"{home}/data"], 900)
         assert (done.returncode, done.stdout) == (0, b"netem\n"), done.stderr.decode()[-2000:]
         await cluster.close()
