@@ -24,7 +24,7 @@ import msgspec
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.nats.client import QUEUES, STREAM, connect
-from splitbrain.harness.systems.nats.objects import RECONFIGURED
+from splitbrain.harness.systems.nats.objects import PREFIXES, RECONFIGURED
 from splitbrain.harness.systems.nats.settings import MONITOR_PORT, get_replica_count
 from splitbrain.harness.systems.support.http import request_once
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
@@ -116,7 +116,9 @@ class NatsAdmin:
                 if stream.startswith(RECONFIGURED):
                     consumers = replica.state["consumer_count"]
                     size += f", {consumers} consumers, configuration {replica.description}"
-                sizes[stream] = size, replica.state["last_seq"]
+                last = replica.state["last_seq"]
+                # A purge or an update keeps the sequence number, so it is no version of these streams.
+                sizes[stream] = (f"{size}, up to {last}", 0) if stream.startswith(PREFIXES) else (size, last)
         return sizes
 
     async def can_tolerate_server_loss(self) -> bool:

@@ -31,6 +31,7 @@ REQUESTS: RequestTable = {
     "stream": _MESSAGES | _STREAMS,
     "consumers": _STREAMS | {"put": ("set-consumer",), "remove": ("delete-consumer",), "touch": ("consume",)},
 }
+PREFIXES = tuple(f"{kind}-" for kind in REQUESTS)
 RECONFIGURED = tuple(f"{kind}-" for kind, effects in REQUESTS.items() if "update" in effects)
 """The prefixes of the streams whose configuration belongs to the clients."""
 

@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from splitbrain.harness.history.op import has_version_with_two_values
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.nats import admin as nats_admin
@@ -209,3 +210,17 @@ def test_a_real_stream_is_read_back_from_every_server(tmp_path):
     ]
     subprocess.run(command, check=True, capture_output=True)
     assert "on n1, n2, n3 missed none" in (tmp_path / "latest" / "verdicts.json").read_text()
+
+
+@pytest.mark.parametrize(("stream", "is_conflict"), [("log", True), ("bucket-0", False), ("stream-1", False)])
+def test_a_replica_that_lags_behind_a_purge_has_not_diverged(monkeypatch, stream, is_conflict):
+    async def monitor(cluster, node, path):
+        state = {"last_seq": 7, "messages": 3 * (node == "n2"), "bytes": 0, "consumer_count": 0}
+        group = {"leader": "n1", "replicas": [{"name": "n2", "current": True}]}
+        return {"account_details": [{"stream_detail": [{"name": stream, "state": state, "cluster": group}]}]}
+
+    monkeypatch.setattr(nats_admin, "fetch_monitoring_data", monitor)
+    admin = nats_admin.NatsAdmin(SimpleNamespace(is_process_running=bool), with_settings())
+    copies = {node: asyncio.run(admin.fetch_stream_sizes(node))[stream] for node in NODES}
+    assert copies["n1"] != copies["n2"]
+    assert has_version_with_two_values(copies) == is_conflict
