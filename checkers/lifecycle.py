@@ -17,8 +17,9 @@ Complexity
 from __future__ import annotations
 
 import math
+from bisect import bisect
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from splitbrain.checkers._common import describe
@@ -28,6 +29,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 CONFIG, SEQUENCE = "config", "sequence"
+_UNDONE_MAX = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +103,13 @@ class _Item:
     """For each value, the last event at which a change that has begun may write it. None is absence."""
     latest: _Call | None = None
     """Of the acknowledged changes, the one that began last."""
+    acknowledged: list[_Call] = field(default_factory=list)
+
+    def list_changes_between(self, begin: float, end: float) -> list[_Call]:
+        """Return the first changes that began and were acknowledged between two events."""
+        first = bisect(self.acknowledged, begin, key=lambda one: one.end)
+        later = self.acknowledged[first : first + _UNDONE_MAX]
+        return [one for one in later if begin < one.invoke.index and one.end < end]
 
 
 class _ObjectHistory:
@@ -160,6 +169,7 @@ class _ObjectHistory:
                 ends[value] = max(ends.get(value, -1), call.end)
         elif op.f != "trim":
             for item in map(self._items.__getitem__, writes):
+                item.acknowledged.append(call)
                 if item.latest is None or item.latest.invoke.index < op.index:
                     item.latest = call
 
@@ -176,7 +186,8 @@ class _ObjectHistory:
         elif latest and end < latest.invoke.index:
             is_removed = _list_writes(latest.invoke, self._names)[name] is None
             kind = "lost" if value is None else "resurrected" if is_removed else "reverted"
-            yield _build_evidence(kind, read, f"{shown}, after", latest)
+            older = self._items[name].list_changes_between(end, latest.end)
+            yield _build_evidence(kind, read, f"{shown}, after", latest, older)
 
 
 def _list_writes(change: Op, items: list[str]) -> dict[str, int | None]:
@@ -191,12 +202,14 @@ def _list_writes(change: Op, items: list[str]) -> dict[str, int | None]:
     return {}
 
 
-def _build_evidence(kind: str, call: _Call, text: str, undone: _Call | None = None) -> Evidence:
+def _build_evidence(
+    kind: str, call: _Call, text: str, undone: _Call | None = None, older: Sequence[_Call] = ()
+) -> Evidence:
     return Evidence(
         kind=describe.slugify(kind),
         summary=f"{kind.capitalize()} in {call.invoke.key}: {call} shows {text} {undone or 'there'}.",
         operations=sorted(op.index for one in (call, undone) if one for op in (one.invoke, one.ok) if op),
         accused=call.invoke.index,
         key=call.invoke.key,
-        details={"kind": kind} | ({"undone": [undone.end]} if undone else {}),
+        details={"kind": kind} | ({"undone": [one.end for one in (*older, undone)]} if undone else {}),
     )

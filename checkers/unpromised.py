@@ -156,7 +156,8 @@ class FaultExemptionWrapper:
             for one in self.exemptions
             if self._find_first_exempting_fault(history, [one])
         ]
-        if None in windows:
+        kinds = (get_fault_kind(one.kind, one.value) for one in list_injected_faults(history))
+        if None in windows or any(kind.damages_disk for kind in kinds):  # damage also destroys synced writes
             return None
         window = max(one or 0 for one in windows)
         calm = [state for state in list_cluster_fault_states(history) if state.is_fault_free]

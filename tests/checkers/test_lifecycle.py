@@ -16,6 +16,10 @@ def seen(items):
 
 
 def find_kinds(steps, converges=None):
+    return " ".join(one.kind for one in find_evidence(steps, converges))
+
+
+def find_evidence(steps, converges=None):
     """Check the steps, with a second between events. The steps of an inner list overlap."""
     ops = []
     for number, step in enumerate(steps):
@@ -24,7 +28,7 @@ def find_kinds(steps, converges=None):
         events += [(outcome, process, f, "map-0", value) for process, (f, _, outcome, value) in group]
         for event in events:
             ops.append(Op(len(ops), len(ops) * 10**9, *event))
-    return " ".join(one.kind for one in ObjectLifecycle(converges).check(History(ops)).evidence)
+    return ObjectLifecycle(converges).check(History(ops)).evidence
 
 
 PUT, AGAIN = change("put", "a.0", 1, sequence=5), change("put", "a.0", 2)
@@ -72,3 +76,9 @@ def test_a_read_shows_the_last_changes(steps, expected):
 def test_a_read_may_be_stale_only_until_the_nodes_converge():
     assert find_kinds([PUT, NOTHING], converges=3) == ""
     assert find_kinds([PUT, NOTHING, NOTHING], converges=3) == "lost"
+
+
+@pytest.mark.parametrize(("read", "undone"), [(NOTHING, [1, 3]), (FIRST, [3])])
+def test_a_recent_change_does_not_hide_the_loss_of_an_older_one(read, undone):
+    (evidence,) = find_evidence([PUT, AGAIN, read])
+    assert evidence.details["undone"] == undone

@@ -189,3 +189,8 @@ def test_a_fault_that_ends_the_promise_of_recovery_excuses_only_later_crashes(at
 def test_a_window_excuses_only_the_writes_that_had_no_time_to_sync(between, left, expected) -> None:
     steps = ("add", 1), *between, ("add", 2), *fault("kill", "n1"), ("read", left)
     assert check(Exemption("crash", window_seconds=2), *steps).valid == expected
+
+
+def test_a_window_does_not_bound_the_loss_from_a_damaged_disk():
+    steps = ("add", 1), ("add", 2), *fault("disk", "n1"), *fault("kill", "n1"), ("read", [2])
+    assert check(Exemption("crash", window_seconds=2), *steps).valid == "allowed"
