@@ -224,7 +224,7 @@ FORMATS = (
         r"|==> (\S+ '.+' is not true)"
         r'|TRAP: (\w+ ?\w*\(".+"\)?), File|((?:Failing assertion|Check failed|Invariant failure): .+)',
         label=r"[`'\"](.+)['\"]|: (.+?)(?: \(\S+ vs\. .*)?$",
-        frame=r'(\w+)(?:\(.*\).*)?: Assertion [`\']|==> ([\w.-]+):\d+ |File: "([^"]+)"|: (\w+): \d+\)$',
+        frame=r'\b(\w++)(?:\(.*)?: Assertion [`\']|==> ([\w.-]+):\d+ |File: "([^"]+)"|: (\w+): \d+\)$',
         gap=0,
         bug=_ALWAYS,
     ),

@@ -119,7 +119,7 @@ def _read_stack(trace: Trace, header: re.Match[str], lines: Iterator[LogLine]) -
     format_, pattern = trace.format, _compile(trace.format.frame)
     frames = [] if format_.needs_frames else [*pattern.finditer(header.string)]
     pending: list[LogLine] = []
-    is_go, above = format_.frame == GO.frame, ""
+    is_go, above, since_frame = format_.frame == GO.frame, "", 0
     for line in lines if format_.gap else ():
         pending.append(line)
         if is_go:  # a function is a frame only if its file follows
@@ -131,6 +131,9 @@ def _read_stack(trace: Trace, header: re.Match[str], lines: Iterator[LogLine]) -
             above = line.text
         else:
             found = [*pattern.finditer(line.text)]
+        since_frame = 0 if found else since_frame + 1
+        if since_frame > 2 * format_.gap:  # a message that the program repeats is no chain of causes
+            break
         if not trace.message:
             trace.message = _remove_shared_prefix(line.text, header.string[: header.start()])
         elif cause := _search(format_.cause, line.text):

@@ -6,9 +6,11 @@ import subprocess
 import sys
 import tracemalloc
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
+from splitbrain.harness.log_errors import traces
 from splitbrain.harness.log_errors.traces import find_traces
 
 SAMPLES = Path(__file__).with_name("samples")
@@ -118,3 +120,13 @@ def test_a_large_log_with_an_endless_line_takes_little_memory():
     finally:
         tracemalloc.stop()
     assert trace.to_record("n1", ()).line == 500_002
+
+
+@pytest.mark.parametrize("line", ["Caused by: java.io.IOException: x", "2026-01-01\tERROR\tpanic: x"])
+def test_the_work_for_a_repeated_message_is_linear(line):
+    def count_searches(lines):
+        with mock.patch.object(traces, "_search", wraps=traces._search) as search:
+            assert list_names(f"{line}\n" * lines) == []
+        return search.call_count
+
+    assert count_searches(120) < 3 * count_searches(60)
