@@ -40,6 +40,8 @@ from splitbrain.harness.execution import (
     execute_run,
     execute_run_once,
 )
+from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.history import History
 from splitbrain.harness.night import causes, plan, transfer, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
@@ -127,7 +129,11 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     def is_process_reusable(self) -> bool:
         """Return False if a user's module may have kept state, or a checker that timed out still runs."""
         entry = self.entry
-        has_user_code = ":" in entry.system + entry.world + entry.workload
+        try:
+            has_own_fault = any(fault.is_custom for fault in load_plan(entry.nemesis).faults)
+        except NemesisError:  # the run has reported it
+            return False
+        has_user_code = has_own_fault or ":" in entry.system + entry.world + entry.workload
         return not has_user_code and threading.active_count() <= 2  # the second one listens to the pool
 
     def relocate(self, scratch: Path) -> Self:

@@ -72,3 +72,14 @@ def test_a_simulated_worker_starts_under_nice(tmp_path, monkeypatch):
     worker = LocalPool().start_worker(job, tmp_path / "output")
     worker.process.kill()
     assert worker.wait_for_exit().startswith("its process was killed by SIGKILL")
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "is_reusable"), [("kill[at=log:elected]", True), ("kill,mine:Fault", False), ("kill[", False)]
+)
+def test_a_worker_ends_after_a_users_own_fault(monkeypatch, nemesis, is_reusable):
+    monkeypatch.setattr("threading.active_count", lambda: 1)
+    entry = night.EntryRecord(
+        system="etcd", world="netns", workload="set", nemesis=nemesis, seed=1, options=[]
+    )
+    assert EntryJob(entry=entry, store="", seconds=1).is_process_reusable() == is_reusable
