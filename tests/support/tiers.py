@@ -24,7 +24,8 @@ _EXCEPT = """
     harness/systems/test_mistakes.py harness/systems/test_unsettled.py harness/worlds/sim/test_determinism.py
     checkers/elle/test_shortcuts.py harness/history/test_limits.py nemesis/test_tested.py
     impl/gossip/test_pool.py impl/server/* impl/simulation/* impl/test_*
-    */test_dask.py
+    */test_dask.py nemesis/test_plans.py harness/options/test_plan_files.py
+    harness/worlds/sim/test_under_coverage.py
 """
 _SAMPLES = """
     harness/kernels/test_dispatch.py harness/execution/test_recheck.py harness/shrinking/test_search.py
