@@ -10,6 +10,7 @@ from splitbrain.harness import report
 from splitbrain.harness.night import plan, trial
 from splitbrain.harness.night.work import EntryJob, EntryRunner, TrialContext
 from splitbrain.harness.options import parse_options
+from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers.local import LocalPool
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs signals and priorities")
@@ -79,7 +80,5 @@ def test_a_simulated_worker_starts_under_nice(tmp_path, monkeypatch):
 )
 def test_a_worker_ends_after_a_users_own_fault(monkeypatch, nemesis, is_reusable):
     monkeypatch.setattr("threading.active_count", lambda: 1)
-    entry = night.EntryRecord(
-        system="etcd", world="netns", workload="set", nemesis=nemesis, seed=1, options=[]
-    )
+    entry = EntryRecord(system="etcd", world="netns", workload="set", nemesis=nemesis, seed=1, options=[])
     assert EntryJob(entry=entry, store="", seconds=1).is_process_reusable() == is_reusable
