@@ -491,12 +491,14 @@ def _preload_modules(workloads: Sequence[str], job: EntryJob) -> None:
     from numba.core.registry import cpu_target
 
     from splitbrain.harness.kernels import cache, dispatch
+    from splitbrain.harness.report import pages
 
     system, world = job.entry.system, job.entry.world
     dispatch.disable_interpreter()  # it would save no time, because Numba is loaded
     for name in workloads:
         if ":" not in name:
             assembly.find_workload(name)
+    pages.compile_report_templates()
     cache.get_cache_directory()
     cpu_target.target_context.refresh()  # the first load of a kernel spends most of its time here
     if ":" not in system:

@@ -54,6 +54,12 @@ def render(
     )
 
 
+def compile_report_templates() -> None:
+    """Compile the templates of a run's report now, so that forked workers share them."""
+    for template in _HERE.glob("*.html"):
+        _get_template_environment(_HERE).get_template(template.name)
+
+
 def write(path: Path, text: str) -> Path:
     """Write a page atomically, so that a browser never loads half of it. Raises OSError."""
     paths.write_atomically(path, text.encode())
