@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 
 _LEVEL = re.compile(
-    r"""\[(TRACE|DEBUG|INFO|WARN|WARNING|ERR|ERROR)\]     # Consul
+    r"""(?![a-z])(?:                                      # rejects most positions at once
+      \[(TRACE|DEBUG|INFO|WARN|WARNING|ERR|ERROR)\]       # Consul
     | \[(TRC|DBG|INF|WRN|FTL)\]                           # NATS
     | \[(debug|info|notice|warning|error)\]               # RabbitMQ
     | ^\d+:[MSCX][ ].{24}[ ]([-.*\#])[ ]                  # Redis
@@ -15,7 +16,7 @@ _LEVEL = re.compile(
     | \[(Note|Warning)\]                                  # MariaDB
     | [ ](LOG):[ ]                                        # PostgreSQL
     | \b(DEBUG|INFO|WARN|WARNING|ERROR|SEVERE|CRITICAL|FATAL|PANIC)\b
-    | ^(Traceback)\b""",
+    | ^(Traceback)\b)""",
     re.VERBOSE,
 )
 _LEVEL_ALIASES = {

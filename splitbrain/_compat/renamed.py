@@ -357,7 +357,10 @@ def _omit_unrelated_names(cls: type, renamed: dict[str, str]) -> dict[str, str]:
 def _add_aliases(cls: type, renamed: dict[str, str]) -> None:
     renamed = _omit_unrelated_names(cls, renamed)
     for base in cls.__mro__:
+        members = vars(base)
         for old, new in renamed.items():
+            if old not in members and new not in members:
+                continue
             # A mixin has no metaclass to update its alias when the method is patched.
             names = {old, new} - _added_aliases.get(base, set())
             methods = [vars(base)[name] for name in names if _is_method(vars(base).get(name))]

@@ -9,7 +9,6 @@ from __future__ import annotations
 import errno
 import struct
 from contextlib import suppress
-from pathlib import Path
 
 from splitbrain.harness.worlds.clocks import ptrace
 
@@ -48,7 +47,9 @@ def expire_interrupted_wait(thread: int, now_ns: int) -> None:
 
 def _is_wait_overdue(thread: int, now_ns: int) -> bool:
     with suppress(OSError, ValueError, struct.error):  # it has exited, or is not in a system call
-        words = Path(f"/proc/{thread}/syscall").read_text().split()
+        # Every tick polls each thread, and a buffered text file takes longer to open than to read.
+        with open(f"/proc/{thread}/syscall", "rb", buffering=0) as file:
+            words = file.read(256).split()
         call, _, operation, _, until, _, bitset = (int(word, 0) for word in words[:7])
         if (
             call in (_FUTEX, _RESTART_SYSCALL)
