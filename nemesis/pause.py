@@ -13,6 +13,7 @@ from typing import Any
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.worlds import Cluster, InjectionError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.kill import list_targets_for_kill_or_pause
@@ -64,7 +65,7 @@ class PauseNemesis:
                 )
                 nodes, note = [*filter(cluster.is_process_running, nodes)], {**note, "held": True}
             self._paused.update(nodes)
-            await asyncio.gather(*(cluster.pause(node) for node in nodes))
+            await asyncio.gather(*(_pause_unless_ended(cluster, node) for node in nodes))
             nodes = [
                 *filter(cluster.is_process_running, nodes)
             ]  # a pause ends a held system call, which may kill
@@ -89,6 +90,15 @@ class PauseNemesis:
         # A fault takes the place of the last one of its kind, so it has to name that one's nodes too.
         nodes, _ = await targets.choose_nodes(environment, {"nodes": [*self._paused, *self._latest]})
         return nodes, note
+
+
+async def _pause_unless_ended(cluster: Cluster, node: str) -> None:
+    """Pause a node. Another fault, or a crash, may have ended it since it was chosen."""
+    try:
+        await cluster.pause(node)
+    except InjectionError:
+        if cluster.is_process_running(node):
+            raise
 
 
 def _parse_target(value: Any) -> tuple[Any, bool]:

@@ -100,3 +100,17 @@ def test_a_world_without_holds_says_so(name):
         build_package(
             name, capabilities=frozenset({"pause", "loss"}), nodes=3, timing=FaultTiming(20), seed=1
         )
+
+
+def test_a_pause_leaves_out_a_node_that_ends_first(tmp_path, monkeypatch):
+    async def scenario(probes, inject, verifier):
+        pause = probes.cluster.pause
+
+        async def kill_and_pause(node):
+            await probes.cluster.kill(node)
+            await pause(node)
+
+        monkeypatch.setattr(probes.cluster, "pause", kill_and_pause)
+        assert (await inject(PauseNemesis(), "start-pause", "one"))["nodes"] == []
+
+    run_on_probes(tmp_path, scenario)
