@@ -87,16 +87,23 @@ class CrashTracker:
         patterns = self._patterns
         was_held = any(one.was_held for one in cluster.exits if one.node == node)
         with _open_log(cluster, node) as log:
-            for number, raw in read_raw_lines(log) if patterns.fail else ():
-                if (pattern := patterns.find_failing_pattern(raw)) is not None:
-                    name = f"A log matches “{pattern}”"
-                    yield build_record("pattern", name, raw, node, [LogLine(number, raw, raw)])
+            ignored: set[int] = set()
             for trace in find_traces(log):
-                if trace.is_bug() and not (was_held and trace.format is GO_RUNTIME):
+                is_finding = trace.is_bug() and not (was_held and trace.format is GO_RUNTIME)
+                # Other threads may write between the frames, so only the message is exempt from `fail`.
+                own = (one for one in trace.lines if trace.message in one.text)
+                failing = [one.number for one in own if patterns.find_failing_pattern(one.raw)]
+                if is_finding or failing:
                     error = trace.to_record(node, cluster.nodes)
                     texts = {text for one in trace.lines for text in (one.text, one.raw)}
-                    if not any(map(patterns.is_ignored, (error.name, *texts))):
+                    if any(map(patterns.is_ignored, (error.name, *texts))):
+                        ignored.update(failing)
+                    elif is_finding:
                         yield error
+            for number, raw in read_raw_lines(log) if patterns.fail else ():
+                if number not in ignored and (pattern := patterns.find_failing_pattern(raw)) is not None:
+                    name = f"A log matches “{pattern}”"
+                    yield build_record("pattern", name, raw, node, [LogLine(number, raw, raw)])
 
 
 def _report_crash(cluster: Cluster, crashes: list[_Crash], problems: Problems) -> None:

@@ -101,6 +101,12 @@ def test_patterns_fail_the_run_and_hide_findings_but_no_crash(report):
     assert problems == [("crash", PANIC, 1), ("violation", "A log matches “^bad sum”", 2)]
 
 
+@pytest.mark.parametrize(("frame", "kinds"), [("propose", []), ("other", ["logged", "violation"])])
+def test_an_error_that_is_ignored_by_name_does_not_fail_the_run(report, frame, kinds):
+    patterns = LogPatterns(fail="NullPointerException", ignore=rf"in Store\.{frame}")
+    assert [one[0] for one in report((SAMPLE["java-null"], None), patterns=patterns)] == kinds
+
+
 def test_a_flood_of_different_errors_is_counted(report):
     problems = report(("".join(SAMPLE["go-index"].replace("apply", f"f{n}") for n in range(50)), None))
     assert [count for _, _, count in problems] == [1] * 20 + [30]
