@@ -197,8 +197,7 @@ class PlaceSearch:
         assert run.trial is not None
         trial, hit = run.trial, {*run.trial.hit}
         if run.outcome in KEPT and (route := self._build_route(entry, hit)) is not None:
-            labels = {self._merge_with_seed(one) for one in trial.reached}
-            labels = {one for one in labels if _get_kind(one) in self._kinds and re.match(places.LABEL, one)}
+            labels = {*filter(self._is_learnable, map(self._merge_with_seed, trial.reached))}
             key = f"{entry.seed}/{sum(table.trials.values())}"
             table.routes[key] = route
             for kind in {*map(_get_kind, labels)}:
@@ -213,9 +212,12 @@ class PlaceSearch:
             place = table.places.get(label, PlaceRecord())
             place.tries[name] = place.tries.get(name, 0) + 1
             place.wasted += is_repeat or label not in hit
-        for label in hit & table.places.keys():
-            table.places[label].hits += 1
+        for label in sorted(filter(self._is_learnable, hit)):
+            table.places.setdefault(label, PlaceRecord()).hits += 1  # after a failure, it has no route yet
         table.trim()
+
+    def _is_learnable(self, label: str) -> bool:
+        return _get_kind(label) in self._kinds and bool(re.match(places.LABEL, label))
 
     def _merge_with_seed(self, label: str) -> str:
         """Return the declared text in place of a template that contains it."""

@@ -96,6 +96,13 @@ def test_running_trials_get_different_places_and_the_rest_is_reported(tmp_path):
     }
 
 
+def test_a_place_counts_as_hit_although_its_trial_failed(tmp_path):
+    hunt, labels = Hunt(tmp_path), ["call:running sync wal"]
+    hunt.finish(draw_trial(hunt.space, 0, "all", plan_name="outage"), labels, labels, "crashed")
+    assert dict(hunt.record.hunt.places.describe())["Places learned"] == "call (1); faults have hit 1 of 1"
+    assert hunt.aim() is None
+
+
 def test_a_failed_trial_is_no_route(tmp_path):
     (hunt := Hunt(tmp_path)).reach("log:panic", outcome="crashed")
     assert hunt.aim() is None
