@@ -385,6 +385,13 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
         why += (
             " No goroutine entered the functions during a fault: check their names, or lengthen the faults."
         )
+    if files := sorted(
+        {str(value["file"]) for value in values if "call" in value and "file" in value} - {"*"}
+    ):
+        why += (
+            f" No node made the call on {', '.join(files)} during a fault. "
+            "`splitbrain hunt --nemesis=syscall` lists the calls and files that it sees."
+        )
     if any("lacked" in value for value in values):
         why += (
             " No node ran into the limit. A program with a garbage collector asks for more memory only while "

@@ -408,8 +408,11 @@ class ZoneExplainer:
             is_empty = made == "is" and old == describe.format_value_shortened(None)
             summary += _FOUND_NO_VALUE if is_empty else f"And {old} {made} the initial value."
         else:
+            named = columns.observed[old_first_finisher], columns.written[old_first_finisher]
+            is_named = columns.observed[old_last_starter] in named
+            older = "is the older value" if is_named else "belongs to an older chain of compare-and-sets"
             summary += (
-                f"And {old} is the older value: {self._describe_operation(old_first_finisher)}. "
+                f"And {old} {older}: {self._describe_operation(old_first_finisher)}. "
                 "That completed "
                 f"before {self._describe_operation(new_last_starter)}."
             )

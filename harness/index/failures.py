@@ -110,7 +110,7 @@ class FailureGroup:
         repeats = (
             f"It repeated in {self.repeats + partial} of {pluralize(self.reruns, 'rerun')}."
             if self.reruns
-            else "It was not rerun."
+            else "It was not rerun: its `again` command does that."
         )
         if partial:
             repeats += f" In {partial} of them, only its other symptoms showed."

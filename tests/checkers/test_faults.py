@@ -224,3 +224,11 @@ def test_no_failover_is_expected_of_a_run_that_was_cut_short() -> None:
     stays = heal(leaders=[[2.1, "n1"]])
     assert "failover" in judge(CUT, stays, served=NODES).summary
     assert "failover" not in judge(CUT, stays, served=NODES, time_limit=60).summary
+
+
+def test_a_file_on_which_no_call_was_made_is_named():
+    armed = (2.0, "start-syscall", {"nodes": ["n1"], "call": "sync", "file": "wall", "action": "kill"})
+    verdict = judge(
+        armed, (7.0, "stop-syscall", {"nodes": [], "fired": {}}), served=NODES, asked=("syscall",)
+    )
+    assert verdict.valid == "unknown" and "No node made the call on wall" in verdict.summary

@@ -353,3 +353,18 @@ def test_the_search_of_a_key_does_not_grow_with_the_number_of_keys(recorded, mon
     verdict = invalid(recorded(*((time, *step) for time, step in enumerate(steps))), "stale-read")
     assert [one.summary.partition(":")[0] for one in verdict.evidence] == ["Stale read on key 90"]
     assert len(sizes) >= 100 and max(sizes) < 40
+
+
+def test_a_stale_value_is_not_attributed_to_the_write_of_another(recorded):
+    history = recorded(
+        (0, 0, "invoke", "write", 1),
+        (1, 0, "ok", "write", 1),
+        (2, 0, "invoke", "cas", [1, 2]),
+        (3, 1, "invoke", "write", 3),
+        (4, 1, "ok", "write", 3),
+        (5, 0, "ok", "cas", [1, 2]),
+        (6, 0, "invoke", "read"),
+        (7, 0, "ok", "read", 2),
+    )
+    summary = Linearizable().check(history).summary
+    assert "And 2 belongs to an older chain of compare-and-sets: process 0 wrote 1" in summary
