@@ -256,7 +256,7 @@ class Etcd(System):
 
     # --- Maintainable
 
-    operations = ("compaction", "defragmentation", "snapshot")
+    operations = ("compaction", "defragmentation", "snapshot", "member-update")
 
     async def perform_maintenance_operation(
         self, cluster: Cluster, options: Options, node: str, operation: str
@@ -277,6 +277,13 @@ class Etcd(System):
                 await self._request_as_admin(cluster, node, "maintenance/defragment", {})
             case "snapshot":
                 await self._request_as_admin(cluster, node, "maintenance/snapshot", {}, decoded=False)
+            case "member-update":  # to the same URLs, which is still a change of Raft's configuration
+                listed = await self._request_as_admin(cluster, node, "cluster/member/list", {})
+                urls = {one["ID"]: one["peerURLs"] for one in listed["members"] if not one.get("isLearner")}
+                if (own := listed["header"]["member_id"]) not in urls:
+                    raise Refused(f"{node} is not a voting member")
+                request = {"ID": own, "peerURLs": urls[own]}
+                await self._request_as_admin(cluster, node, "cluster/member/update", request)
 
     # --- Reconfigurable
 

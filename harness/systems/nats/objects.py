@@ -21,9 +21,9 @@ _MESSAGES = {
     "create": ("create",),
     "put": ("publish", "roll-up-subject"),
     "remove": ("delete-message", "erase-message", "purge-subject"),
-    "purge": ("purge-wildcard",),
+    "purge": ("purge-wildcard", "purge-wildcard-to-sequence"),
     "clear": ("purge", "purge-to-sequence", "purge-keeping-last", "roll-up-all"),
-    "trim": ("purge-keeping-some", "erase-first"),
+    "trim": ("purge-keeping-some", "purge-wildcard-keeping-last", "erase-first"),
 }
 _STREAMS: dict[str, tuple[str, ...]] = {"create": ("create",), "update": ("update",), "delete": ("delete",)}
 REQUESTS: RequestTable = {
@@ -79,6 +79,10 @@ class ObjectClient:
             case "purge-to-sequence" | "purge-keeping-last":
                 number = await self._publish(marker, value)
                 await self._call(purge, {"seq": number} if request == "purge-to-sequence" else {"keep": 1})
+            case "purge-wildcard-to-sequence":
+                await self._call(purge, {"filter": f"{subject}*", "seq": await self._publish(marker, value)})
+            case "purge-wildcard-keeping-last":
+                await self._call(purge, {"filter": f"{name}.*.*", "keep": 1}, _NO_STREAM)
             case "purge-keeping-some":
                 await self._call(purge, {"keep": 3}, _NO_STREAM)
             case "set-consumer":

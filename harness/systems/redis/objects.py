@@ -36,46 +36,81 @@ _REWRITES = {
     "RESTORE": _build_script_for_existing_key("call('RESTORE', k, 0, call('DUMP', k), 'REPLACE')"),
     "COPY": _build_script_for_existing_key("call('COPY', k, t) call('RENAME', t, k)"),
 }
+_REMOVE_MEMBERS = (
+    "for _, m in ipairs(call('SMEMBERS', k)) do if m:sub(1, #i) == i then call('SREM', k, m) end end"
+)
 _COMMANDS: Mapping[str, Mapping[str, Mapping[str, str]]] = {
     "hash": {
-        "put": {"HSET": "HSET $key $item $value"},
+        "put": {
+            "HSET": "HSET $key $item $value",
+            "HINCRBY": _build_script("call('HINCRBY', k, i, v - (call('HGET', k, i) or 0))"),
+        },
         "remove": {
             "HDEL": "HDEL $key $items",
             "HGETDEL": "HGETDEL $key FIELDS 1 $item",
+            "HGETEX": "HGETEX $key PXAT 1 FIELDS 1 $item",
             "HPEXPIREAT": "HPEXPIREAT $key 1 FIELDS 1 $item",
         },
         "purge": {"HDEL": "HDEL $key $items"},
         "clear": _DELETIONS,
-        "touch": _REWRITES | {"HEXPIRE": f"HEXPIRE $key {_FOREVER} FIELDS 1 $item"},
+        "touch": _REWRITES
+        | {"HEXPIRE": f"HEXPIRE $key {_FOREVER} FIELDS 1 $item", "HPERSIST": "HPERSIST $key FIELDS 1 $item"},
     },
     "strings": {  # each item has its own key
         "put": {
             "SET": "SET $key $value KEEPTTL",
             "SETEX": f"SETEX $key {_FOREVER} $value",
+            "MSET": "MSET $key $value",
+            "INCRBYFLOAT": _build_script("call('INCRBYFLOAT', k, v - (call('GET', k) or 0))"),
             "GETSET": "GETSET $key $value",
             "RENAME": _build_script("call('SET', t, v) call('RENAME', t, k)"),
         },
         "remove": _DELETIONS | {"GETDEL": "GETDEL $key", "GETEX": "GETEX $key PXAT 1"},
-        "touch": _REWRITES,
+        "touch": _REWRITES
+        | {
+            "SETRANGE": _build_script_for_existing_key("call('SETRANGE', k, 0, call('GET', k))"),
+            "BITOP": "BITOP OR $key $key",
+        },
+    },
+    "set": {  # of members such as "a.1=7"
+        "put": {"SADD": _build_script(f"{_REMOVE_MEMBERS} call('SADD', k, i .. '=' .. v)")},
+        "remove": {"SREM": _build_script(_REMOVE_MEMBERS)},
+        "clear": {"SDIFFSTORE": "SDIFFSTORE $key $key $key"},
+        "trim": {"SPOP": "SPOP $key 2"},
+        "touch": _REWRITES | {name: f"{name} $key $key" for name in ("SINTERSTORE", "SUNIONSTORE")},
     },
     "sorted-set": {
-        "put": {"ZADD": "ZADD $key $value $item"},
+        "put": {
+            "ZADD": "ZADD $key $value $item",
+            "ZINCRBY": _build_script("call('ZINCRBY', k, v - (call('ZSCORE', k, i) or 0), i)"),
+        },
         "remove": {"ZREM": "ZREM $key $items"},
         "purge": {"ZREM": "ZREM $key $items"},
         "clear": {
             "ZREMRANGEBYRANK": "ZREMRANGEBYRANK $key 0 -1",
             "ZREMRANGEBYSCORE": "ZREMRANGEBYSCORE $key -inf +inf",
+            "ZDIFFSTORE": "ZDIFFSTORE $key 2 $key $key",
         },
-        "trim": {"ZPOPMAX": "ZPOPMAX $key 2", "ZMPOP": "ZMPOP 1 $key MIN"},
-        "touch": _REWRITES | {"ZUNIONSTORE": "ZUNIONSTORE $key 1 $key"},
+        "trim": {"ZPOPMAX": "ZPOPMAX $key 2", "ZMPOP": "ZMPOP 1 $key MIN", "BZPOPMIN": "BZPOPMIN $key 0.01"},
+        "touch": _REWRITES
+        | {
+            "ZUNIONSTORE": "ZUNIONSTORE $key 1 $key",
+            "ZINTERSTORE": "ZINTERSTORE $key 1 $key",
+            "ZRANGESTORE": "ZRANGESTORE $key $key 0 -1",
+        },
     },
     "list": {  # of items and values in turn; as in a stream, an item's last entry counts
         "put": {"RPUSH": "RPUSH $key $item $value"},
         "clear": _DELETIONS | {"LTRIM-all": "LTRIM $key 1 0"},
-        "trim": {"LTRIM": "LTRIM $key -6 -1", "LMPOP": "LMPOP 1 $key LEFT COUNT 2"},
+        "trim": {
+            "LTRIM": "LTRIM $key -6 -1",
+            "LMPOP": "LMPOP 1 $key LEFT COUNT 2",
+            "BLMPOP": "BLMPOP 0.01 1 $key LEFT COUNT 2",
+        },
         "touch": _REWRITES
         | {
             "LMOVE": "LMOVE $key $key LEFT LEFT",
+            "BLMOVE": "BLMOVE $key $key RIGHT RIGHT 0.01",
             "LSET": _build_script_for_existing_key("call('LSET', k, -1, call('LINDEX', k, -1))"),
             "LREM": _build_script("call('LINSERT', k, 'AFTER', i, 'x') call('LREM', k, 0, 'x')"),
         },
@@ -97,6 +132,8 @@ _COMMANDS: Mapping[str, Mapping[str, Mapping[str, str]]] = {
             for name, words in {
                 "XREADGROUP": "'XREADGROUP', 'GROUP', 'g', i, 'COUNT', 3, 'STREAMS', k, '>'",
                 "XAUTOCLAIM": "'XAUTOCLAIM', k, 'g', i, 0, 0",
+                "XACK": "'XACK', k, 'g', call('XPENDING', k, 'g')[2] or 0",
+                "XCLAIM": "'XCLAIM', k, 'g', i, 0, call('XPENDING', k, 'g')[3] or 0",
                 "XGROUP-DELCONSUMER": "'XGROUP', 'DELCONSUMER', k, 'g', i",
             }.items()
         },
@@ -116,6 +153,8 @@ REQUESTS: RequestTable = {kind: {f: tuple(own[f]) for f in own} for kind, own in
 
 _READS = {
     "hash": "return call('HGETALL', k)",
+    "set": "local r = {} for n, m in ipairs(call('SMEMBERS', k)) do "
+    "r[2 * n - 1], r[2 * n] = m:match('(.+)=(.+)') end return r",
     "sorted-set": "return call('ZRANGE', k, 0, -1, 'WITHSCORES')",
     "list": "return call('LRANGE', k, 0, -1)",
     "stream": "local r = {} for _, e in ipairs(call('XRANGE', k, '-', '+')) do "
@@ -128,9 +167,10 @@ _READS = {
 """Scripts that return items and values in turn. redis-py would parse each plain reply differently."""
 _SINCE = {
     **dict.fromkeys(("COPY", "GETDEL", "GETEX", "LMOVE", "XAUTOCLAIM"), "6.2"),
-    **dict.fromkeys(("LMPOP", "ZMPOP"), "7.0"),
-    **dict.fromkeys(("HEXPIRE", "HPEXPIREAT"), "7.4"),
-    "HGETDEL": "8.0",
+    **dict.fromkeys(("BLMOVE", "ZDIFFSTORE", "ZRANGESTORE"), "6.2"),
+    **dict.fromkeys(("BLMPOP", "LMPOP", "ZMPOP"), "7.0"),
+    **dict.fromkeys(("HEXPIRE", "HPERSIST", "HPEXPIREAT"), "7.4"),
+    **dict.fromkeys(("HGETDEL", "HGETEX"), "8.0"),
 }
 
 

@@ -36,14 +36,15 @@ ANSWER_SECONDS = 3.0
 
 _TREE = {
     "create": ("create",),
-    "remove": ("delete",),
+    "remove": ("delete", "delete-version"),
     "purge": ("multi-delete",),
     "clear": ("multi-delete",),
     "delete": ("delete-all",),
 }
 REQUESTS: RequestTable = {
     "data": _TREE | {"put": ("set-data", "multi-set"), "update": ("set-data",), "touch": ("set-acl",)},
-    "acls": _TREE | {"put": ("set-acl",), "update": ("set-acl",), "touch": ("set-data", "failing-multi")},
+    "acls": _TREE
+    | {"put": ("set-acl",), "update": ("set-acl", "set-acl-version"), "touch": ("set-data", "failing-multi")},
 }
 """An object of the workload `lifecycle` is a znode with children. The values are in their data or ACLs."""
 
@@ -196,7 +197,7 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
         if item != CONFIG and request in REQUESTS[kind]["put"] and not self._request("exists", path):
             request = "create"
         multi = self._client.transaction()
-        with suppress(NoNodeError, NodeExistsError):
+        with suppress(NoNodeError, NodeExistsError, BadVersionError):
             match request:
                 case "create":
                     return int(self._request("create", path, data, acl, include_data=True)[1].czxid)
@@ -205,6 +206,11 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
                 case "set-acl" | "delete":
                     self._request(*(("delete", path) if request == "delete" else ("set_acls", path, acl)))
                     return None
+                case "set-acl-version":
+                    self._request("set_acls", path, acl, self._request("get", path)[1].aversion)
+                    return None
+                case "delete-version":
+                    multi.delete(path, self._request("get", path)[1].version)
                 case "multi-set":
                     multi.check(parent, -1)
                     multi.set_data(path, data)
@@ -221,7 +227,7 @@ class ZooKeeperKV(_Session, metaclass=KeepsOldNames):
                     raise ValueError(f"no such request: {request}")
             if self._commit(multi) or request == "failing-multi":
                 return None
-        raise Refused("a znode is missing, or exists already", code=ErrorCode.CONFLICT)
+        raise Refused("a znode is missing, exists already, or has changed", code=ErrorCode.CONFLICT)
 
     def read_object(self, name: str, kind: str) -> dict[str, int]:
         self._catch_up()
