@@ -1,6 +1,7 @@
 """The adapters' requests have the declared effects on the real systems."""
 
 import json
+import subprocess
 
 import pytest
 
@@ -22,3 +23,13 @@ def test_one_client_reads_what_its_requests_should_leave(system, nodes, tmp_path
     seed = 18 if system == "nats" else 1
     assert main(["test", *options.split(), "--time-limit=6", f"--seed={seed}", f"--store={tmp_path}"]) == 0
     assert json.loads((tmp_path / "latest/verdicts.json").read_text())["outcome"] == "valid"
+
+
+@pytest.mark.nightly
+def test_the_loss_after_a_partial_purge_is_found_in_nats_2_9_10(tmp_path):
+    if not subprocess.getoutput("nats-server --version").endswith("v2.9.10"):
+        pytest.skip("needs NATS 2.9.10")
+    options = "--system=nats --nodes=1 --workload=lifecycle --nemesis=none --concurrency=1 --time-limit=6"
+    assert main(["test", *options.split(), "--seed=1", f"--store={tmp_path}"]) == 1
+    verdicts = json.loads((tmp_path / "latest/verdicts.json").read_text())["verdicts"]
+    assert {one["kind"] for verdict in verdicts for one in verdict.get("evidence", ())} == {"lost"}
