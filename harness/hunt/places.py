@@ -118,6 +118,7 @@ class PlaceSearch:
         routes = {key: route for key, route in self.table.routes.items() if self._is_allowed(space, route)}
         running = (one for one in self._record.entries if one.state in ("planned", "running"))
         pending = Counter(label for one in running for label, _ in _iter_tries(one))
+        trials = Counter(one.workload for one in self._record.entries)
         queue = sorted(
             self.table.places.items(),
             key=lambda one: self._compute_rank(one[0]) + pending[one[0]] + random.random() / 2,
@@ -127,7 +128,8 @@ class PlaceSearch:
             usable = {key for key, route in routes.items() if self._list_entries(space, kind, route)}
             due = [one for one in queue if _get_kind(one[0]) == kind and usable.intersection(one[1].routes)]
             if due:
-                key = random.choice(sorted(usable.intersection(due[0][1].routes)))
+                keys = sorted(usable.intersection(due[0][1].routes))
+                key = min(keys, key=lambda one: trials[routes[one].workload] + random.random())
                 labels = [label for label, place in due if key in place.routes][: PLACE_KINDS[kind].per_trial]
                 groups = [labels] if kind in ARMING_KINDS else [[label] for label in labels]
                 entries = self._list_entries(space, kind, routes[key])

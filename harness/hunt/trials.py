@@ -117,6 +117,7 @@ def draw_aimed_trial(
 ) -> EntryRecord | None:
     """Draw a trial with faults at the learned places whose turn it is, or return None if none can run."""
     random = Random(f"{seed}/places")
+    unpromised: list[EntryRecord] = []  # these can still show crashes, divergence and failures to recover
     for _ in range(_ATTEMPTS_IN_STYLE):
         if (aim := places.choose(space, random)) is None:
             break
@@ -127,9 +128,11 @@ def draw_aimed_trial(
             test = assembly.build_test(resolve.build_test_record(options, entry.workload, entry.nemesis))
             if _has_unsupported_power_cuts(read_plan(entry), test):
                 space = space.copy_without_power_cuts()
-            elif entry.state == "planned" and (test.promise is None or test.promise.given):
-                return entry
-    return None
+            elif entry.state == "planned":
+                if test.promise is None or test.promise.given:
+                    return entry
+                unpromised.append(entry)
+    return next(iter(unpromised), None)
 
 
 def _list_aimed_options(

@@ -21,6 +21,8 @@ from splitbrain.harness.scenarios.scenario import simulate_seed
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.harness.store import FAILED, places
 from splitbrain.harness.store.night import RunRecord, TrialRecord
+from splitbrain.harness.systems import Promise
+from splitbrain.harness.systems.proconsul import Proconsul
 from tests.support.night_command import last
 from tests.support.privileges import require_syscall_faults
 
@@ -101,6 +103,20 @@ def test_a_place_counts_as_hit_although_its_trial_failed(tmp_path):
     hunt.finish(draw_trial(hunt.space, 0, "all", plan_name="outage"), labels, labels, "crashed")
     assert dict(hunt.record.hunt.places.describe())["Places learned"] == "call (1); faults have hit 1 of 1"
     assert hunt.aim() is None
+
+
+def test_a_system_that_promises_nothing_is_aimed_at_too(tmp_path, monkeypatch):
+    monkeypatch.setattr(Proconsul, "promises", lambda *_: {"set": Promise("Writes last.", given=False)})
+    (hunt := Hunt(tmp_path)).reach("log:rare")
+    assert list_aims(hunt.aim()) == ["log:rare"]
+
+
+def test_the_workloads_that_reach_a_place_take_turns(tmp_path):
+    for name in ("set", "set", "register"):
+        Hunt(tmp_path, f"--workload={name}").reach("log:rare")
+    hunt = Hunt(tmp_path, "--workload=set,register")
+    for _ in range(4):
+        assert {hunt.aim().workload, hunt.aim().workload} == {"set", "register"}
 
 
 def test_a_failed_trial_is_no_route(tmp_path):
