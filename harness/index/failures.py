@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import shlex
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -32,6 +32,8 @@ class FailureGroup:
     others: Mapping[str, Sequence[str]]
     """The symptoms of these trials and their reruns that have no group and are no known consequence, each
     with the directories of its runs."""
+    causes: Collection[str] = ()
+    """The names of all groups of the hunt."""
 
     @property
     def title(self) -> str:
@@ -57,7 +59,8 @@ class FailureGroup:
 
     def describe_consequences(self) -> str:
         names = self.consequences
-        return f"{pluralize(len(names), 'likely consequence')}: {'; '.join(names)}" if names else ""
+        count = pluralize(len(names), "likely consequence") + ", such as" * (len(names) > 1)
+        return f"{count}: {names[0]}" if names else ""
 
     @property
     def example_run_directory(self) -> str | None:
@@ -105,7 +108,7 @@ class FailureGroup:
         trials = [trial for _, trial in _iter_runs([self.example])]
         # The return of another cause says nothing about this one.
         signs = {name for trial in trials[:1] if not trial.failures for name in trial.symptoms}
-        signs.update(self.consequences)
+        signs.update(name for name in self.consequences if name not in self.causes)
         partial = sum(self.name not in one.symptoms and not signs.isdisjoint(one.symptoms) for one in trials)
         repeats = (
             f"It repeated in {self.repeats + partial} of {pluralize(self.reruns, 'rerun')}."
@@ -156,7 +159,7 @@ def build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Fa
         example = max(
             some, key=lambda one: (len(_list_repeats(one, name)), len(one.trial_runs), -one.judged_seconds)
         )
-        groups.append(FailureGroup(name, some, example, dict(others)))
+        groups.append(FailureGroup(name, some, example, dict(others), {*trials}))
     return sorted(groups, key=lambda group: -len(group.trials))
 
 

@@ -12,7 +12,7 @@ Rules
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -26,13 +26,18 @@ from splitbrain.harness.store.records import FailureRecord
 _ECHO_SECONDS = 2.0
 
 
-def list_failures(history: History, results: Results, nodes: Sequence[str]) -> list[FailureRecord]:
-    """Return a record for each symptom of a failed run: first the causes, the earliest first."""
+def list_failures(
+    history: History, results: Results, nodes: Sequence[str], known_causes: Collection[str] = ()
+) -> list[FailureRecord]:
+    """Return a record for each symptom of a failed run: first the causes, the earliest first.
+
+    The `known_causes` have occurred on their own in other trials, so they are no sign of a divergence.
+    """
     end = int(history.time[-1]) / 1e9 if len(history) else 0.0
     parts = signatures.split_by_symptom(results)
     found = {name: one for name, part in parts.items() for one in locate_failures(history, part, ())[:1]}
     reported = {name for name, part in parts.items() if signatures.is_reported_by_node(part)}
-    wrong = [one for name, one in found.items() if name not in reported]
+    wrong = [one for name, one in found.items() if name not in (*reported, *known_causes)]
     subjects = {name: _list_subjects(found.get(name)) for name in parts}
     failures = []
     for name, part in parts.items():
@@ -80,7 +85,8 @@ def _explain_divergence(
 ) -> FailureRecord:
     """Date a divergence by the first violation that involves an odd node, and name the fault before that.
 
-    The comparison at the end sees only the last write of each key, which may be much later.
+    The comparison at the end sees only the last write of each key, which may be much later. The earlier
+    violation may be another bug, so `seen` stays, and reruns keep the faults up to then.
     """
     text, odd = failure.evidence, set(nodes)
     if finding.evidence is not None and finding.evidence.kind == "diverged":
@@ -90,8 +96,7 @@ def _explain_divergence(
         events = one.evidence.operations if one.evidence else ()
         return any(history.ops[event].node in odd for event in events if 0 <= event < len(history))
 
-    seen = min([failure.seen, *(one.detected_at for one in wrong if involves_odd_node(one))])
-    at = min(failure.at, seen)
+    at = min([failure.at, *(one.detected_at for one in wrong if involves_odd_node(one))])
     faults = [one for one in list_fault_spans(history, nodes) if one.requested <= at and one.hit_nodes & odd]
     where = "" if odd == set(nodes) else f" on {format_nodes(sorted(odd))}"
     text += f" The first sign is at {format_seconds(at)}"
@@ -99,4 +104,4 @@ def _explain_divergence(
         text += f". The last fault{where} before it: {last[0].text}, from {format_seconds(last[0].begin)}."
     else:
         text += f", before any fault{where}."
-    return replace(failure, evidence=text, at=at, seen=seen)
+    return replace(failure, evidence=text, at=at)

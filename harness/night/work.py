@@ -351,16 +351,16 @@ class EntryRunner:
         assert self._trial is not None
         if results.outcome in store.KEPT and not results.log_findings:
             return False
+        known = self._trial = self._trial.read_latest()
         if results.outcome in store.FAILED:
             with suppress(
                 Exception
             ):  # no error may hide the verdict; the report has the same one, and says so
-                results.failures = causes.list_failures(history, results, nodes)
+                results.failures = causes.list_failures(history, results, nodes, known.known_causes)
         else:
             evidence = results.summary.strip().partition("\n")[0]
             reasons = list_failure_signatures(results)[:1]
             results.failures = [FailureRecord(symptom=reason, evidence=evidence) for reason in reasons]
-        known = self._trial = self._trial.read_latest()
         own = {name for run in self.entry.runs if run.trial for name in run.trial.symptoms}
         return not (
             own.union(known.known_symptoms).issuperset(list_failure_signatures(results))

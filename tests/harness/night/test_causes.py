@@ -4,9 +4,11 @@ import pytest
 
 from splitbrain.checkers.replicas import Replicas
 from splitbrain.harness.history import COMPARE, NEMESIS, History, Op
+from splitbrain.harness.index.failures import build_failure_groups
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.night.causes import list_failures
 from splitbrain.harness.store import ProblemRecord, Results
+from splitbrain.harness.store.night import EntryRecord, RunRecord, TrialRecord
 from splitbrain.harness.store.signatures import DIVERGED, NOT_RECOVERED, choose_title, list_failure_signatures
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -38,7 +40,7 @@ def blame(name, at, key="x"):
     return Verdict(checker=name, valid="invalid", summary="", evidence=[evidence])
 
 
-def explain(*verdicts, problems=()):
+def explain(*verdicts, problems=(), known=()):
     results = Results(
         outcome="invalid",
         summary="",
@@ -48,7 +50,7 @@ def explain(*verdicts, problems=()):
         counts={},
         seconds=10,
     )
-    results.failures = list_failures(HISTORY, results, NODES)
+    results.failures = list_failures(HISTORY, results, NODES, known)
     assert list_failure_signatures(results) == [one.symptom for one in results.failures]
     return results.failures
 
@@ -108,3 +110,21 @@ def test_each_crash_is_a_cause_under_the_name_of_its_error():
 @pytest.mark.parametrize(("name", "title"), [("exit status …", "exit status 2"), ("Lost", "Lost")])
 def test_a_masked_name_is_not_shown(name, title):
     assert choose_title(name, "exit status 2\nmore") == title
+
+
+def test_another_bug_does_not_cut_the_reruns_of_a_divergence_short():
+    verdicts = blame("a", 5), Replicas().check(HISTORY)
+    [alone] = explain(verdicts[1])
+    assert explain(*verdicts, known=["A broken"])[1] == alone
+    assert [one.seen for one in explain(*verdicts) if one.symptom == DIVERGED] == [alone.seen]
+
+
+@pytest.mark.parametrize(("causes", "repeats"), [([DIVERGED], 1), ([DIVERGED, "A broken"], 0)])
+def test_a_consequence_is_no_repeat_if_it_also_occurs_on_its_own(causes, repeats):
+    entry = EntryRecord(system="etcd", world="netns", workload="set", nemesis="kill", seed=1, options=[])
+    for failures in explain(blame("a", 5), Replicas().check(HISTORY)), explain(blame("a", 5)):
+        symptoms = [one.symptom for one in failures]
+        trial = TrialRecord(symptoms=symptoms, faults={}, aimed=0, events=[], failures=failures)
+        entry.runs.append(RunRecord(outcome="invalid", trial=trial))
+    group = build_failure_groups({name: [entry] for name in causes})[0]
+    assert f"It repeated in {repeats} of 1 rerun." in group.description
