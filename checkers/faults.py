@@ -385,11 +385,10 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
         why += (
             " No goroutine entered the functions during a fault: check their names, or lengthen the faults."
         )
-    if files := sorted(
-        {str(value["file"]) for value in values if "call" in value and "file" in value} - {"*"}
-    ):
+    files = {value["file"] for value in values if "call" in value and isinstance(value.get("file"), str)}
+    if len(files) == 1 and files != {"*"}:  # a drawn file differs from fault to fault
         why += (
-            f" No node made the call on {', '.join(files)} during a fault. "
+            f" The call on {files.pop()} never came. "
             "`splitbrain hunt --nemesis=syscall` lists the calls and files that it sees."
         )
     if any("lacked" in value for value in values):

@@ -231,4 +231,4 @@ def test_a_file_on_which_no_call_was_made_is_named():
     verdict = judge(
         armed, (7.0, "stop-syscall", {"nodes": [], "fired": {}}), served=NODES, asked=("syscall",)
     )
-    assert verdict.valid == "unknown" and "No node made the call on wall" in verdict.summary
+    assert verdict.valid == "unknown" and "The call on wall never came" in verdict.summary
