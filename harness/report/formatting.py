@@ -100,8 +100,6 @@ def remove_quoted_evidence(summary: str, verdicts: Iterable[Verdict]) -> str:
     for verdict in verdicts:
         for one in verdict.evidence[:1]:
             summary = re.sub(f": {re.escape(one.summary)}(; bounds: .*)?", ".", summary)
-        if summary == f"{verdict.checker}." and verdict.valid == "invalid":
-            return f"The check “{verdict.checker}” failed."
     return summary
 
 
