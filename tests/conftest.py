@@ -9,6 +9,7 @@ from collections import Counter
 from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -123,6 +124,16 @@ def _start_inner_sessions_without_anyio():
     """Spare each pytest that a test starts the import of Trio, which AnyIO's plugin finds beside Selenium."""
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setenv("PYTEST_ADDOPTS", "-pno:anyio", prepend=" ")
+        yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _give_inner_sessions_their_own_directory(tmp_path_factory):
+    """A pytest session ends by deleting older sessions' directories. This suite's can take a minute."""
+    tmp_path_factory.getbasetemp()  # this session's stays in the usual place
+    with TemporaryDirectory(ignore_cleanup_errors=True) as root, pytest.MonkeyPatch.context() as monkeypatch:
+        os.chmod(root, 0o1777)  # some inner sessions belong to another user
+        monkeypatch.setenv("PYTEST_DEBUG_TEMPROOT", root)
         yield
 
 
