@@ -12,7 +12,7 @@ _QUICK = """
     harness/run/* harness/store/* harness/systems/* harness/worlds/sim/* harness/night/*
     harness/cli/test_advice.py harness/hunt/test_course.py harness/test_trust.py harness/scripted/*
     harness/scenarios/test_replay.py harness/simulation/test_strategies.py harness/worlds/test_conformance.py
-    impl/* workloads/test_register.py workloads/test_lock.py workloads/test_objects.py test_tidy.py
+    impl/* workloads/test_register.py workloads/test_lock.py test_tidy.py
     harness/workers/* test_tiers.py
 """
 _EXCEPT = """
@@ -25,10 +25,11 @@ _EXCEPT = """
     checkers/elle/test_shortcuts.py harness/history/test_limits.py nemesis/test_tested.py
     impl/gossip/test_pool.py impl/server/* impl/simulation/* impl/test_*
     */test_dask.py nemesis/test_plans.py harness/options/test_plan_files.py
-    harness/worlds/sim/test_under_coverage.py
+    harness/worlds/sim/test_under_coverage.py checkers/elle/test_phenomena.py
+    harness/history/test_every_form.py harness/history/test_chunks.py checkers/test_online.py
 """
 _SAMPLES = """
-    harness/kernels/test_dispatch.py harness/execution/test_recheck.py harness/shrinking/test_search.py
+    harness/kernels/test_dispatch.py harness/shrinking/test_search.py
     harness/scenarios/test_text.py harness/worlds/test_framing.py harness/worlds/test_held_packets.py
     harness/worlds/docker/test_bundle.py harness/worlds/docker/test_copier.py
     harness/worlds/ssh/test_resumable_stream.py impl/server/test_driver.py impl/server/test_rpc.py
