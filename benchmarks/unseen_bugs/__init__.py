@@ -3,8 +3,8 @@
     python -m benchmarks.unseen_bugs hunt STORE [--checkout=TREE] [--system=NAME]    one pass
     python -m benchmarks.unseen_bugs report STORE [--blind]                          its controls and table
 
-Both commands continue where they were interrupted. If you work on the hunt, do not read rows.py, the store,
-or a report without `--blind`.
+Both commands continue where they were interrupted. The manual names these rows, so a later measure needs
+new ones. The hunt's author must not read those, their store, or a report without `--blind`.
 
 Rules
 -----

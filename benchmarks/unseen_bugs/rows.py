@@ -1,4 +1,4 @@
-"""The bugs of the blind measure. Do not read this file if you work on the hunt.
+"""The bugs of the blind measure.
 
 The criterion was fixed before the candidates were read: a bug in a server's replication, membership, storage
 or data API, which valid requests, documented administration, settings and faults can trigger on one cluster
