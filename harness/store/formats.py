@@ -28,6 +28,8 @@ DIGEST = 2
 Format 1 has no `causes` or `former_names`."""
 NIGHT = 3
 """night.json. Format 1 has no hunts, and format 2 no codes."""
+CALLS = 1
+"""calls.json."""
 PLACES = 1
 """A table in places/."""
 EMBEDDED_RUN = 1
