@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Set
+from typing import Protocol, runtime_checkable
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, Source
@@ -14,6 +15,13 @@ from splitbrain.harness.worlds import Cluster
 
 FINAL_TIMEOUT = 30.0
 """Seconds that the final operations may take together."""
+
+
+@runtime_checkable
+class HasLongFinalPhase(Protocol):
+    """A workload whose final operations wait for the system, in addition to `FINAL_TIMEOUT`."""
+
+    def get_final_seconds(self, test: Test) -> float: ...
 
 
 async def run_final_phase(test: Test, cluster: Cluster, driver: PhaseDriver) -> None:
@@ -30,6 +38,8 @@ async def _run_final_operations(test: Test, driver: PhaseDriver, source: Source)
     unserved = driver.problems.has_kind("recovery")
     # A node that has not recovered in time is asked once more, and not for long.
     seconds = min(FINAL_TIMEOUT, 2 * test.operation_timeout) if unserved else FINAL_TIMEOUT
+    if isinstance(test.workload, HasLongFinalPhase) and not unserved:
+        seconds += test.workload.get_final_seconds(test)
     deadline = driver.now() + gen.nanoseconds(seconds)
     outcomes = LastCompletionTracker()
     # A read of all data may take seconds. If it were restarted each second, it might never finish.
