@@ -321,11 +321,21 @@ class Environment:
                 await self.system.start(self.cluster, self.options_for(node), node)
             self.started.append(node)
 
+    def get_grace_seconds(self, node: str) -> float:
+        """Return how long the node may take to exit after its stop signal. The default is Docker's."""
+        owners = (one for one in (self.cluster, self.system) if isinstance(one, _WithGracePeriods))
+        return next((one.get_grace_seconds(node) for one in owners), 10.0)
+
     def options_for(self, node: str) -> Options:
         """Return the options to start the node with. They differ from the run's after an upgrade."""
         return self.changed.get(node, self.options)
 
     runs = options_for  # the name of earlier releases
+
+
+@runtime_checkable
+class _WithGracePeriods(Protocol):
+    def get_grace_seconds(self, node: str) -> float: ...
 
 
 class Nemesis(Protocol):

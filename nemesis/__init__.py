@@ -8,6 +8,7 @@ completion records exactly what was done:
 | `start-partition`   | `"majorities-ring"`, ...      | `{"target": ..., "cut": [[sender, receiver], ...]}` |
 | `stop-partition`    | `None`                        | `{"cut": []}`                                     |
 | `start-kill`        | `"leader"`, `"minority"`, ... | `{"target": ..., "nodes": ["n1", ...]}`: killed   |
+| `start-terminate`   | as for `start-kill`           | the same, and `"exits": {"n1": "exit status 0"}`  |
 | `stop-kill`         | `None`                        | `{"nodes": [...]}`: restarted                     |
 | `start-pause`       | `"leader"`, `"minority"`, ... | `{"target": ..., "nodes": [...]}`: paused         |
 | `stop-pause`        | `None`                        | `{"nodes": [...]}`: resumed                       |

@@ -72,6 +72,8 @@ class FaultKind:
 
 PARTITION = FaultKind("partition", cuts=True, victims_known=True)
 KILL = FaultKind("kill", kills=True, stop_starts="all", victims_known=True)
+TERMINATE = replace(KILL, name="terminate", victims_known=False)
+"""A node that stops gracefully may first leave its cluster, so the others need not see it fail."""
 POWER = replace(KILL, name="power", loses_unsynced=True, depends_on_host=True)
 PAUSE = FaultKind("pause", pauses=True, victims_known=True)
 HELD_PAUSE = replace(PAUSE, degrades_links=True, victims_known=False, depends_on_host=True)
@@ -112,6 +114,7 @@ KINDS: Mapping[str, FaultKind] = {
             *(PARTITION, NETWORK, CLOCK, DISK, POWER, CRASH_POINT, KILL, PAUSE),
             *(PROCESSOR, MEMORY, DESCRIPTORS, MEMBERSHIP, MAINTENANCE, UPGRADE, SYSCALL, SYSCALL_ERROR),
             GOROUTINE,
+            TERMINATE,
         )
     },
     "broken-disk": BROKEN_DISK,

@@ -143,6 +143,7 @@ OBSERVED = frozenset(
         "lookups",
         "unverified",
         "dropped",
+        "exits",
         "spared services",
         PLANNED_FAULT,
         PLANNED_SECONDS,
