@@ -512,7 +512,7 @@ class Test:
     @property
     def final_thread_count(self) -> int:
         """The number of threads for the final operations: at least one per node."""
-        return max(self.concurrency, len(self.nodes))
+        return max(self.concurrency, len(self.options.client_nodes))
 
     async def open_system_client(self, cluster: Cluster, node: str, *methods: str) -> Any:
         """Open the adapter's client for a node. Raises SetupError if the client lacks one of `methods`.
@@ -596,7 +596,7 @@ class Test:
 
     def get_node_of_thread(self, thread: int) -> str:
         """Return the node that a client thread connects to."""
-        return self.nodes[thread % len(self.nodes)]
+        return self.options.client_nodes[thread % len(self.options.client_nodes)]
 
     # The names of earlier releases.
     shaped_by = get_traffic_shaper_name

@@ -74,6 +74,7 @@ from splitbrain.harness.worlds import (
     WorldWithSystemOptions,
 )
 from splitbrain.harness.worlds.errors import InvariantReport
+from splitbrain.harness.worlds.services import WorldWithServices
 from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 
@@ -207,6 +208,8 @@ class _TestRunner:
                 self.world.packages = get_packages(self.test.system)
             if isinstance(self.world, WorldWithSystemOptions):
                 self.world.system_options = self.test.options
+            if self.test.options.roles.services and isinstance(self.world, WorldWithServices):
+                self.world.services = self.test.options.roles.services
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
             accept_old_names(cluster, Cluster)
             cluster.on_exit(lambda exit_: self._record_node_exit(cluster, exit_, recorder))
