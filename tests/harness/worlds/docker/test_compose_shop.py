@@ -1,12 +1,14 @@
 """The application of the Compose tutorial, on stand-ins for its images."""
 
-import shutil
 import sys
 import sysconfig
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.worlds.docker import images
+from splitbrain.harness.worlds.docker.engine import Engine
 from tests.harness.worlds.docker import stand_ins
 from tests.support.commands import get_only_run, replace_in, run_test
 from tests.support.shop import copy_shop, read_requested_and_hit
@@ -22,13 +24,13 @@ CMD ["postgres", "-h", "*", "-k", "/tmp"]
 """
 PYTHON = """
 FROM {image}
-COPY . /packages
-ENV PYTHONPATH=/packages PATH=/packages:/usr/bin:/bin
+COPY . /scripts
+ENV PYTHONPATH={site} PATH=/scripts:/usr/bin:/bin
 """
 
 
 @pytest.fixture(scope="module")
-def _images(engine, compose, image, tmp_path_factory):
+def _images(engine, compose, tmp_path_factory):
     context = tmp_path_factory.mktemp("context")
 
     def build(name, dockerfile):
@@ -39,13 +41,13 @@ def _images(engine, compose, image, tmp_path_factory):
     stand_ins.build(engine.url, "redis:7", ["redis-server"], stand_ins.REDIS)
     stand_ins.build_postgres(engine.url, "postgres-programs")
     build("postgres:15", POSTGRES.format(programs=max(Path("/usr/lib/postgresql").glob("*/bin"))))
-    for pattern in ("psycopg*", "redis*", "typing_extensions.py"):
-        for path in Path(sysconfig.get_path("purelib")).glob(pattern):
-            (shutil.copytree if path.is_dir() else shutil.copy)(path, context / path.name)
+    with closing(Engine()) as client:
+        base = images.build_default_image(client, print)
+        image = images.build_image_with_packages(client, base, ["psycopg", "psycopg_binary", "redis"], print)
     for name, script in (("pip", ""), ("python3", f'exec {Path(sys.executable).resolve()} "$@"')):
         (context / name).write_text(f"#!/bin/sh\n{script}\n")
         (context / name).chmod(0o755)
-    build("python:3.13-slim", PYTHON.format(image=image))
+    build("python:3.13-slim", PYTHON.format(image=image.name, site=sysconfig.get_path("purelib")))
 
 
 @pytest.fixture
