@@ -393,6 +393,11 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
         why += (
             " No goroutine entered the functions during a fault: check their names, or lengthen the faults."
         )
+    if requests := sorted({str(value["place"]) for value in values if "place" in value}):
+        why += (
+            f" No request matched {' or '.join(requests[:3])} during a fault. "
+            "The run's calls.json lists the requests that were seen."
+        )
     files = {value["file"] for value in values if "call" in value and isinstance(value.get("file"), str)}
     if len(files) == 1 and files != {"*"}:  # a drawn file differs from fault to fault
         why += (

@@ -20,6 +20,8 @@ completion records exactly what was done:
 | their stops         | `None`                        | `{"nodes": [...], "fired": {...}, "missed": [...]}` |
 | `start-goroutine`   | `"leader"`, `"all"`, ...      | `{"nodes": [...], "functions": [...], "hold": ...}` |
 | `stop-goroutine`    | `None`                        | `{"fired": {...}, "missed": [...]}`               |
+| `start-request`     | `"all"`, `"one"`, ...         | `{"nodes": [...], "action": ..., "place": ...}`   |
+| `stop-request`      | `None`                        | `{"nodes": [...], "fired": {...}, "missed": [...]}` |
 | `start-network`     | `{"links": "all", "lost": 0.1}` | `{"links": [...], "lost": 0.1, ...}`            |
 | `start-clock`       | `"one"`, `["all", "drift"]`   | `{"clocks": {"n1": {"offset": ..., "rate": ...}}}` |
 | `check-offsets`     | `None`                        | `{"offsets": {"n1": seconds, ...}}`: as measured  |

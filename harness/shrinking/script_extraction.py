@@ -164,7 +164,7 @@ def _has_fault_target(value: Mapping[str, Any]) -> bool:
 
 def _strip_fault_outcome_fields(value: Mapping[str, Any]) -> dict[str, Any]:
     order = {name: item for name, item in value.items() if name not in _RECORDED}
-    if "call" in value or "functions" in value:  # only a description, unlike the `step` of a crash point
+    if value.keys() & {"call", "functions", "place"}:  # a description, unlike the `step` of a crash point
         order.pop("step", None)
     if value.get("refused"):
         order["nodes"] = sorted({*value["nodes"], *value["refused"]})

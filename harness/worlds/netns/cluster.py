@@ -37,12 +37,12 @@ from splitbrain.harness.worlds import (
     linux,
     shapes,
 )
-from splitbrain.harness.worlds.capabilities import GOROUTINE_HOLD
+from splitbrain.harness.worlds.capabilities import GOROUTINE_HOLD, REQUEST_FAULTS
 from splitbrain.harness.worlds.catalogue import WORLDS
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
-from splitbrain.harness.worlds.real.bridged import BridgedCluster
+from splitbrain.harness.worlds.real.call_watching import CallWatching
 from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.real.control import (
@@ -111,6 +111,7 @@ class Netns(metaclass=KeepsOldNames):
             | DISK_CAPABILITIES
             | RESET_CAPABILITIES
             | SYSCALL_CAPABILITIES
+            | {REQUEST_FAULTS}
             if ability not in forbidden
         )
 
@@ -148,6 +149,8 @@ class Netns(metaclass=KeepsOldNames):
             cluster.nodes = tuple(nodes)  # faults choose among these
             if GOROUTINE_HOLD in self.needed:
                 await cluster.enable_goroutine_holds()
+            if REQUEST_FAULTS in self.needed:
+                await cluster.enable_request_faults()
             if "message order" in self.needed:
                 await asyncio.gather(*(one.request({"op": "avoid bbr"}) for one in cluster._hosts.values()))
         except BaseException:
@@ -217,7 +220,7 @@ def _build_hub_environment() -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
 
 
-class NetnsCluster(GoroutineHolds, BridgedCluster):
+class NetnsCluster(GoroutineHolds, CallWatching):
     """A `Cluster` of network namespaces. It is bound to the event loop on which `Netns.open` created it."""
 
     def __init__(self, nodes: Sequence[str], directory: Path, *, disks: bool) -> None:
