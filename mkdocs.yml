@@ -59,6 +59,7 @@ nav:
       - reference/api.md
       - reference/systems.md
       - reference/system-file.md
+      - reference/invariants.md
       - reference/client-protocol.md
       - reference/workloads.md
       - reference/faults.md

@@ -6,7 +6,8 @@ Rules
 2. Lasting damage, such as a lost write, explains every later violation. It is dated by the earliest time at
    which it may have happened.
 3. A wrong response explains only other wrong responses, and only those that follow within `_ECHO_SECONDS`
-   and share its key or an operation. Two frequent bugs often show at about the same time.
+   and share its key or an operation. Two frequent bugs often show at about the same time. The violations
+   of a system file's checks never explain each other.
 4. Any other symptom explains a failure to recover, and a crash does so best.
 """
 
@@ -63,7 +64,7 @@ def list_failures(
 
 
 def _list_subjects(finding: Finding | None) -> set[object]:
-    if finding is None or (evidence := finding.evidence) is None:
+    if finding is None or (evidence := finding.evidence) is None or "check" in evidence.details:
         return set()
     return {*evidence.operations, *[str(evidence.key)] * (evidence.key is not None)}
 
