@@ -350,6 +350,7 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
     This adds the system's promise, the faults' chart marks and the software versions, among other fields.
     """
     from splitbrain.harness.store import FaultChartStyleRecord, collect_versions
+    from splitbrain.harness.systems.described.outline import outline_requests
 
     return msgspec.structs.replace(
         record,
@@ -365,6 +366,7 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
         versions=collect_versions(),
         said=collect_adapter_and_world_properties(test, world),
         judging=collect_verdict_settings(test),
+        requests={} if record.client else outline_requests(test.system, record.workload),
     )
 
 

@@ -121,6 +121,8 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     said: AdapterAndWorldPropertiesRecord | None = None
     judging: VerdictSettingsRecord | None = None
     roles: Roles = msgspec.field(default_factory=Roles)
+    requests: dict[str, str] = {}
+    """The HTTP method and path of each of the workload's requests in a system file, for the report."""
 
     def build_system_options(self, nodes: Sequence[str], *, adopted: bool = False) -> Options:
         return replace(super().build_system_options(nodes, adopted=adopted), roles=self.roles)
