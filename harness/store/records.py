@@ -121,7 +121,7 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     said: AdapterAndWorldPropertiesRecord | None = None
     judging: VerdictSettingsRecord | None = None
     roles: Roles = msgspec.field(default_factory=Roles)
-    requests: dict[str, str] = {}
+    requests: dict[str, str] = msgspec.field(default_factory=dict)
     """The HTTP method and path of each of the workload's requests in a system file, for the report."""
 
     def build_system_options(self, nodes: Sequence[str], *, adopted: bool = False) -> Options:
