@@ -20,9 +20,18 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.faults.kinds import REQUEST
 from splitbrain.harness.history import Op
 from splitbrain.harness.registry import find_adapter_class
-from splitbrain.harness.report import involved_nodes, leaders, log_events, run_files, run_logs
+from splitbrain.harness.report import (
+    call_diagram,
+    involved_nodes,
+    leaders,
+    log_events,
+    operation_table,
+    run_files,
+    run_logs,
+)
 from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans, select_background
 from splitbrain.harness.report.findings import ANOMALY, WRONG_EVENT, Finding, locate_failures
 from splitbrain.harness.report.formatting import format_duration, format_nodes, format_seconds, format_value
@@ -31,6 +40,7 @@ from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 from splitbrain.harness.systems.declared import get_leadership
+from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.terminal import make_printable
 
@@ -87,6 +97,9 @@ class Explanation:
     """The number of affected operations in the other groups."""
     involved: Sequence[involved_nodes.InvolvedNode] = ()
     """The client's node, the leader and the fault's victim, if the cluster has several nodes."""
+    operations: Sequence[operation_table.OperationRow] = ()
+    omitted_operations: int = 0
+    calls: call_diagram.CallDiagram | None = None
 
     @property
     def sentences(self) -> list[str]:
@@ -177,6 +190,11 @@ class _FindingExplainer:
         self._leadership = _get_leadership(run)
         self._logs = logs
         self._steps = steps
+        self._calls = run.calls
+        self._is_application = run.test is not None and not run.test.roles.has_majority
+        self._has_leaders = not is_system_file(run.system) or bool(
+            steps or any(node for span in spans for _, node in span.leaders)
+        )
 
     def explain(self, finding: Finding, title: str) -> Explanation:
         faults = self._select_most_recent_faults(finding)
@@ -184,7 +202,9 @@ class _FindingExplainer:
         announced = leaders.format_announced_leaders(self._leadership, self._workload, self._logs, finding.at)
         involved = self._list_involved_nodes(finding, nearby, announced)
         earlier = [one for one in self._faults if one.requested <= finding.detected_at]
+        rows, omitted_rows = operation_table.list_rows(self._history, finding)
         context = [
+            *self._describe_faulted_call(rows),
             *(() if involved else self._describe_roles(finding, announced)),
             *leaders.describe_reused_term(self._steps, earlier, self._roles.datacenters, finding.at),
             *self._describe_faults(finding, nearby, is_touched=bool(faults)),
@@ -202,19 +222,32 @@ class _FindingExplainer:
             sorted(largest[:GROUPS_MAX], key=lambda group: group.first),
             sum(group.count for group in largest[GROUPS_MAX:]),
             involved,
+            rows,
+            omitted_rows,
+            # A fault on a call is marked at its arrow.
+            call_diagram.lay_out_diagram(
+                self._calls, rows, [one for one in self._faults if one.kind != REQUEST.name]
+            ),
         )
+
+    def _describe_faulted_call(self, rows: Sequence[operation_table.OperationRow]) -> Iterator[str]:
+        if call := call_diagram.find_nearest_faulted_call(self._calls, rows):
+            clause = call_diagram.describe_faulted_call(call)
+            yield f"The nearest fault on a call: at {format_seconds(call.sent)}, {clause}."
 
     def _list_involved_nodes(
         self, finding: Finding, nearby: Sequence[_FaultGroup], announced: str
     ) -> list[involved_nodes.InvolvedNode]:
-        if not (finding.client_node and self._has_peers):
+        # The table names an application's service, and no other replica acts for it.
+        if not (finding.client_node and self._has_peers) or self._is_application:
             return []
         # The faults between a write and its loss come first, although another may be nearer to the write.
         reach = nearby[0].spans[0].compute_distance_seconds(finding.at) if nearby else 0.0
         nearest = [span for one in nearby if one.distance_seconds <= reach for span in one.spans]
         return [
             involved_nodes.describe_contacted_node(finding, self._roles, self._leadership),
-            involved_nodes.describe_leader(finding, self._roles, self._leadership, announced),
+            *[involved_nodes.describe_leader(finding, self._roles, self._leadership, announced)]
+            * self._has_leaders,
             *([involved_nodes.describe_victims(nearest)] if nearest else []),
         ]
 
@@ -287,6 +320,8 @@ class _FindingExplainer:
             for span in spans[: 1 if place else _FAULTS_MAX]:
                 if finding.began is not None and finding.began < span.begin and span.end < at:
                     yield f"The operation spanned the fault that began at {format_seconds(span.begin)}."
+                if span.kind == REQUEST.name and self._calls and finding.event is not None:
+                    continue  # `_describe_faulted_call` says what it did
                 yield from filter(None, [span.mechanism, self._describe_succession(span, at)])
         yield from self._describe_earlier_disk_faults(finding, groups)
         if self._background:

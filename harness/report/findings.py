@@ -43,6 +43,7 @@ _CONFLICTS = (
 _SIGNS_OF_DIVERGENCE = ("shared-revision", "inconsistent-revision", "divergent", "incompatible-order")
 """The kinds of anomaly in which two nodes show different histories, which lag cannot explain."""
 _OLDEST_DIFFERENCE = "Oldest known difference"
+_SHORT_REASON_MAX = 160
 _CLIENT_ON_NODE = re.compile(r"(\bprocess \d+) on (?=(\w[\w.-]*\w|\w))")
 
 WRONG_EVENT, ANOMALY = "First wrong event", "First anomaly"
@@ -72,6 +73,13 @@ class Finding:
     """The node of the operation's client, if the finding is about an operation."""
     title: str = WRONG_EVENT
     """What the event at the time `at` is. It is `WRONG_EVENT` only if that event is wrong in itself."""
+    event: int | None = None
+    """The index of that event, if it belongs to a client's operation."""
+
+    @property
+    def has_short_reason(self) -> bool:
+        """Whether `reason` can head the report. A longer one stands beside the evidence's diagram."""
+        return 0 < len(self.reason) <= _SHORT_REASON_MAX or self.reason == self.text
 
     @property
     def detected_at(self) -> float:
@@ -181,6 +189,11 @@ class _OperationIndex:
         return f"“{begun.f if '{' in text or len(text) > 48 else text}”{key}"
 
 
+def is_about_final_check(evidence: Evidence) -> bool:
+    """Return whether the evidence is that of a system file's `[checks]`."""
+    return {"check", "ids"} <= evidence.details.keys()
+
+
 def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnomaly) -> Iterator[Finding]:
     evidence, headline = anomaly.evidence, anomaly.headline or f"A violation of {anomaly.verdict.checker}"
     if evidence is None:
@@ -231,7 +244,19 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
         began=begun.time / 1e9,
         client_node=event.node or "",
         title=ANOMALY if is_uncertain else WRONG_EVENT,
+        event=event.index,
     )
+    if is_about_final_check(evidence):
+        # Any service may have done the damage, also after the response, as a worker does.
+        finding = replace(
+            finding,
+            nodes=(),
+            text=evidence.summary,
+            reason=evidence.summary,
+            window=(begun.time / 1e9 if affected else 0.0, events[-1].time / 1e9),
+            client_node=finding.client_node if affected else "",
+            title="First affected request" if affected else "Failed check",
+        )
     if per_key := operations.list_events(anomaly.verdict.details.get("offending operations")):
         # The evidence of a key may be an earlier violation than the one at which the checker stopped.
         accused = [op for one in anomaly.verdict.evidence for op in operations.list_events(one.accused)]
@@ -273,6 +298,7 @@ def _build_lost_write_finding(
         is_loss=True,
         client_node=write.node or "",
         title=f"{subject} that was later lost",
+        event=write.index,
     )
 
 
