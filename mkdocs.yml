@@ -64,6 +64,7 @@ nav:
       - reference/workloads.md
       - reference/faults.md
       - reference/plans.md
+      - reference/requests.md
       - reference/disks.md
       - reference/clocks.md
       - reference/simulator.md

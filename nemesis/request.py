@@ -22,6 +22,7 @@ from splitbrain.harness.faults.places import note_places
 from splitbrain.harness.faults.requests import ACTIONS, KILL_CALLER, RequestPlace
 from splitbrain.harness.faults.values import RequestFaultValue
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Link, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
@@ -164,6 +165,12 @@ def _list_links(
     ]
 
 
+def list_request_ends(nodes: Sequence[str], roles: Roles) -> list[str]:
+    """Return what a place may name: the services and the nodes that get faults, and last the clients."""
+    services = [name for name, replicas in roles.services.items() if {*replicas} & {*nodes}]
+    return [*dict.fromkeys([*services, *nodes]), CLIENT]
+
+
 def build_request_package(
     nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
@@ -172,13 +179,16 @@ def build_request_package(
     Each of `timing.targets` is an action or a victim. Raises UnknownTarget for any other word.
     """
     roles = targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS)
-    services = [name for name, replicas in timing.roles.services.items() if {*replicas} & {*timing.nodes}]
-    names = [*dict.fromkeys([*services, *timing.nodes])]
+    *names, _ = list_request_ends(timing.nodes, timing.roles)
     words = [word for item in timing.targets for word in item.split(":")]
     for word in words:
         if word not in (known := [*ACTIONS, *roles, *names]):
             raise UnknownTarget(f"no target {word!r}; there are {', '.join(known)}")
     places = [RequestPlace.parse(text) for text in timing.place.split("|") if text]
+    if not all(place.request for place in places):
+        raise UnknownTarget("each place needs a request's name, or * for any")
+    if KILL_CALLER in words and any(place.caller == CLIENT for place in places):
+        raise UnknownTarget(f"a {CLIENT} cannot be killed; use reset")
     for end in (end for place in places for end in (place.caller, place.callee)):
         if names and end not in ("", CLIENT, *names):
             raise UnknownTarget(

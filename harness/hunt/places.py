@@ -30,7 +30,7 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.kinds import REQUEST, UPGRADE
 from splitbrain.harness.faults.plan import ARMING_KINDS, FaultPlan, NemesisError, PlannedFault, Trigger
 from splitbrain.harness.faults.plan_text import format_plan, parse_place, parse_plan
-from splitbrain.harness.faults.requests import RequestPlace
+from splitbrain.harness.faults.requests import KILL_CALLER, RequestPlace
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index.hunt import read_plan
 from splitbrain.harness.night.plan import parse_entry_options
@@ -39,6 +39,7 @@ from splitbrain.harness.store import FAILED, KEPT, StoreError, places
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlaceCoverage
 from splitbrain.harness.store.places import PlaceRecord, PlaceTable, Route
 from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.worlds.cluster import CLIENT
 
 AIMED = "places"
 """The name of an aimed trial's plan."""
@@ -150,12 +151,12 @@ class PlaceSearch:
         """Return the places of a workload's requests, first those at which `action` was tried least."""
         running = (one for one in self._record.entries if one.state in ("planned", "running"))
         pending, entry = Counter(pair for one in running for pair in _iter_tries(one)), f"request:{action}"
-        ranks = {}
+        ranks, ends = {}, {*self._space.request_ends}.difference([CLIENT] * (action == KILL_CALLER))
         for label, place in self.table.places.items():
-            if f"request:{workload}" in place.routes:
-                text = label.partition(":")[2]
+            request = RequestPlace.parse(text := label.partition(":")[2])
+            if f"request:{workload}" in place.routes and request.request and {*request[1:]} <= ends:
                 tries = place.tries.get(entry, 0) + pending[label, entry]
-                ranks[text] = tries + RequestPlace.parse(text).handicap + random.random() / 2
+                ranks[text] = tries + request.handicap + random.random() / 2
         return sorted(ranks, key=ranks.__getitem__)
 
     def summarize(self) -> PlaceCoverage:

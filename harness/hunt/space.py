@@ -32,6 +32,7 @@ from splitbrain.harness.systems.search import SearchSpace
 from splitbrain.harness.test import Anomaly, Test, get_traits
 from splitbrain.nemesis import NemesisError, list_unsurvivable_fault_factories
 from splitbrain.nemesis.named_plans import HOLDING_PLANS, STALLING_PLANS
+from splitbrain.nemesis.request import list_request_ends
 from splitbrain.nemesis.sampler import FaultSpace
 
 
@@ -68,6 +69,8 @@ class TrialSpace:
     """For each workload, the other values of `--reads` that may be drawn."""
     rates: Sequence[float] = ()
     is_application: bool = False
+    request_ends: Collection[str] = ()
+    """The services and nodes that the place of a request may name."""
 
     def build_fault_space(
         self, nodes: int | None, given: RunOptions, experience: TrialStatistics
@@ -194,6 +197,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         read_modes=_find_read_modes(fixed, declared.reads, promises),
         rates=declared.rates,
         is_application=is_application,
+        request_ends=list_request_ends(test.nodes, test.options.roles),
     )
 
 

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from random import Random
 from typing import Literal
@@ -132,17 +132,16 @@ def _draw_request_trial(
     random = Random(f"{seed}/requests")
     seconds = parse_run_options(space.fixed, "hunt").time_limit or TIME_LIMIT_SECONDS
     rate = max(space.rates, default=assembly.find_workload(workload).rate)
-
-    def draw(list_due: Callable[[str], Sequence[str]]) -> EntryRecord:
-        plan = format_plan(draw_request_plan(seconds, list_due, random))
-        fixed = [f"--time-limit={seconds:g}", f"--rate={rate:g}", *space.fixed, f"--nemesis={plan}"]
-        entry = draw_trial(dataclasses.replace(space, fixed=fixed, workloads=[workload]), seed, settings)
-        entry.plan_names = [REQUESTS]
-        return entry
-
-    with suppress(PlanError, WrongOption, NemesisError):  # a stored place may name a service that is gone
-        return draw(lambda action: places.list_due_requests(workload, action, random))
-    return draw(lambda action: ())
+    plan = draw_request_plan(
+        seconds, lambda action: places.list_due_requests(workload, action, random), random
+    )
+    fixed = [f"--time-limit={seconds:g}", f"--rate={rate:g}", *space.fixed, f"--nemesis={format_plan(plan)}"]
+    largest = max(space.nodes, key=lambda count: count or 0)  # it has the nodes of all places
+    entry = draw_trial(
+        dataclasses.replace(space, fixed=fixed, workloads=[workload], nodes=[largest]), seed, settings
+    )
+    entry.plan_names = [REQUESTS]
+    return entry
 
 
 def draw_aimed_trial(

@@ -18,17 +18,24 @@ from collections.abc import Collection, Mapping, Sequence
 from msgspec.structs import replace
 
 from splitbrain.harness.history import History
+from splitbrain.harness.report.call_diagram import describe_faulted_call, find_nearest_faulted_call
 from splitbrain.harness.report.fault_spans import list_fault_spans
 from splitbrain.harness.report.findings import Finding, locate_failures
 from splitbrain.harness.report.formatting import format_nodes, format_seconds
+from splitbrain.harness.report.operation_table import list_rows
 from splitbrain.harness.store import Results, signatures
+from splitbrain.harness.store.calls import Call
 from splitbrain.harness.store.records import FailureRecord
 
 _ECHO_SECONDS = 2.0
 
 
 def list_failures(
-    history: History, results: Results, nodes: Sequence[str], known_causes: Collection[str] = ()
+    history: History,
+    results: Results,
+    nodes: Sequence[str],
+    known_causes: Collection[str] = (),
+    calls: Sequence[Call] = (),
 ) -> list[FailureRecord]:
     """Return a record for each symptom of a failed run: first the causes, the earliest first.
 
@@ -47,6 +54,8 @@ def list_failures(
         )
         if (finding := found.get(name)) is not None:
             failure.at, failure.seen = finding.window or (finding.at, finding.at)
+            if calls and (call := find_nearest_faulted_call(calls, list_rows(history, finding)[0])):
+                failure.evidence += f" The nearest fault on a call: {describe_faulted_call(call)}."
             if name == signatures.DIVERGED:
                 failure = _explain_divergence(failure, finding, wrong, history, nodes)
         failures.append(failure)

@@ -30,6 +30,8 @@ _TURNS_NAMED = 4
 
 _REQUEST_LINE = re.compile(rb"([A-Z]{3,12}) (?:https?://[^/ ]*+)?([^ ?#]*+)\S*+ HTTP/1\.[01]\r?\n")
 _ROUTE = re.compile(rb"(?:/(?:api|v\d{1,2})(?![^/])){0,2}(?:/[a-z][a-z_-]{0,23}(?![^/]))?")
+_POSTGRES_GREETING = re.compile(rb"\0\0\0\x08\x04\xd2\x16[\x2f\x30]")
+"""SSLRequest or GSSENCRequest. What follows may be encrypted."""
 _SQL_DATA = re.compile(rb"'[^'\\]*'|--[^\n]*|/\*(?:(?!/\*).)*?\*/|(?:'|/\*|\$(?!\d)).*", re.DOTALL)
 """Strings and comments. Where the end of one is in doubt, this takes the rest of the statement."""
 _SQL_TABLE = re.compile(rb"\b(?:from|into|update)\s+(?:\w+\.)?([a-z_]\w{0,39})")
@@ -110,7 +112,7 @@ class Conversation:
         elif begins_turn and not (self._parsers or self._found):
             self._turns += 1
             turn = f"turn {self._turns}" if self._turns <= _TURNS_NAMED else "a later turn"
-            self.begin(f"{turn} on port {self._port}")
+            self.begin("STARTUP" if _POSTGRES_GREETING.fullmatch(data) else f"{turn} on port {self._port}")
         return self._found
 
     def forget(self) -> None:
