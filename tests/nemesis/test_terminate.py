@@ -25,7 +25,7 @@ request = "POST /ids/s3cr3t/{{name}}?token=secret"
 
 def test_a_rolling_deployment_signals_one_node_at_a_time_and_kills_after_the_grace_period(tmp_path):
     (tmp_path / "ids.toml").write_text(SYSTEM)
-    options = ("--nemesis=terminate:rolling", "--interval=0.2", "--time-limit=4", "--rate=30")
+    options = ("--nemesis=terminate:rolling", "--interval=0.2", "--time-limit=5", "--rate=30")
     found = get_only_run(run_test(tmp_path, "--system=ids.toml", *options))
     assert found["outcome"] == "valid", found["summary"]
     assert read_test_record(Path(found["path"])).requests == {"generate_unique_id": "POST /ids/*/{name}"}
