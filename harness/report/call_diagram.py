@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple
 
 from splitbrain.harness.faults.requests import ACTIONS
 from splitbrain.harness.report.fault_spans import FaultSpan
+from splitbrain.harness.report.formatting import format_seconds
 from splitbrain.harness.report.operation_table import OperationRow
 from splitbrain.harness.store.calls import Call
 from splitbrain.harness.worlds.cluster import CLIENT
@@ -44,8 +45,8 @@ def find_nearest_faulted_call(calls: Sequence[Call], rows: Sequence[OperationRow
 
 
 def describe_faulted_call(call: Call) -> str:
-    """Return a clause such as "the response to INCRBY from api to redis was lost"."""
-    return ACTIONS[call.fault].format(f"{call.request} from {call.caller} to {call.callee}")
+    clause = ACTIONS[call.fault].format(f"{call.request} from {call.caller} to {call.callee}")
+    return f"The nearest fault on a call: at {format_seconds(call.sent)}, {clause}."
 
 
 def lay_out_diagram(
@@ -56,7 +57,7 @@ def lay_out_diagram(
     if hit := find_nearest_faulted_call(calls, rows):
         _, nearest = min((_rank_call(hit, row), number) for number, row in enumerate(rows))
         if _compute_distance(hit, rows[nearest]) > _NEAR_SECONDS:
-            hit = None
+            hit = None if faults else hit  # the only kind of fault is worth showing at any distance
         elif rows[nearest] not in subjects:
             subjects.append(rows[nearest])
     shown = _select_calls(calls, subjects, hit)

@@ -203,8 +203,11 @@ class _FindingExplainer:
         involved = self._list_involved_nodes(finding, nearby, announced)
         earlier = [one for one in self._faults if one.requested <= finding.detected_at]
         rows, omitted_rows = operation_table.list_rows(self._history, finding)
+        calls = [one for one in self._calls if one.sent <= finding.detected_at]
+        if hit := call_diagram.find_nearest_faulted_call(calls, rows):
+            nearby = [group for group in nearby if any(one.kind != REQUEST.name for one in group.spans)]
         context = [
-            *self._describe_faulted_call(rows),
+            *([call_diagram.describe_faulted_call(hit)] if hit else []),
             *(() if involved else self._describe_roles(finding, announced)),
             *leaders.describe_reused_term(self._steps, earlier, self._roles.datacenters, finding.at),
             *self._describe_faults(finding, nearby, is_touched=bool(faults)),
@@ -226,19 +229,14 @@ class _FindingExplainer:
             omitted_rows,
             # A fault on a call is marked at its arrow.
             call_diagram.lay_out_diagram(
-                self._calls, rows, [one for one in self._faults if one.kind != REQUEST.name]
+                calls, rows, [one for one in self._faults if one.kind != REQUEST.name]
             ),
         )
-
-    def _describe_faulted_call(self, rows: Sequence[operation_table.OperationRow]) -> Iterator[str]:
-        if call := call_diagram.find_nearest_faulted_call(self._calls, rows):
-            clause = call_diagram.describe_faulted_call(call)
-            yield f"The nearest fault on a call: at {format_seconds(call.sent)}, {clause}."
 
     def _list_involved_nodes(
         self, finding: Finding, nearby: Sequence[_FaultGroup], announced: str
     ) -> list[involved_nodes.InvolvedNode]:
-        # The table names an application's service, and no other replica acts for it.
+        # The finding names an application's service, and no other replica acts for it.
         if not (finding.client_node and self._has_peers) or self._is_application:
             return []
         # The faults between a write and its loss come first, although another may be nearer to the write.
@@ -320,8 +318,6 @@ class _FindingExplainer:
             for span in spans[: 1 if place else _FAULTS_MAX]:
                 if finding.began is not None and finding.began < span.begin and span.end < at:
                     yield f"The operation spanned the fault that began at {format_seconds(span.begin)}."
-                if span.kind == REQUEST.name and self._calls and finding.event is not None:
-                    continue  # `_describe_faulted_call` says what it did
                 yield from filter(None, [span.mechanism, self._describe_succession(span, at)])
         yield from self._describe_earlier_disk_faults(finding, groups)
         if self._background:

@@ -77,9 +77,14 @@ class Finding:
     """The index of that event, if it belongs to a client's operation."""
 
     @property
+    def is_uncertain(self) -> bool:
+        """Whether another operation of the evidence may be the wrong one."""
+        return self.title == ANOMALY
+
+    @property
     def has_short_reason(self) -> bool:
         """Whether `reason` can head the report. A longer one stands beside the evidence's diagram."""
-        return 0 < len(self.reason) <= _SHORT_REASON_MAX or self.reason == self.text
+        return 0 < len(self.reason) <= _SHORT_REASON_MAX
 
     @property
     def detected_at(self) -> float:
@@ -247,15 +252,17 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
         event=event.index,
     )
     if is_about_final_check(evidence):
+        first = f"{begun.key} {begun.value}, sent {operations.describe_node_and_time(begun)}"
         # Any service may have done the damage, also after the response, as a worker does.
         finding = replace(
             finding,
             nodes=(),
-            text=evidence.summary,
+            text=f"The first affected request is {first}." if affected else evidence.summary,
             reason=evidence.summary,
             window=(begun.time / 1e9 if affected else 0.0, events[-1].time / 1e9),
             client_node=finding.client_node if affected else "",
-            title="First affected request" if affected else "Failed check",
+            title="Failed check",
+            event=finding.event if affected else None,
         )
     if per_key := operations.list_events(anomaly.verdict.details.get("offending operations")):
         # The evidence of a key may be an earlier violation than the one at which the checker stopped.

@@ -31,25 +31,24 @@ def list_rows(history: History, finding: Finding) -> tuple[list[OperationRow], i
     if finding.evidence is None or finding.event is None:
         return [], 0
     [own] = list_operation_indices(history, Evidence(summary="", operations=[finding.event]))
+    if is_about_final_check(finding.evidence):  # the key is the user's own name for the request
+        op = history.ops[finding.event]
+        return [_build_row(history, own, is_marked=True)._replace(text=f"{op.key} {op.value}")], 0
     cited = list_operation_indices(history, finding.evidence)
     places = cited if own in cited else [own]  # the evidence may be about another affected operation
     shown = sorted(sorted(places, key=lambda place: abs(place - own))[:ROWS_MAX])
-    is_named = is_about_final_check(finding.evidence)
-    rows = [_build_row(history, place, is_marked=place == own, is_named=is_named) for place in shown]
+    rows = [_build_row(history, place, is_marked=place == own) for place in shown]
     return rows, len(places) - len(shown)
 
 
-def _build_row(history: History, place: int, *, is_marked: bool, is_named: bool) -> OperationRow:
-    """Return an operation's row. If `is_named`, its key is the user's own name for the operation."""
+def _build_row(history: History, place: int, *, is_marked: bool) -> OperationRow:
     columns = history.operations
     begun, outcome = history.ops[int(columns.invoke[place])], int(columns.outcome[place])
     ended = history.ops[int(columns.complete[place])] if columns.complete[place] >= 0 else None
     text = format_operation(begun, ended, outcome)
     if begun.f == "cas":
         text = text.replace("cas", "compare-and-set", 1)
-    if is_named and begun.key is not None:
-        text = f"{begun.f} “{begun.key}”" + (f" with the ID {begun.value}" if begun.value else "")
-    elif begun.key is not None:
+    if begun.key is not None:
         text += f" on key {format_value(begun.key)}"
     error = f": {format_value(ended.error, 80)}" if ended and ended.error else ""
     return OperationRow(

@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from splitbrain.checkers.invariant import FinalChecks
 from splitbrain.harness import report
 from splitbrain.harness.report import call_diagram, embedded_run, run_files
 from splitbrain.harness.report.operation_table import OperationRow
@@ -59,6 +60,24 @@ def test_the_page_and_the_terminal_name_the_faulted_call(stale, tmp_path_factory
     assert "n2 to redis: GET" in text_of(page)
     embedded_run.unpack_run_files(page, copy := tmp_path_factory.mktemp("copy"))
     assert calls.read(copy) == record
+
+
+def test_a_failed_check_shows_its_request_and_a_later_fault_on_another_service(synthetic, tmp_path):
+    story = Story(synthetic(10, 3, members=False), tmp_path)
+    story.call(1, "n1", "submit", 7, key="order")
+    story.call(2, "n1", "submit", 8, key="order")
+    story.inject("terminate", 3, 4, nodes=["n3"], exits={"n3": "killed by SIGKILL"})
+    query = {"expect": "exactly once", "operations": ["order"], "within": 1, "checks": ["shipped"]}
+    for at in (5, 7):
+        story.call(at, "n1", "check", query, {"ids": [[8], [8]]}, key="shipped")
+    story.explain(FinalChecks())
+    text = text_of(report.write(tmp_path))
+    assert [text.count(one.summary) for one in run_files.load(tmp_path).results.verdicts[0].evidence] == [
+        1,
+        1,
+    ]
+    for part in ("order 7 succeeded n1", "graceful stop of n3", "(n3: killed by SIGKILL)"):
+        assert part in text
 
 
 def test_a_damaged_record_of_calls_is_reported(stale):
