@@ -70,7 +70,7 @@ class Project:
         `services` is the value of `--services`. A node has the name of its service, and a number if the
         service has several replicas.
         """
-        nodes = {}
+        nodes: dict[str, Replica] = {}
         for name in self._list_node_services(services):
             if (mode := self.services[name].get("network_mode")) is not None:
                 raise SetupError(
