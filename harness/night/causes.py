@@ -55,7 +55,7 @@ def list_failures(
         if (finding := found.get(name)) is not None:
             failure.at, failure.seen = finding.window or (finding.at, finding.at)
             if calls and (call := find_nearest_faulted_call(calls, list_rows(history, finding)[0])):
-                failure.evidence += f" The nearest fault on a call: {describe_faulted_call(call)}."
+                failure.evidence += f" {describe_faulted_call(call)}"
             if name == signatures.DIVERGED:
                 failure = _explain_divergence(failure, finding, wrong, history, nodes)
         failures.append(failure)

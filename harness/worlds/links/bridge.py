@@ -259,6 +259,6 @@ def _format_port_pairs(routes: Sequence[Route]) -> str:
     return ", ".join(f'"{port}" . "{end}"' for port, _, end in routes)
 
 
-def _format_protocol_match(protocol: str) -> str:
+def _format_protocol_match(protocol: Any) -> str:
     """Return the nftables match expression for a protocol, or "" to match all packets."""
     return f"meta l4proto {PROTOCOLS[protocol]}" if protocol else ""
