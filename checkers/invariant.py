@@ -169,6 +169,8 @@ def _find_violations(run: _Run, name: str) -> Iterator[Evidence]:
         shown = [f"{sent[one].invoke.key} {one}" for one in ids[:SHOWN_MAX]]
         more = f" and {len(ids) - SHOWN_MAX:,} more" * (len(ids) > SHOWN_MAX)
         events = [*(sent[ids[0]] if ids else ()), poll.invoke, poll.completion]
+        if kind in ("missing", "not-empty") and {*list(sent)[-_LATEST:]}.intersection(ids):
+            more += " (if the workers had not finished, raise `within`)"
         return Evidence(
             kind=kind,
             summary=f"The check “{name}” {what}{': ' * bool(ids)}{', '.join(shown)}{more}.",

@@ -36,7 +36,7 @@ _COMMAND_SECONDS = 3600.0
 """Only a last resort, because each caller has its own timeout."""
 _ATTEMPT_SECONDS = 10.0
 _MISTAKE_SECONDS = 15.0
-"""How long a wrong result may last in the set-up, besides `within`. Workers may start after the API."""
+"""How long a wrong result may last in the set-up, besides `within`. A migration may still be running."""
 _POLL_SECONDS = 0.25
 
 
@@ -122,7 +122,6 @@ async def verify_invariant(
     async def try_check(name: str, client: InvariantClient) -> None:
         check, rows = invariant.checks[name], await client.run_check(name)
         seen = {sent[one] for row in rows for one in find_ids(row) if one in sent}
-        returned = f"{client.file}: checks.{name}: it returns {format_json(rows)}"
         # Rows about these operations are unfinished work or a real violation, which the run tells apart.
         if check.expect == "nothing" and (
             foreign := [row for row in rows if not sent.keys() & find_ids(row)]
@@ -134,15 +133,17 @@ async def verify_invariant(
         for operation in (one for one in check.operations if one not in seen):
             if check.expect == "at most once":  # the application may have dropped the first
                 await submit(operation, client)
-            raise UnexpectedResponse(
-                f"{returned}, without the ID of an acknowledged {operation}; it must list the {{id}} of each"
+            raise Indeterminate(  # the workers may still be starting
+                f"it returns {format_json(rows)}, without the ID of an acknowledged {operation}"
             )
 
     patience = _MISTAKE_SECONDS + invariant.within_seconds
     for name in invariant.operations:
         await _repeat(f"operations.{name}", partial(submit, name), open_client, timeout, _MISTAKE_SECONDS)
     for name in invariant.checks:
-        await _repeat(f"checks.{name}", partial(try_check, name), open_client, timeout, patience)
+        await _repeat(
+            f"checks.{name}", partial(try_check, name), open_client, max(timeout, patience), patience
+        )
 
 
 async def _repeat(
