@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain.harness.worlds.docker.cluster import Docker
-from tests.harness.worlds.test_request_faults import CASES, Pair
+from tests.harness.worlds.request_cases import CASES, Pair
 
 
 @pytest.mark.nightly  # the switch is that of the netns world
