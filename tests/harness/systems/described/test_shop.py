@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.commands import PYTEST, SPLITBRAIN, get_only_run, replace_in, run, run_test
+from tests.support.commands import PYTEST, ROOT, SPLITBRAIN, get_only_run, replace_in, run, run_test
 from tests.support.shop import copy_shop, read_requested_and_hit
 
 BRIEFLY = ("--system=local.toml", "--time-limit=3", "--rate=30")
@@ -13,6 +13,11 @@ BRIEFLY = ("--system=local.toml", "--time-limit=3", "--rate=30")
 @pytest.fixture
 def shop(tmp_path):
     return copy_shop(tmp_path)
+
+
+def test_the_tutorial_shows_the_whole_system_file():
+    text = (ROOT / "docs/examples/shop/shop.toml").read_text()
+    assert text in (ROOT / "docs/tutorials/compose.md").read_text()
 
 
 def test_the_fixed_shop_may_stand_still_while_its_database_does(shop):
