@@ -33,7 +33,7 @@ from splitbrain.harness.report import (
     run_logs,
 )
 from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans, select_background
-from splitbrain.harness.report.findings import ANOMALY, WRONG_EVENT, Finding, locate_failures
+from splitbrain.harness.report.findings import ANOMALY, FAILED_CHECK, WRONG_EVENT, Finding, locate_failures
 from splitbrain.harness.report.formatting import format_duration, format_nodes, format_seconds, format_value
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.roles import DEPOSED, LEADER, RoleTimeline
@@ -151,6 +151,8 @@ def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequen
     )
     roles = RoleTimeline(steps, spans, datacenters, leaders.list_takeovers(_get_leadership(run), complete))
     narrator = _FindingExplainer(run, spans, roles, complete, steps)
+    if all(one.title == FAILED_CHECK for one in findings):
+        return [narrator.explain(one, one.title) for one in reversed(findings)]
     is_allowed = run.results is not None and run.results.outcome == "allowed"
     titles = [ANOMALY if is_allowed and findings[0].title == WRONG_EVENT else findings[0].title]
     if len(findings) > 1:

@@ -46,7 +46,7 @@ _OLDEST_DIFFERENCE = "Oldest known difference"
 _SHORT_REASON_MAX = 160
 _CLIENT_ON_NODE = re.compile(r"(\bprocess \d+) on (?=(\w[\w.-]*\w|\w))")
 
-WRONG_EVENT, ANOMALY = "First wrong event", "First anomaly"
+WRONG_EVENT, ANOMALY, FAILED_CHECK = "First wrong event", "First anomaly", "Failed check"
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +95,7 @@ class Finding:
 def locate_failures(
     history: History, results: Results, steps: Sequence[ProtocolEvent], *, is_routed: bool = False
 ) -> list[Finding]:
-    """Find when and where a run failed, and return at most two findings.
+    """Find when and where a run failed, and return at most two findings, or one for each failed check.
 
     The last finding is the earliest instance of the run's most serious failure. If a less serious failure
     showed even earlier, the run's earliest failure comes before it in the list. The list is empty if the
@@ -122,6 +122,8 @@ def locate_failures(
     found = problems + anomalies if results.outcome == "crashed" else anomalies + problems
     if not found:
         return []
+    if all(one.title == FAILED_CHECK for one in found):  # each is usually a bug of its own
+        return found[::-1]
     worst = min((one for one in found if one.headline == found[0].headline), key=lambda one: one.at)
     worst = _backdate_divergence(operations, worst, anomalies)
     first = min(found, key=lambda one: one.detected_at)
@@ -261,7 +263,7 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
             reason=evidence.summary,
             window=(begun.time / 1e9 if affected else 0.0, events[-1].time / 1e9),
             client_node=finding.client_node if affected else "",
-            title="Failed check",
+            title=FAILED_CHECK,
             event=finding.event if affected else None,
         )
     if per_key := operations.list_events(anomaly.verdict.details.get("offending operations")):

@@ -76,7 +76,12 @@ def test_a_failed_check_shows_its_request_and_a_later_fault_on_another_service(s
         1,
         1,
     ]
-    for part in ("order 7 succeeded n1", "graceful stop of n3", "(n3: killed by SIGKILL)"):
+    for part in (
+        "order 7 succeeded n1",
+        "order 8 succeeded n1",
+        "graceful stop of n3",
+        "(n3: killed by SIGKILL)",
+    ):
         assert part in text
 
 
