@@ -52,7 +52,6 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
     parse_links,
 )
-from splitbrain.harness.faults.values import list_victims
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import SAFETY_ONLY_FROM, TESTED, UNTESTED, Evidence, Verdict
 
@@ -243,7 +242,7 @@ class FaultEffectiveness:
         target = describe_target(value)
         if target is not None and "note" in value:  # the fault hit other nodes than its target
             target += f" ({value['note']})"
-        if self.requests_to and (hit := "+".join(list_victims(value))) and target != hit:
+        if self.requests_to and (hit := "+".join(sorted(fault.nodes))) and target != hit:
             target = f"{target} ({hit})" if target else hit
         stopped = {
             node for at, nodes in down.items() if fault.begin_ns <= at < fault.end_ns for node in nodes
