@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from splitbrain import Indeterminate, Refused
+from splitbrain.harness.scenarios.scenario import read
 from splitbrain.harness.systems.described import invariant_client
 from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
 from splitbrain.harness.systems.described.http import TableClient
@@ -210,14 +211,14 @@ class Api(BaseHTTPRequestHandler):
 ThreadingHTTPServer(("", 8080), Api).serve_forever()
 """
 SYSTEM = f"""
-command = "{sys.executable} app.py {{data}}/orders"
-nodes = 1
+service.api.command = "{sys.executable} app.py {{data}}/orders"
+requests_to = ["api"]
 port = 8080
 failover = "200ms"
 operations.order = {ORDER}
 [checks]
 within = "200ms"
-stored = {{ service = "n1", command = "cat {{data}}/orders", exactly_once = "order" }}
+stored = {{ service = "api", command = "cat {{data}}/orders", exactly_once = "order" }}
 shipped = {{ {LIST} }}
 """
 SYMPTOMS = {
@@ -239,6 +240,7 @@ def project(tmp_path):
 def test_a_run_finds_each_bug_and_is_rechecked_without_its_file(project):
     found = get_only_run(run_test(project, *KILLS))
     assert set(found["symptoms"]) == SYMPTOMS, found["summary"]
+    assert read(project / found["path"] / "scenario.json").node_names == ["api"]
     (project / "app.toml").unlink()
     again = json.loads(run([*SPLITBRAIN, "check", "--json", found["report"]], project).stdout)
     assert (again["exit_code"], again["runs"][0]["symptoms"]) == (1, found["symptoms"])
@@ -254,7 +256,11 @@ def test_the_application_passes_without_a_restart(project):
 def test_a_hunts_failure_is_shrunk_and_replayed_only_with_trust(project):
     hunt = run([*SPLITBRAIN, "hunt", "--json", *KILLS, "--trials=1"], project)
     path = json.loads(hunt.stdout)["runs"][0]["path"]
-    for words, status in (["shrink", path, "--budget=30s", "--out=s.json"], 0), (["replay", "s.json"], 1):
+    for words, status in (
+        (["replay", f"{path}/scenario.json"], 1),
+        (["shrink", path, "--budget=30s", "--out=s.json"], 0),
+        (["replay", "s.json"], 1),
+    ):
         assert "add --trust" in run([*SPLITBRAIN, *words], project).stderr
         done = run([*SPLITBRAIN, *words, "--trust"], project)
         assert done.returncode == status, done.stdout + done.stderr
