@@ -59,7 +59,7 @@ def test_a_miss_is_reported(tmp_path):
 @pytest.mark.nightly
 def test_a_failure_shrinks_to_the_lost_response(tmp_path):
     found = get_only_run(run_plan(tmp_path, ("reset", "GET"), ("lose-response", "INCRBY")))
-    done = run([*SPLITBRAIN, "shrink", found["path"], "--trust"], tmp_path)
+    done = run([*SPLITBRAIN, "shrink", found["path"], "--trust", "--budget=2min"], tmp_path)
     assert "lose-response at INCRBY" in done.stdout, done
     assert "reset at" not in done.stdout
 
