@@ -42,6 +42,7 @@ from splitbrain.harness.store.night import (
     EntryRecord,
     NightRecordWriter,
 )
+from splitbrain.harness.workers.interrupts import defer_ctrl_c
 from splitbrain.harness.workers.pool import Worker, WorkerPool
 
 _OVERHEAD_SECONDS = 20.0
@@ -195,15 +196,16 @@ class Scheduler:
             )
             try:
                 output.parent.mkdir(exist_ok=True)
-                worker = self._machines.start_worker(job, output)
+                with defer_ctrl_c():
+                    worker = self._workers[number] = self._machines.start_worker(job, output)
+                    self._selector.register(worker.stdout, selectors.EVENT_READ, number)
             except OSError as error:
                 entry.state = "planned"
                 raise store.make_unwritable_error(output, error) from error
             except KeyboardInterrupt:
-                entry.state = "planned"
+                if number not in self._workers:
+                    entry.state = "planned"
                 raise
-            self._workers[number] = worker
-            self._selector.register(worker.stdout, selectors.EVENT_READ, number)
         return bool(self._workers)
 
     def _get_required_disk_bytes(self, entry: EntryRecord) -> int:

@@ -18,6 +18,8 @@ from typing import Any, Generic, Protocol, Self, TypeVar
 
 import msgspec
 
+from splitbrain.harness.workers.interrupts import defer_ctrl_c
+
 Update = TypeVar("Update")
 Update_co = TypeVar("Update_co", covariant=True)
 SomeJob = TypeVar("SomeJob", bound="Job[Any]")
@@ -110,7 +112,8 @@ class JobGroup(Generic[SomeJob]):
         self.running: dict[Worker[Any], JobResult[SomeJob]] = {}
 
     def start(self, job: SomeJob, output: Path | None = None) -> None:
-        self.running[self._pool.start_worker(job, output)] = JobResult(job)
+        with defer_ctrl_c():  # `close` waits only for the jobs that it knows
+            self.running[self._pool.start_worker(job, output)] = JobResult(job)
 
     def wait(self, seconds: float | None = None) -> list[JobResult[SomeJob]]:
         """Wait up to `seconds` for a message from a worker. Return the jobs that have ended, if any."""

@@ -77,6 +77,19 @@ def test_closing_lets_a_job_clean_up_and_ends_one_that_is_starting(group, tmp_pa
     assert (tmp_path / "clean").exists() and not any(map(psutil.pid_exists, pids))
 
 
+def test_ctrl_c_during_the_start_of_a_job_leaves_no_worker_behind(tmp_path):
+    class InterruptedPool(LocalPool):
+        def start_worker(self, job, output=None):
+            worker = super().start_worker(job, output)
+            self.pid = worker.receive_update()
+            signal.raise_signal(signal.SIGINT)
+            return worker
+
+    with pytest.raises(KeyboardInterrupt), closing(JobGroup(pool := InterruptedPool(1))) as group:
+        group.start(CleanUp(tmp_path / "clean"))
+    assert (tmp_path / "clean").exists() and not psutil.pid_exists(pool.pid)
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
 def test_the_death_of_a_worker_or_of_its_server_costs_no_other_job():
     with closing(LocalPool(preload=preload_nothing)) as pool:
