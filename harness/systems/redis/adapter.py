@@ -59,10 +59,19 @@ COLLECTIONS = ("queue", "stack", "priority-queue", "log", "mutable-set")
 """The workloads that use lists, sets and sorted sets."""
 
 _SENTINEL_PREFIX = "sentinel."
+_SCRATCH_KEY = "scratch{1}"
+"""A key that, in a cluster, has the slot of the workload's keys."""
 _OPERATIONS: Mapping[str, Sequence[Sequence[str]]] = {
     "snapshot": [("BGSAVE",)],
     "rewrite": [("BGREWRITEAOF",)],
     "disconnection": [("CLIENT", "KILL", "TYPE", "slave"), ("CLIENT", "KILL", "TYPE", "master")],
+    "burst": [
+        ("MULTI",),
+        ("CLIENT", "KILL", "TYPE", "slave"),
+        *[("SET", _SCRATCH_KEY, "x" * 8192)] * 16,  # several times the search space's backlog
+        ("DEL", _SCRATCH_KEY),
+        ("EXEC",),
+    ],
 }
 _SIZES = {"repl-backlog-size": 16384} | dict.fromkeys(
     (
@@ -257,12 +266,16 @@ class Redis(System):
     operations: Sequence[str] = (*_OPERATIONS, "reconfiguration")
     """BGSAVE, BGREWRITEAOF, closing the node's replication connections, and a brief CONFIG SET.
 
+    A burst makes the master's replicas miss more writes than a small backlog holds.
+
     SENTINEL FAILOVER is not among them: it needs no agreement, so a partition can give two masters one epoch.
     """
 
     async def perform_maintenance_operation(
         self, cluster: Cluster, options: Options, node: str, operation: str
     ) -> None:
+        if operation == "burst":
+            node = await self.fetch_leader_node(cluster, options) or node
         if operation != "reconfiguration":
             await redis_admin.send_commands(cluster, node, _OPERATIONS[operation])
             return
@@ -272,7 +285,8 @@ class Redis(System):
             await asyncio.sleep(0.3)
 
     def is_operation_available(self, options: Options, operation: str) -> bool:
-        return operation != "reconfiguration" or not options.adopted  # a fault may prevent its undoing
+        # A fault may prevent the undoing of a reconfiguration, and a burst may evict the user's keys.
+        return operation not in ("reconfiguration", "burst") or not options.adopted
 
 
 async def _fetch_master_address(cluster: Cluster, node: str, timeout: float = LOOKUP_SECONDS) -> str | None:

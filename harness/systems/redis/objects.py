@@ -43,6 +43,8 @@ _COMMANDS: Mapping[str, Mapping[str, Mapping[str, str]]] = {
     "hash": {
         "put": {
             "HSET": "HSET $key $item $value",
+            "HSETEX": f"HSETEX $key EX {_FOREVER} FIELDS 1 $item $value",
+            "HINCRBYFLOAT": _build_script("call('HINCRBYFLOAT', k, i, v - (call('HGET', k, i) or 0))"),
             "HINCRBY": _build_script("call('HINCRBY', k, i, v - (call('HGET', k, i) or 0))"),
         },
         "remove": {
@@ -61,14 +63,19 @@ _COMMANDS: Mapping[str, Mapping[str, Mapping[str, str]]] = {
             "SET": "SET $key $value KEEPTTL",
             "SETEX": f"SETEX $key {_FOREVER} $value",
             "MSET": "MSET $key $value",
+            "MSETEX": _build_script(f"call('MSETEX', 1, k, v, 'EX', {_FOREVER})"),
+            "INCREX": _build_script("call('INCREX', k, 'BYINT', v - (call('GET', k) or 0), 'PERSIST')"),
             "INCRBYFLOAT": _build_script("call('INCRBYFLOAT', k, v - (call('GET', k) or 0))"),
             "GETSET": "GETSET $key $value",
             "RENAME": _build_script("call('SET', t, v) call('RENAME', t, k)"),
         },
-        "remove": _DELETIONS | {"GETDEL": "GETDEL $key", "GETEX": "GETEX $key PXAT 1"},
+        "remove": _DELETIONS
+        | {"GETDEL": "GETDEL $key", "GETEX": "GETEX $key PXAT 1", "DELEX": "DELEX $key IFNE x"},
         "touch": _REWRITES
         | {
             "SETRANGE": _build_script_for_existing_key("call('SETRANGE', k, 0, call('GET', k))"),
+            "SETBIT": _build_script_for_existing_key("call('SETBIT', k, 0, 0)"),  # as in every digit
+            "BITFIELD": _build_script_for_existing_key("call('BITFIELD', k, 'INCRBY', 'u8', 0, 0)"),
             "BITOP": "BITOP OR $key $key",
         },
     },
@@ -76,7 +83,12 @@ _COMMANDS: Mapping[str, Mapping[str, Mapping[str, str]]] = {
         "put": {"SADD": _build_script(f"{_REMOVE_MEMBERS} call('SADD', k, i .. '=' .. v)")},
         "remove": {"SREM": _build_script(_REMOVE_MEMBERS)},
         "clear": {"SDIFFSTORE": "SDIFFSTORE $key $key $key"},
-        "trim": {"SPOP": "SPOP $key 2"},
+        "trim": {
+            "SPOP": "SPOP $key 2",
+            "SMOVE": _build_script_for_existing_key(
+                "call('SMOVE', k, t, call('SRANDMEMBER', k)) call('DEL', t)"
+            ),
+        },
         "touch": _REWRITES | {name: f"{name} $key $key" for name in ("SINTERSTORE", "SUNIONSTORE")},
     },
     "sorted-set": {
@@ -89,6 +101,9 @@ _COMMANDS: Mapping[str, Mapping[str, Mapping[str, str]]] = {
         "clear": {
             "ZREMRANGEBYRANK": "ZREMRANGEBYRANK $key 0 -1",
             "ZREMRANGEBYSCORE": "ZREMRANGEBYSCORE $key -inf +inf",
+            "ZREMRANGEBYLEX": _build_script(
+                "call('ZUNIONSTORE', k, 1, k, 'WEIGHTS', 0) call('ZREMRANGEBYLEX', k, '-', '+')"
+            ),
             "ZDIFFSTORE": "ZDIFFSTORE $key 2 $key $key",
         },
         "trim": {"ZPOPMAX": "ZPOPMAX $key 2", "ZMPOP": "ZMPOP 1 $key MIN", "BZPOPMIN": "BZPOPMIN $key 0.01"},
@@ -118,10 +133,11 @@ _COMMANDS: Mapping[str, Mapping[str, Mapping[str, str]]] = {
     "stream": {
         "put": {"XADD": "XADD $key * $item $value"},
         "remove": {
-            "XDEL": _build_script(
+            name: _build_script(
                 "for _, e in ipairs(call('XRANGE', k, '-', '+')) do "
-                "if e[2][1] == i then call('XDEL', k, e[1]) end end"
+                f"if e[2][1] == i then call('{name}', k, {words}) end end"
             )
+            for name, words in {"XDEL": "e[1]", "XDELEX": "'DELREF', 'IDS', 1, e[1]"}.items()
         },
         "clear": {"XTRIM-all": "XTRIM $key MAXLEN 0"},
         "trim": {"XTRIM": "XTRIM $key MAXLEN ~ 3"},
@@ -134,6 +150,7 @@ _COMMANDS: Mapping[str, Mapping[str, Mapping[str, str]]] = {
                 "XAUTOCLAIM": "'XAUTOCLAIM', k, 'g', i, 0, 0",
                 "XACK": "'XACK', k, 'g', call('XPENDING', k, 'g')[2] or 0",
                 "XCLAIM": "'XCLAIM', k, 'g', i, 0, call('XPENDING', k, 'g')[3] or 0",
+                "XNACK": "'XNACK', k, 'g', 'FAIL', 'IDS', 1, call('XPENDING', k, 'g')[2] or 0",
                 "XGROUP-DELCONSUMER": "'XGROUP', 'DELCONSUMER', k, 'g', i",
             }.items()
         },
@@ -170,7 +187,10 @@ _SINCE = {
     **dict.fromkeys(("BLMOVE", "ZDIFFSTORE", "ZRANGESTORE"), "6.2"),
     **dict.fromkeys(("BLMPOP", "LMPOP", "ZMPOP"), "7.0"),
     **dict.fromkeys(("HEXPIRE", "HPERSIST", "HPEXPIREAT"), "7.4"),
-    **dict.fromkeys(("HGETDEL", "HGETEX"), "8.0"),
+    **dict.fromkeys(("HGETDEL", "HGETEX", "HSETEX"), "8.0"),
+    "XDELEX": "8.2",
+    **dict.fromkeys(("DELEX", "MSETEX"), "8.4"),
+    **dict.fromkeys(("INCREX", "XNACK"), "8.8"),
 }
 
 

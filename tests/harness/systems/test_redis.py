@@ -21,7 +21,7 @@ from splitbrain.harness import registry
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems import Options, get_unknown_setting_error
-from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.systems.clients import Disconnected, ErrorCode, Indeterminate, Refused
 from splitbrain.harness.systems.redis import admin as redis_admin
 from splitbrain.harness.systems.redis.adapter import Redis, RedisKV, build_start_script
 from splitbrain.workloads.data_types import CollectionClient, Log, MutableSet, PriorityQueue, Stack
@@ -62,6 +62,26 @@ def port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
             yield port
         finally:
             server.kill()
+
+
+@pytest.mark.parametrize("kind", Redis.lifecycle_requests)
+def test_each_request_of_lifecycle_has_its_declared_effect(port, kind):
+    client, table, before = RedisKV([]), Redis.lifecycle_requests[kind], {"a.0": 1, "a.1": 2, "b.0": 3}
+    after = {"put": before | {"a.1": 7}, "remove": {"a.0": 1, "b.0": 3}, "purge": {"b.0": 3}, "touch": before}
+    for effect, requests in table.items():
+        for request in requests:
+            name = f"{effect} {request}"
+            for item, value in before.items():
+                client.change_object(name, kind, table["put"][0], item, value)
+            try:
+                client.change_object(name, kind, request, "a." if effect == "purge" else "a.1", 7)
+            except Refused as error:
+                if error.code == ErrorCode.UNSUPPORTED:
+                    continue
+                raise
+            left = client.read_object(name, kind)
+            left.pop("sequence", None)
+            assert left.items() <= before.items() if effect == "trim" else left == after.get(effect, {}), name
 
 
 def test_a_register_is_written_and_compared_and_set(port: int) -> None:

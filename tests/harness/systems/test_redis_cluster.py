@@ -58,3 +58,18 @@ def test_nodes_agree_on_slots_and_keys_after_changes(nemesis: str, tmp_path: Pat
     (replicas,) = (one for one in results.verdicts if one.checker == "replicas")
     assert replicas.valid == "valid"
     assert replicas.details["keys"] > (2 if "migration" in nemesis else 1)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("system", "nodes"), [("redis", 3), ("redis-cluster", 6)])
+def test_a_burst_leaves_a_replica_behind_the_backlog(system, nodes, tmp_path):
+    pytest.importorskip("redis")
+    if shutil.which("redis-server") is None:
+        pytest.skip("redis-server is not installed")
+    options = f"--system={system} --nodes={nodes} --workload=set --time-limit=8 --interval=2"
+    faults = "--nemesis=maintenance:burst", "--setting=repl-backlog-size=16384"
+    ran = sessions.run(str(SUITE), *options.split(), *faults, cwd=tmp_path)
+    run = (tmp_path / "store" / "latest").resolve()
+    assert read_results(run).outcome == "valid", ran.stdout
+    line = registry.create_system(system).search_space.events["a replica fell behind the backlog"]
+    assert any(line in log.read_text() for log in run.glob("nodes/*/log"))
