@@ -15,7 +15,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain
 from typing import Any
 
 import numpy as np
@@ -112,15 +111,14 @@ def _read_operations(history: History, numbers: Integers) -> Records:
         blind = blind[_has_function(history, "txn")[blind]]
 
     # A batch is one key's part of a poll.
-    polls, pool = argument[has_result].tolist(), steps.pool
-    batches = list(chain.from_iterable(map(dict.values, polls)))
-    reader, sizes = owner[has_result].repeat(_measure(polls)), _measure(batches)
-    names = argument[is_send] + pool.build_column(list(chain.from_iterable(polls)))
-    keys, codes = names.map(str).number()  # JSON turns a map's keys into strings
+    names, batches, bounds = argument[has_result].flatten_maps()
+    reader = owner[has_result].repeat(np.diff(bounds))
+    polled, sizes = _flatten(batches)
+    keys, codes = (argument[is_send] + names).map(str).number()  # JSON turns a map's keys into strings
     send_key, batch_key = np.split(codes.astype(np.int64), [is_send.sum()])
     source, scan = _classify_batches(history, outcome, reader, batch_key)
-    offsets, values = _split_pairs(steps.get_item(2, is_send)[is_send], list(chain.from_iterable(batches)))
-    del steps, kind, argument, lengths, names, polls, batches  # the peak of memory follows
+    offsets, values = _split_pairs(steps.get_item(2, is_send)[is_send], polled)
+    del steps, kind, argument, lengths, names, polled, batches  # the peak of memory follows
     key = np.append(send_key, batch_key.repeat(sizes))
     return Records(
         operation=np.append(owner[is_send], reader.repeat(sizes)),
@@ -147,21 +145,27 @@ def _read_steps(history: History, numbers: Integers) -> tuple[Column, Integers]:
     values, asked = both[: len(numbers)], both[len(numbers) :]
     done = values[is_partial]
     values[is_partial] = done.replace(done.count_items() < asked.count_items(), asked)
-    if not values.is_list().all():
-        raise TypeError("no list of steps")
-    steps, bounds = values.flatten()
-    return steps.pack(_is_sequence), numbers.repeat(np.diff(bounds))
+    steps, counts = _flatten(values)
+    return steps.pack(_is_sequence), numbers.repeat(counts)
 
 
-def _split_pairs(sent: Column, polled: list[Any]) -> tuple[Integers, Column]:
+def _flatten(lists: Column) -> tuple[Column, Integers]:
+    """Return all items of the lists, and the length of each."""
+    lists = lists.pack(_is_sequence)
+    if not lists.is_list().all():
+        raise TypeError("no list")
+    items, bounds = lists.flatten()
+    return items, np.diff(bounds)
+
+
+def _split_pairs(sent: Column, polled: Column) -> tuple[Integers, Column]:
     """Return the offsets and the messages. A sent message may stand alone, without an offset."""
-    sent = sent.pack(_is_sequence)
-    is_pair = sent.count_items() == 2
-    flat = sent.pool.build_column(list(chain.from_iterable(polled)))
-    offsets = sent.get_item(0, is_pair) + flat[::2]
-    if {*map(len, polled)} - {2} or not (offsets.is_natural() | offsets.is_in(None, -1)).all():
+    pairs = (sent + polled).pack(_is_sequence)
+    is_pair = pairs.count_items() == 2
+    offsets = pairs.get_item(0, is_pair)
+    if not is_pair[len(sent) :].all() or not (offsets.is_natural() | offsets.is_in(None, -1)).all():
         raise ValueError("no pair of an offset and a message")
-    return offsets.cells.astype(np.int64), sent.replace(is_pair, sent.get_item(1, is_pair)) + flat[1::2]
+    return offsets.cells.astype(np.int64), pairs.replace(is_pair, pairs.get_item(1, is_pair))
 
 
 def _classify_batches(
@@ -194,10 +198,6 @@ def _number_values(values: Column) -> Integers:
 
 def _has_function(history: History, *names: str) -> Mask:
     return np.isin(history.operations.f, [code for code, f in enumerate(history.fs) if f in names])
-
-
-def _measure(collections: list[Any]) -> Integers:
-    return np.fromiter(map(len, collections), np.int64, len(collections))
 
 
 def _is_sequence(value: object) -> bool:

@@ -3,7 +3,7 @@
 Rules
 -----
 1. A cell from 0 up is that integer. A cell from -1 down is a position in `Pool.objects`, where -1 is None.
-   A cell from `LIST` down is a list in `Pool.items`.
+   A cell from `MAP` down is a map in `Pool.items`, and one from `LIST` down a list there.
 2. The columns of one file share a pool, so their cells can be compared and mixed.
 3. Equal strings, integers and booleans have equal cells. Other equal values may have different ones.
 4. The array has a narrow type if its cells allow that. Widen it before doing arithmetic.
@@ -24,7 +24,7 @@ Mask = NDArray[np.bool_]
 Integers = NDArray[np.signedinteger[Any]]
 
 NONE = -1
-LIST = -(1 << 40)
+MAP, LIST = -(1 << 39), -(1 << 40)
 _INTEGER_MAX = 2**63 - 1
 _SEARCHES_MAX = 64
 """This many searches for a byte take less time than one pass of NumPy's indexing."""
@@ -56,13 +56,17 @@ def group_positions(*keys: NDArray[Any]) -> Iterator[Integers]:
         yield order[bounds[group] : bounds[group + 1]]
 
 
+def _build_map(items: list[Any]) -> dict[Any, Any]:
+    return dict(zip(items[::2], items[1::2], strict=True))
+
+
 class Pool:
     """The values that the negative cells of some columns stand for."""
 
     def __init__(self) -> None:
         self.objects: list[Any] = [None, False, True]
         self.items: Integers = np.empty(0, np.int64)
-        """For each list, its length and then the cells of its items."""
+        """For each list, its length and then the cells of its items. A map lists keys and values in turn."""
         self._cells: dict[str | int, int] = {}
 
     def copy(self) -> Pool:
@@ -89,8 +93,10 @@ class Pool:
         return cell
 
     def decode(self, cell: int) -> Any:
-        if cell > LIST:
+        if cell > MAP:
             return cell if cell >= 0 else self.objects[~cell]
+        if cell > LIST:
+            return _build_map(self.decode(cell - MAP + LIST))
         start = LIST - cell + 1
         return list(map(self.decode, self.items[start : start + self.items.item(start - 1)].tolist()))
 
@@ -185,15 +191,18 @@ class Column(Sequence[Any]):
             return [str(cell) if cell >= 0 else objects[~cell] for cell in cells]
         if lowest >= 0:
             return cells
-        if lowest > LIST:
+        if lowest > MAP:
             return [cell if cell >= 0 else objects[~cell] for cell in cells]
-        inner, bounds = self[self.cells <= LIST].flatten()
+        packed = self[self.cells <= MAP]
+        inner, bounds = packed.flatten()
         items = inner.tolist()
-        found = [items[start:end] for start, end in pairwise(bounds.tolist())]
+        found: list[Any] = [items[start:end] for start, end in pairwise(bounds.tolist())]
+        for at in np.flatnonzero(packed.cells > LIST).tolist():
+            found[at] = _build_map(found[at])
         if len(found) == len(cells):
             return found
         lists = iter(found)
-        return [cell if cell >= 0 else objects[~cell] if cell > LIST else next(lists) for cell in cells]
+        return [cell if cell >= 0 else objects[~cell] if cell > MAP else next(lists) for cell in cells]
 
     def replace(self, where: Mask, other: Column) -> Column:
         """Return a copy that has the entries of the equally long column `other` where the mask is true."""
@@ -213,7 +222,7 @@ class Column(Sequence[Any]):
         return self.cells >= 0
 
     def is_object(self) -> Mask:
-        """Return which entries are in `Pool.objects`, and not None."""
+        """Return which entries are maps or in `Pool.objects`, and not None."""
         return (self.cells < NONE) & (self.cells > LIST)
 
     def is_list(self) -> Mask:
@@ -293,8 +302,13 @@ class Column(Sequence[Any]):
 
     # --- Lists -----------------------------------------------------------------------------------------
 
+    def _has_only_packed_lists(self) -> bool:
+        return len(self) > 0 and int(self.cells.max()) <= LIST
+
     def count_items(self) -> Integers:
         """Return the length of each list, and -1 for other values, which include EDN's sets."""
+        if self._has_only_packed_lists():
+            return self.pool.items[LIST - self.cells].astype(np.int32)
         found = np.full(len(self), -1, np.int32)
         is_object, is_packed = self.is_object(), self.cells <= LIST
         found[is_object] = self[is_object].compute(
@@ -306,6 +320,10 @@ class Column(Sequence[Any]):
 
     def get_item(self, position: int, where: Mask) -> Column:
         """Return an item of each list that the mask selects, and None for the other entries."""
+        if self._has_only_packed_lists():
+            items = self.pool.items.take(LIST + 1 + position - self.cells, mode="clip")
+            items[~where] = NONE
+            return Column(self.pool, narrow(items))
         found = self.pool.repeat(None, len(self))
         is_object, is_packed = where & (self.cells > LIST), where & (self.cells <= LIST)
         found[is_object] = self[is_object].map(lambda one: one[position])
@@ -331,12 +349,21 @@ class Column(Sequence[Any]):
         return found
 
     def flatten(self) -> tuple[Column, Integers]:
-        """Return all items of lists that are in `Pool.items`, and the bounds of each list among them."""
-        starts = LIST - self.cells.astype(np.int64, copy=False)
+        """Return all items of lists or maps that are in `Pool.items`, and the bounds of each among them."""
+        starts = -self.cells.astype(np.int64, copy=False) & ~MAP  # the bits below MAP and LIST
         lengths = self.pool.items[starts]
         bounds = np.append(0, np.cumsum(lengths))
         positions = np.repeat(starts + 1 - bounds[:-1], lengths) + np.arange(bounds[-1])
         return Column(self.pool, self.pool.items[positions]), bounds
+
+    def flatten_maps(self) -> tuple[Column, Column, Integers]:
+        """Return all keys and all values of maps, and the bounds of each map. Raises TypeError."""
+        is_other = (self.cells > MAP) | (self.cells <= LIST)
+        packed = self.copy()
+        lists = self[is_other].map(lambda one: [*chain.from_iterable(dict.items(one))])
+        packed[is_other] = lists.pack(lambda one: True)
+        items, bounds = packed.flatten()
+        return items[::2], items[1::2], bounds // 2
 
     def set_item(self, position: int, items: Column) -> None:
         """Change an item of each list, all of which are in `Pool.items`."""

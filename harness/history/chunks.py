@@ -23,7 +23,7 @@ from numpy.typing import NDArray
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, csv_text, edn_text, json_text, tokens
-from splitbrain.harness.history.cells import LIST, NONE, Column, Integers, Pool, narrow
+from splitbrain.harness.history.cells import MAP, NONE, Column, Integers, Pool, narrow
 from splitbrain.harness.history.long_fractions import may_have_long_fractions
 from splitbrain.harness.history.records import ColumnarMaps, ParsedRecords, ReadOptions
 
@@ -140,12 +140,12 @@ class ChunkReader:
 
         def translate(local: Integers) -> Integers:
             low = local.min(initial=0)
-            if low > LIST and local.max(initial=-1) < 0:
+            if low > MAP and local.max(initial=-1) < 0:
                 return narrow(meanings.take(local))
             if low < 0:
-                rows = np.flatnonzero((local < 0) & (local > LIST))
+                rows = np.flatnonzero((local < 0) & (local > MAP))
                 local[rows] = meanings.take(local[rows])
-            return narrow(local) if low > LIST else local - offset * (local <= LIST)
+            return narrow(local) if low > MAP else local - offset * (local <= MAP)
 
         if item_count:
             self._items[offset] = translate(items[:item_count])

@@ -554,7 +554,11 @@ def _normalize_step_function(f: Any) -> str | None:
 
 def _normalize_transactions(values: Column) -> Column:
     """Apply `normalize_transaction`, but build no lists where only the steps' functions can change."""
-    is_nested = values.get_item(0, values.count_items() > 0).is_list()
+    firsts = values.get_item(0, values.count_items() > 0)
+    is_nested = firsts.is_list()
+    if (is_packed := firsts.cells <= LIST).any():
+        firsts = firsts[is_packed]
+        is_nested[is_packed] = firsts.get_item(0, firsts.count_items() > 0).test(_normalize_step_function)
     if len(rows := np.flatnonzero(is_nested & (values.cells <= LIST))):
         steps, bounds = values[rows].flatten()
         functions = steps.get_item(0, (steps.cells <= LIST) & (steps.count_items() == 3))
@@ -562,9 +566,7 @@ def _normalize_transactions(values: Column) -> Column:
         is_complete = ~np.logical_or.reduceat(functions.is_in(None), bounds[:-1])
         is_renamed = is_complete.repeat(np.diff(bounds))
         steps[is_renamed].set_item(0, functions[is_renamed])
-        firsts = steps[bounds[:-1]]
-        may_be_step = firsts.get_item(0, firsts.count_items() > 0).test(_normalize_step_function)
-        is_nested[rows] = ~is_complete & (may_be_step | firsts.is_object())
+        is_nested[rows] = ~is_complete
     return values.map(normalize_transaction, is_nested)
 
 

@@ -1,7 +1,8 @@
 """The compiled loop that splits lines of JSON, EDN or CSV into cells (`harness.history.cells`).
 
-It understands only a record's outline, integers from 0 up, and lists in square brackets. Any other value is
-a *token*: a span of bytes, which the format's own parser reads later. Equal tokens get the same number.
+It understands only a record's outline, integers from 0 up, lists in square brackets, and maps by number in
+the steps of a transaction, such as a poll's partitions. Any other value is a *token*: a span of bytes, which
+the format's own parser reads later. Equal tokens get the same number.
 
 Complexity: one pass. Each line ends with a line feed, at which every inner loop stops.
 """
@@ -11,7 +12,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.history.cells import LIST
+from splitbrain.harness.history.cells import LIST, MAP
 from splitbrain.harness.kernels.dispatch import njit
 
 JSON, EDN, CSV = range(3)
@@ -20,6 +21,10 @@ START, END, FIELD = range(3)
 """The columns of the table of tokens. FIELD is the number of the field that the token names, or -1."""
 
 _DEPTH_MAX = 40
+_MAP_DEPTH = 3
+"""The depth of the map in `[["poll", {"1": []}]]`."""
+_MAP_ITEMS_MAX = 2000
+"""The search for a repeated key takes quadratic time."""
 _PLAIN, _QUOTE, _OPEN, _FORBIDDEN, _BLANK, _SEPARATOR, _CLOSE, _LINE_END = range(8)
 """The classes of bytes. Those from _BLANK on end a token."""
 _LF, _CR, _SPACE, _BACKSLASH, _COMMA, _COLON, _HASH, _ZERO, _NINE = b"\n\r \\,:#09"
@@ -74,6 +79,7 @@ def split_lines(
                 return -1, 0
             at += 1
         field, place, depth, top, bottom, may_close = -1, 0, 0, 0, 0, False
+        has_open_map = False
         while is_open:
             while data[_unsigned(at)] == _SPACE or classes[data[_unsigned(at)]] == _BLANK:
                 at += 1
@@ -91,14 +97,26 @@ def split_lines(
                 at += 1
                 if may_close and byte == _CLOSE_MAP and field < 0:
                     break
-                if not may_close or byte != _CLOSE_LIST or depth == 0:
+                is_map = has_open_map and depth == _MAP_DEPTH
+                if not may_close or byte != (_CLOSE_MAP if is_map else _CLOSE_LIST) or depth == 0:
                     return -1, 0
-                cell, items[item_count] = LIST - item_count, top - bottom
+                if is_map and (top - bottom) & 1:
+                    return -1, 0
+                has_open_map &= not is_map
+                cell, items[item_count] = (MAP if is_map else LIST) - item_count, top - bottom
                 for item in range(bottom, top):
                     item_count += 1
                     items[_unsigned(item_count)] = stack[_unsigned(item)]
                 item_count, depth, top, bottom = item_count + 1, depth - 1, bottom - 1, stack[bottom - 1]
-            elif byte == _OPEN_LIST and field >= 0 and depth < _DEPTH_MAX:
+            elif (byte == _OPEN_LIST and field >= 0 and depth < _DEPTH_MAX) or (
+                byte == _OPEN_MAP
+                and depth == _MAP_DEPTH - 1
+                and (
+                    data[at + 1] == _CLOSE_MAP
+                    or _ZERO <= data[at + 1 + (syntax == JSON and data[at + 1] == _DOUBLE_QUOTE)] <= _NINE
+                )
+            ):
+                has_open_map |= byte == _OPEN_MAP
                 stack[top] = bottom
                 at, depth, top, bottom, may_close = at + 1, depth + 1, top + 1, top + 1, True
                 continue
@@ -159,8 +177,15 @@ def split_lines(
                                 offset += 1
                             if offset == at:
                                 break
-            # The cell is an item of a list, the name of a field, or its value.
+            # The cell is an item of a list or a map, the name of a field, or its value.
             if depth:
+                is_name = has_open_map and depth == _MAP_DEPTH and (top - bottom) & 1 == 0
+                if is_name:
+                    is_wrong = byte != _DOUBLE_QUOTE if syntax == JSON else cell < 0
+                    for item in range(bottom, top, 2):
+                        is_wrong |= stack[_unsigned(item)] == cell
+                    if is_wrong or top - bottom > _MAP_ITEMS_MAX:
+                        return -1, 0
                 stack[_unsigned(top)] = cell
                 top += 1
             elif is_name:

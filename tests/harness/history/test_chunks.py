@@ -49,3 +49,27 @@ def test_progress_rises_to_the_whole_file(tmp_path, monkeypatch):
     formats.read_with_options(path, formats.ReadOptions(), on_progress=shares.append)
     assert shares == sorted(shares)
     assert shares[0] < shares[-1] == 1
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        '{"process":0,"type":"%s","f":"txn","value":[["poll",{"1":[[0,7]],"2":{"3":4}},{}],[{"1":"a"},[5]]]}',
+        '{:process 0 :type :%s :f :txn :value [[:poll {1 [[0 7]], 2 {3 4}} {}] [{1 "a"} [5]]]}',
+    ],
+    ids=["json", "edn"],
+)
+def test_a_map_in_a_step_is_read_alike_after_any_small_change(tmp_path, line):
+    path, options, done = tmp_path / "history", formats.ReadOptions(), line % "ok"
+    changed = [
+        done[:at] + new + done[at + 1 :]
+        for at in range(done.index("[["), len(done))
+        for new in ("", *'1{}[],:"')
+    ]
+    for text in (done, *changed):
+        path.write_text(f"{line % 'invoke'}\n{text}\n")
+        whole = describe_reading(path, options)
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            read_as_large(monkeypatch)
+            assert describe_reading(path, options) == whole, text
+            assert text != done or is_read_in_chunks(path)
