@@ -21,6 +21,7 @@ from typing import Any
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.kafka import KafkaChecker
+from splitbrain.checkers.kafka.progress import GroupCatchesUp
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import Disconnected, ErrorCode, Indeterminate, Refused, get_code_and_status
 from splitbrain.harness.generator import Operation, Source
@@ -37,7 +38,7 @@ _OPEN_SECONDS = 0.4
 """The pause after a transaction's first send, so that faults and other clients meet open transactions."""
 _RETRY_SECONDS = 3.0
 """How long a client library may retry before its client is replaced, which makes the group rebalance."""
-_CONSUMPTION = "poll with messages"
+_REBALANCE_SECONDS = 10.0
 
 
 class KafkaGroups(Workload):
@@ -79,8 +80,7 @@ class KafkaGroups(Workload):
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
         return (
             OperationsRecover([self._writing_function], _classify_write),
-            # A member may get no partition, so some nodes consume nothing.
-            OperationsRecover([_CONSUMPTION], _classify_consumption, on_every_node=False),
+            GroupCatchesUp(KEYS, test.concurrency, _REBALANCE_SECONDS),
         )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
@@ -168,9 +168,3 @@ def _is_abort(op: Op) -> bool:
 
 def _classify_write(op: Op) -> str | None:
     return op.f if op.f in ("send", "txn", "commit") and not _is_abort(op) else None
-
-
-def _classify_consumption(op: Op) -> str | None:
-    """Ignore aborted polls, and empty ones, which succeed even if no broker runs."""
-    steps = op.value if op.type == "ok" and op.f in ("poll", "txn") and not _is_abort(op) else ()
-    return _CONSUMPTION if any(step[0] == "poll" and any(step[1].values()) for step in steps) else None

@@ -6,11 +6,13 @@ from unittest.mock import AsyncMock
 import pytest
 
 from splitbrain import Disconnected, Indeterminate, Op, Operation, Refused
-from splitbrain.checkers.evidence.requirement import Progress
+from splitbrain.checkers.evidence.requirement import ObservedRun, Progress
+from splitbrain.checkers.kafka.progress import GroupCatchesUp
+from splitbrain.harness.history import History
 from splitbrain.harness.systems.support.keys import KeyPrefixClient
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.workloads.kafka import Kafka, KafkaClient
-from splitbrain.workloads.kafka_groups import GroupClient, KafkaTransactions
+from splitbrain.workloads.kafka_groups import GroupClient
 
 STEPS = [["poll"], ["send", "1", 7]]
 
@@ -47,8 +49,8 @@ def test_a_run_on_an_adopted_cluster_reads_only_its_own_logs():
 
 
 def test_an_aborted_poll_does_not_show_that_the_group_has_recovered():
-    _, consumption = KafkaTransactions().list_requirements(None)
-    collector = consumption.create_collector(Progress({"n1"}, {"txn"}, []))
+    collector = GroupCatchesUp(["1"], 1).create_collector(Progress({"n1"}, {"txn"}, []))
+    collector.record(Op(0, 0, "ok", 1, "txn", value=[["send", "1", [0, 7]]], node="n1"))
     for end in ([["abort"]], []):
         collector.record(Op(0, 0, "ok", 0, "txn", value=[["poll", {"1": [[0, 7]]}], *end], node="n1"))
         assert collector.is_complete() == (not end)
@@ -63,3 +65,27 @@ def test_the_recovery_waits_for_a_first_commit():
         for one in collectors:
             one.record(Op(0, 0, "ok", 0, f, node="n1"))
         assert all(one.is_complete() for one in collectors) == (f == "commit")
+
+
+@pytest.mark.parametrize(
+    ("get_polled", "members", "status"),
+    [
+        (lambda second: [second], 1, "tested"),
+        (lambda second: [second // 4], 1, "tested"),
+        (lambda second: [second] * (second < 55), 1, "tested"),
+        (lambda second: [second] * (second < 5), 1, "unrecovered"),
+        (lambda second: [0], 1, "unrecovered"),
+        (lambda second: [], 1, "unrecovered"),
+        (lambda second: [], 10, "missing"),
+    ],
+    ids=["prompt", "slow", "within-the-bound", "stuck", "repeating", "silent", "too-few-polls"],
+)
+def test_a_group_must_make_progress_on_a_log_with_new_messages(get_polled, members, status):
+    events = [
+        (second * 10**9, kind, 0, step[0], None, [step])
+        for second in range(60)
+        for step in (["send", "1", [second] * 2], ["poll", {"1": [[one] * 2 for one in get_polled(second)]}])
+        for kind in ("invoke", "ok")
+    ]
+    run = ObservedRun(History(Op(at, *one) for at, one in enumerate(events)), 10)
+    assert [one.status for one in GroupCatchesUp(["1"], members).check(run)] == [status]

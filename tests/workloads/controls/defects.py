@@ -40,6 +40,7 @@ SPECIAL_DEFECTS = {
     "no-abort": "the messages of aborted transactions are delivered",
     "torn": "a commit drops some of its transaction's messages",
     "overshoot": "a group's member resumes one message too far",
+    "h-stall": "from the first heal on, a group gets no message of one log",
     "no-position": "a group's committed positions are dropped",
     "twice": "every job is done twice",
     "late-twice": "one job is done again, after the worker has caught up",

@@ -45,6 +45,8 @@ class GroupClient(MessageClient):
                 table[f"#member {key}"], self.positions[key] = self, table.get(f"#position {key}", 0)
                 break
         polled = {key: [*self.iter_stable(table.get(key, ()), at)] for key, at in self.positions.items()}
+        if self.has("h-stall"):
+            polled.pop(KEYS[1], None)
         self.positions |= {key: one[-1][0] + 1 + self.has("overshoot") for key, one in polled.items() if one}
         return polled
 
