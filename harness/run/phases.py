@@ -27,6 +27,7 @@ from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Tes
 from splitbrain.harness.worlds import (
     Cluster,
 )
+from splitbrain.harness.worlds.cluster import ClusterWithClientHosts
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds, speed_up_running_loop
 
 NEMESIS_TIMEOUT = 60.0
@@ -162,6 +163,12 @@ class PhaseRunner:
             why := await client_program.find_breakage(test.options.client, self.cluster)
         ):
             problems.add("client", why, code="client-broken")
+        elif isinstance(self.cluster, ClusterWithClientHosts) and await self.cluster.has_frozen_clients():
+            why = (
+                "the clients' process froze, so its timeouts say nothing about the system: look for a "
+                "blocking call in an `async` method, or a library call that waits while it holds the GIL"
+            )
+            problems.add("client", why, code="client-frozen")
         if test.options.assertions:
             await self.driver.run_generator(gen.nemesis(Operation(COLLECT_ASSERTIONS)))
 

@@ -51,7 +51,7 @@ class Problem:
         recovery     the system did not serve again after the heal
         crowded      a time bound was missed on a saturated machine (`harness.run.crowding`)
         speed        a higher speed excuses a missed time bound (`harness.run.speed`)
-        client       the program of `--client` broke, which excuses every missed time bound
+        client       the clients' process broke or froze, which excuses every missed time bound
         clock        the heal set a clock back, which excuses a missed time bound
         tracer       Go's runtime failed after a goroutine was held, which excuses every missed time bound
         logged       a node logged an error and survived; it becomes one of `Results.log_findings`

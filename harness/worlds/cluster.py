@@ -505,6 +505,15 @@ class ClusterOfExistingNodes(Protocol):
 
 
 @runtime_checkable
+class ClusterWithClientHosts(Protocol):
+    """A cluster that runs the clients of `create_client_in_network` in shared processes."""
+
+    async def has_frozen_clients(self) -> bool:
+        """Return whether such a process no longer responds."""
+        ...
+
+
+@runtime_checkable
 class ClusterWithSlowRestarts(Protocol):
     """A cluster whose nodes another program restarts, at a time of its own choice."""
 

@@ -13,6 +13,7 @@ import pickle
 import socket
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,8 @@ from splitbrain.harness.worlds.skew import ClusterTimeScale
 
 MODULE = "splitbrain.harness.worlds.node.client_host"
 """The module that is run inside the network, with a socket's descriptor as its argument."""
+
+_FROZEN_SECONDS = 5.0
 
 _OUTCOMES: dict[str, Callable[..., Exception]] = {
     "refused": Refused,
@@ -46,6 +49,8 @@ class ClientHostConnection:
         self._calls: dict[int, asyncio.Future[Any]] = {}
         self._numbers = itertools.count()
         self._lost: str | None = None
+        self._is_suspect = False
+        """Whether the process has sent nothing since a call timed out."""
         self._reading = asyncio.create_task(self._read_responses(reader))
         self._send(path)
 
@@ -88,6 +93,13 @@ class ClientHostConnection:
         """Whether the clients' process has exited, so that further clients need a new process."""
         return self._writer.is_closing()
 
+    async def is_frozen(self) -> bool:
+        """Return whether the process no longer responds, even to a request that involves no client."""
+        if self._is_suspect and not self.has_ended:
+            with suppress(TimeoutError, ClientError, Indeterminate):
+                await asyncio.wait_for(self.close_client(next(self._numbers)), _FROZEN_SECONDS)
+        return self._is_suspect and not self.has_ended
+
     def close(self) -> None:
         """Close the socket, which makes the process exit. Idempotent."""
         self._reading.cancel()
@@ -121,6 +133,7 @@ class ClientHostConnection:
             self._send((kind, call, *order))
             return await response
         except asyncio.CancelledError:
+            self._is_suspect = True
             if not self._writer.is_closing():
                 self._send(("cancel", call))
             raise
@@ -138,6 +151,7 @@ class ClientHostConnection:
             while True:
                 length = int.from_bytes(await reader.readexactly(LENGTH_BYTES))
                 message = await reader.readexactly(length)
+                self._is_suspect = False
                 response = self._calls.get(int.from_bytes(message[:CALL_BYTES]))
                 if response is None or response.done():
                     continue  # the call was cancelled

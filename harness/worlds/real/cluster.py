@@ -389,6 +389,10 @@ class RealCluster(ABC):
     @abstractmethod
     async def _start_client_host(self, at_node: str | None) -> ClientHostConnection: ...
 
+    async def has_frozen_clients(self) -> bool:
+        started = [one for one in self._client_hosts.values() if one.done() and not one.cancelled()]
+        return any([await one.result().is_frozen() for one in started if one.exception() is None])
+
     async def _close_client_hosts(self) -> None:
         for starting in self._client_hosts.values():
             starting.cancel()  # no-op for those that have started

@@ -233,3 +233,22 @@ threading.Thread(target=work).start()
 def test_a_program_that_goes_into_the_background_is_named_without_its_threads(tmp_path: Path) -> None:
     said = run(tmp_path, ADAPTER.replace('sys.executable, "store.py"', f'sys.executable, "-c", {DAEMON!r}'))
     assert "and left daemon running in the background" in said, said
+
+
+@pytest.mark.nightly
+def test_frozen_clients_are_not_blamed_on_the_system(tmp_path):
+    adapter = ADAPTER.replace(
+        "Client(*await open_stream(cluster, node, 7000))", "await cluster.create_client_in_network(Freezing)"
+    )
+    adapter += """
+import itertools, time
+class Freezing:
+    writes = itertools.count()
+    async def write(self, key, value):
+        time.sleep(3600 * (next(self.writes) > 5))
+    async def scan(self, prefix):
+        return {}
+"""
+    output = run(tmp_path, adapter)
+    assert "the clients' process froze" in output
+    assert "no liveness" not in output

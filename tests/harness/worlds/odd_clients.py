@@ -7,6 +7,7 @@ import sqlite3
 import sys
 import threading
 import time
+from pathlib import Path
 from typing import Any
 
 from splitbrain import Indeterminate
@@ -43,6 +44,11 @@ class Blocking:
 
     def ends_its_process(self) -> None:
         os._exit(3)
+
+
+class WronglyAsync:
+    async def block_event_loop(self, pipe):
+        Path(pipe).read_bytes()  # noqa: ASYNC240
 
 
 class SlowToConnect:

@@ -189,3 +189,18 @@ def test_the_process_of_clients_needs_no_library() -> None:
     )
     ours = set(done.stdout.split()) - sys.stdlib_module_names
     assert {name for name in ours if not name.startswith("_")} == {"splitbrain"}
+
+
+def test_a_blocked_process_is_frozen_but_one_with_a_blocked_thread_is_not(tmp_path, monkeypatch):
+    async def body(host):
+        slow, blocking = [await host.create_client(one, ()) for one in (odd.Blocking, odd.WronglyAsync)]
+        await give_up(slow.sleep(60))
+        assert not await host.is_frozen()
+        call = asyncio.create_task(blocking.block_event_loop(pipe))
+        with await asyncio.to_thread(pipe.open, "wb"):
+            await give_up(call)
+            monkeypatch.setattr("splitbrain.harness.worlds.real.client_proxy._FROZEN_SECONDS", 0.1)
+            assert await host.is_frozen()
+
+    os.mkfifo(pipe := tmp_path / "pipe")
+    on_host(tmp_path, body)
