@@ -43,6 +43,7 @@ from splitbrain.checkers.kafka.records import (
 )
 from splitbrain.checkers.offsets import Offsets
 from splitbrain.harness.history import FAIL, OK, History
+from splitbrain.harness.history.cells import Mask
 from splitbrain.harness.history.stored import pause_garbage_collection
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -80,7 +81,10 @@ class KafkaChecker:
         elif not sent:
             summary = "There is nothing to judge: no send was committed."
         elif unread:
-            summary = f"{unread} of {sent} messages were not polled, and no client read their log to its end."
+            summary = (
+                f"{unread} of {sent} messages were not polled, and no client read their log to its end. "
+                "The others show no anomaly."
+            )
         elif self.delivery and not len(logs.list_consumed(self.delivery)):
             summary = f"The group consumed no message, so {self.delivery} delivery was not tested."
         else:
@@ -238,12 +242,22 @@ class _Logs:
         yield from self._report("nonmonotonic send", "{}, and then {}", first[goes_back], second[goes_back])
         first, second = _pair_neighbours(self.polled, records.scan[self.polled])
         step = np.where((slot[first] >= 0) & (slot[second] >= 0), slot[second] - slot[first], 1)
-        yield from self._report("nonmonotonic poll", "{}, and then {}", first[step < 1], second[step < 1])
+        back = np.flatnonzero(step < 1)
+        back = back[~self._may_be_seek(first[back], second[back])]
+        yield from self._report("nonmonotonic poll", "{}, and then {}", first[back], second[back])
         first, second = first[step > 1], second[step > 1]
         following = self.kept_slots.searchsorted(slot[first] + 1)
         skips = following < self.kept_slots.searchsorted(slot[second])
         first, second, skipped = first[skips], second[skips], self.row_at[self.kept_slots[following[skips]]]
         yield from self._report("skipped message", "{}, and next {}, although {}", first, second, skipped)
+
+    def _may_be_seek(self, first: Integers, second: Integers) -> Mask:
+        """Return which pairs of polled rows return to the beginning of their log after an `assign`."""
+        records, slot = self.records, self.slot[second]
+        is_beginning = (slot == 0) | (records.key[self.row_at[slot - 1]] != records.key[second])
+        return np.asarray(
+            is_beginning & (records.last_assign[records.operation[second]] > records.operation[first])
+        )
 
     def list_consumed(self, delivery: str) -> Integers:
         """Return the polled rows that may have advanced the group's position."""
@@ -287,11 +301,12 @@ class _Logs:
         involved = [*self.records.operation[rows], *([] if readers is None else readers[:1])]
         events = {*self.operations.invoke[involved].tolist(), *self.operations.complete[involved].tolist()}
         text = text.format(*map(self._describe, rows), reader=self._name_operation(involved[-1]))
+        count = len(np.unique(self.records.message[columns[0]]))
         yield Evidence(
             kind=describe.slugify(kind),
-            summary=f"{kind.capitalize()}: {text}.",
+            summary=f"{kind.capitalize()}: {text}." + f" {count:,} messages are affected." * (count > 1),
             operations=sorted(events - {-1}),
-            details={"kind": kind, "count": len(np.unique(self.records.message[columns[0]]))},
+            details={"kind": kind, "count": count},
         )
 
     def _describe(self, row: int) -> str:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -54,11 +54,21 @@ class Records:
     values: Column
     outcome: NDArray[np.int8]
     """For each operation, its outcome, which is FAIL if it aborted."""
+    last_assign: Integers
+    """For each operation, the `assign` that is in effect for its process, or -1."""
     keys: list[str]
     drains: list[tuple[int, int]]
     """The operation and the key of each drain."""
     first_blind_poll: int
     """The first event from which a transaction may have consumed messages that the history does not show."""
+
+
+class _Assignment(NamedTuple):
+    """The keys of one process. The numbers are those of operations."""
+
+    assign: int
+    changed: int
+    since: dict[str, int]
 
 
 def rank_pairs(first: Integers, second: Integers) -> Integers:
@@ -116,7 +126,8 @@ def _read_operations(history: History, numbers: Integers) -> Records:
     polled, sizes = _flatten(batches)
     keys, codes = (argument[is_send] + names).map(str).number()  # JSON turns a map's keys into strings
     send_key, batch_key = np.split(codes.astype(np.int64), [is_send.sum()])
-    source, scan = _classify_batches(history, outcome, reader, batch_key)
+    last_assign, since = _trace_assignments(history, outcome, reader, batch_key, keys)
+    source, scan = _classify_batches(history, reader, batch_key, since)
     offsets, values = _split_pairs(steps.get_item(2, is_send)[is_send], polled)
     del steps, kind, argument, lengths, names, polled, batches  # the peak of memory follows
     key = np.append(send_key, batch_key.repeat(sizes))
@@ -129,6 +140,7 @@ def _read_operations(history: History, numbers: Integers) -> Records:
         message=rank_pairs(key, _number_values(values)),
         values=values,
         outcome=outcome,
+        last_assign=last_assign,
         keys=keys,
         drains=list(zip(reader[source == DRAIN], batch_key[source == DRAIN], strict=True)),
         first_blind_poll=int(history.operations.invoke[blind].min(initial=len(history))),
@@ -168,25 +180,44 @@ def _split_pairs(sent: Column, polled: Column) -> tuple[Integers, Column]:
     return offsets.cells.astype(np.int64), pairs.replace(is_pair, pairs.get_item(1, is_pair))
 
 
+def _trace_assignments(
+    history: History, outcome: NDArray[np.int8], reader: Integers, key: Integers, keys: list[str]
+) -> tuple[Integers, Integers]:
+    """Return `Records.last_assign`, and the operation since which each batch's key must be read in order.
+
+    The latter is -1 for a member of a group. A key that stays assigned keeps its position.
+    """
+    if "assign" not in history.fs:
+        return np.full(len(outcome), -1), np.full(len(reader), -1)
+    operations, member = history.operations, _Assignment(-1, -1, {})
+    current: dict[int, _Assignment] = {}
+    assignments = []
+    asked = iter(history.list_event_values(operations.invoke[_has_function(history, "assign")]))
+    columns = operations.process.tolist(), operations.f.tolist(), outcome.tolist()
+    for number, (process, f, ended) in enumerate(zip(*columns, strict=True)):
+        assignments.append(old := current.get(process, member))
+        names = next(asked) if history.fs[f] == "assign" else None
+        if (history.fs[f], ended) == ("assign", OK):
+            names = map(str, names or ()) if _is_sequence(names) else ()
+            current[process] = _Assignment(number, number, {one: old.since.get(one, number) for one in names})
+        elif history.fs[f] in ("assign", "subscribe") and ended != FAIL:
+            current[process] = member
+        elif ended != OK and old is not member:  # the client may or may not have rewound
+            current[process] = _Assignment(old.assign, number, dict.fromkeys(old.since, number))
+    batches = zip(map(assignments.__getitem__, reader.tolist()), key.tolist(), strict=True)
+    since = [one.since.get(keys[code], one.changed) for one, code in batches]
+    return np.array([one.assign for one in assignments], np.int64), np.array(since, np.int64)
+
+
 def _classify_batches(
-    history: History, outcome: NDArray[np.int8], reader: Integers, key: Integers
+    history: History, reader: Integers, key: Integers, since: Integers
 ) -> tuple[NDArray[np.int8], Integers]:
     """Return the source and the scan of each batch."""
-    since = np.full(len(outcome), -1)  # the operation since which the process must have read in order
-    if "assign" in history.fs:
-        current: dict[int, int] = {}
-        columns = history.operations.process.tolist(), history.operations.f.tolist(), outcome.tolist()
-        for number, (process, f, ended) in enumerate(zip(*columns, strict=True)):
-            since[number] = current.get(process, -1)
-            if history.fs[f] in ("assign", "subscribe") and ended != FAIL:
-                current[process] = number if (history.fs[f], ended) == ("assign", OK) else -1
-            elif ended != OK and since[number] >= 0:  # the client may or may not have rewound
-                current[process] = number
     source = np.where(since < 0, GROUP_POLL, ASSIGNED_POLL).astype(np.int8)
-    source[_has_function(history, "drain")] = DRAIN
-    scan, is_assigned = np.arange(len(reader)), source[reader] == ASSIGNED_POLL
-    scan[is_assigned] = len(reader) + rank_pairs(key[is_assigned], since[reader[is_assigned]])
-    return source[reader], scan
+    source[_has_function(history, "drain")[reader]] = DRAIN
+    scan, is_assigned = np.arange(len(reader)), source == ASSIGNED_POLL
+    scan[is_assigned] = len(reader) + rank_pairs(key[is_assigned], since[is_assigned])
+    return source, scan
 
 
 def _number_values(values: Column) -> Integers:

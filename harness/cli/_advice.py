@@ -20,6 +20,10 @@ _CHECKERS: Mapping[str, Collection[str]] = {
     "list-append": {"txn"},
     "rw-register": {"txn"},
     "unique-ids": {"generate"},
+    "kafka": {
+        *("send", "poll", "txn", "assign", "subscribe", "crash", "debug-topic-partitions"),
+        *("drain", "commit", "resume", "leave", "ping"),
+    },
 }
 """The functions of each checker that is not a linearizability model, and so does not declare them."""
 
@@ -99,8 +103,11 @@ def _list_suitable_models(
     unfit: Collection[str] = ()
     if used == {"txn"}:
         steps = (step for value in values if isinstance(value, list | tuple) for step in value)
-        appends = any(isinstance(step, list | tuple) and "append" in step[:1] for step in steps)
-        unfit = ("rw-register", "multi-register") if appends else ("list-append",)
+        kinds = (step[0] for step in steps if isinstance(step, list | tuple) and step)
+        kind = next((one for one in kinds if one in ("append", "send", ":send")), None)
+        if kind not in ("append", None):
+            return ["kafka"]
+        unfit = ("kafka", "rw-register", "multi-register") if kind else ("kafka", "list-append")
     elif used == {"add", "read"}:
         counts = any(isinstance(value, int | float) for value in values)
         unfit = ("set-full", "set-final", "set") if counts else ("counter-bounds", "counter")

@@ -25,8 +25,8 @@ def drain(key, *pairs):
     return txn(99, poll(key, *pairs), f="drain")
 
 
-def assign(process, f="assign"):
-    return [("invoke", process, f, [1]), ("ok", process, f, [1])]
+def assign(process, f="assign", key=1):
+    return [("invoke", process, f, [key]), ("ok", process, f, [key])]
 
 
 def overlap(*operations):
@@ -68,8 +68,11 @@ ANOMALIES = [
     ("nonmonotonic-poll", SENT + assign(1) + REPEAT),
     ("skipped-message", SENT + txn(1, poll(1, A, C))),
     ("skipped-message", SENT + assign(1) + JUMP + DRAINED),
+    ("skipped-message", SENT + assign(1) + JUMP[:2] + assign(1) + JUMP[2:] + DRAINED),
+    ("nonmonotonic-poll", SENT + assign(1) + txn(1, poll(1, A, B)) + assign(1) + txn(1, poll(1, B, C))),
 ]
 PERMITTED = {
+    "a key that returns": SENT + assign(1) + JUMP[:2] + assign(1, key=2) + assign(1) + JUMP[2:] + DRAINED,
     "a rebalance": SENT + assign(1) + assign(1, "subscribe") + JUMP + REPEAT + DRAINED,
     "a rebalance in a transaction": SENT + txn(1, poll(1, C), poll(1, A)) + DRAINED,
     "a seek": SENT + (assign(1) + txn(1, poll(1, A, B, C))) * 2,
@@ -213,3 +216,15 @@ def test_the_command_reads_jepsens_format(tmp_path, capsys, outcome, status, tex
     (path := tmp_path / "history.edn").write_text(JEPSEN.replace("OUTCOME", outcome))
     assert main(["check", "--model=kafka", str(path)]) == status
     assert text in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("lines", [slice(None), slice(2, 4)])
+def test_check_suggests_the_model(tmp_path, capsys, lines):
+    path = tmp_path / "history.edn"
+    path.write_text("\n".join(JEPSEN.replace("OUTCOME", "info").splitlines()[lines]))
+    main(["check", str(path)])
+    assert "try --model=kafka\n" in capsys.readouterr().err
+
+
+def test_the_summary_counts_the_affected_messages():
+    assert check(SENT + drain(1, A)).summary.endswith(" 2 messages are affected.")
