@@ -48,7 +48,7 @@ class KafkaGroups(Workload):
     detects = ("lost write",)
     rate = 60.0
     _methods: Sequence[str] = ("send", "poll", "read_to_end", "poll_group", "commit_positions", "leave_group")
-    _writing_function, _delivery = "send", "at-least-once"
+    _delivery = "at-least-once"
 
     def generator(self, test: Test) -> Source:
         random, messages = test.make_random_generator(self.name), itertools.count(1)
@@ -78,9 +78,13 @@ class KafkaGroups(Workload):
         return GroupClient(client, 0.9 * test.operation_timeout)
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
+        return *self._list_write_requirements(), GroupCatchesUp(KEYS, test.concurrency, _REBALANCE_SECONDS)
+
+    def _list_write_requirements(self) -> Sequence[Requirement]:
         return (
-            OperationsRecover([self._writing_function], _classify_write),
-            GroupCatchesUp(KEYS, test.concurrency, _REBALANCE_SECONDS),
+            OperationsRecover(["send"], _classify_write),
+            # A member may get no partition, so some nodes commit nothing.
+            OperationsRecover(["commit"], _classify_destination, _REBALANCE_SECONDS, on_every_node=False),
         )
 
     def checkers(self, test: Test) -> Sequence[Checker]:
@@ -95,7 +99,10 @@ class KafkaTransactions(KafkaGroups):
     rate = 30.0
     hunt_weight = 2.0
     _methods = (*KafkaGroups._methods, "begin_log_transaction", "end_log_transaction")
-    _writing_function, _delivery = "txn", "exactly-once"
+    _delivery = "exactly-once"
+
+    def _list_write_requirements(self) -> Sequence[Requirement]:
+        return (OperationsRecover(["txn"], _classify_write),)
 
     def _draw_operation(self, random: Random, messages: Iterator[int]) -> Operation:
         keys = [*random.sample(KEYS, 2), *random.choices(KEYS, k=random.randrange(2))]
@@ -121,7 +128,7 @@ class GroupClient:
             case "drain":
                 return [["poll", {operation.value: await self._client.read_to_end(operation.value)}]]
             case "commit":
-                await self._client.commit_positions()
+                return await self._client.commit_positions()
             case "leave":
                 await self._client.leave_group()
             case "ping":
@@ -167,4 +174,11 @@ def _is_abort(op: Op) -> bool:
 
 
 def _classify_write(op: Op) -> str | None:
-    return op.f if op.f in ("send", "txn", "commit") and not _is_abort(op) else None
+    return op.f if op.f in ("send", "txn") and not _is_abort(op) else None
+
+
+def _classify_destination(op: Op) -> str | None:
+    """Tell the logs apart. Ignore a commit without positions, which succeeds even if no broker runs."""
+    if op.f == "send" and isinstance(op.value, list):
+        return f"send to log {op.value[0][1]}"
+    return op.f if op.f == "commit" and op.value != 0 else None

@@ -50,10 +50,11 @@ class GroupCatchesUp(Requirement):
         for key, log in group.logs.items():
             if not log.has_caught_up:
                 sentence = (
-                    f"The group did not catch up on log {key}{run.after_heal}: {len(log.recent):,} sends to "
-                    "it succeeded, and none of them was consumed. If they are few, raise --rate."
+                    f"The group consumed none of the {len(log.recent):,} messages sent to log {key}"
+                    if log.recent
+                    else f"No send to log {key} succeeded"
                 )
-                yield Finding("missing", "recovery", sentence, needs_recovery=True)
+                yield Finding("missing", "recovery", f"{sentence}{run.after_heal}.", needs_recovery=True)
                 return
         yield Finding("tested", "recovery", f"The group caught up on every log{run.after_heal}.")
 

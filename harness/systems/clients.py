@@ -376,8 +376,11 @@ class GroupStreaming(Streaming, Protocol):
         """
         ...
 
-    async def commit_positions(self) -> None:
-        """Commit what `poll_group` has returned. Nothing else may commit a position, not even `close`."""
+    async def commit_positions(self) -> int:
+        """Commit what `poll_group` has returned, and return for how many logs that took a request.
+
+        Nothing else may commit a position, not even `close`.
+        """
         ...
 
     async def leave_group(self) -> None:

@@ -29,6 +29,10 @@ from splitbrain.harness.worlds import Cluster, SetupError
 
 REPLICATION = "Kafka documentation, Design: Replication"
 SEMANTICS = "Kafka documentation, Design: Message Delivery Semantics"
+DURABLE = Promise("An acknowledged message keeps its offset, and consumers skip none", REPLICATION)
+ATOMIC = Promise(
+    "A transaction's messages and consumed offsets are committed together, or not at all", SEMANTICS
+)
 UNSYNCED = Exemption("power cut", "KIP-966: Eligible Leader Replicas", recovers=False)
 """Brokers acknowledge before they sync. If the last in-sync replica loses data, the others may follow it."""
 ONLY_REPLICA = Exemption("crash", REPLICATION)
@@ -56,7 +60,7 @@ class Kafka(System):
     name = "kafka"
     default_nodes = 3
     default_workloads = ("kafka-groups",)
-    leadership = Leadership("partition leader", has_routing_clients=True)
+    leadership = Leadership("leader of log 1", has_routing_clients=True)
     search_space = kafka_settings.SEARCH_SPACE
     settings = kafka_settings.NAMES
 
@@ -64,17 +68,17 @@ class Kafka(System):
         awaits_all = kafka_settings.awaits_all_replicas(options)
         is_clean = "true" not in collect_setting_values(options, "unclean.leader.election.enable", "false")
         may_be_alone = find_in_any_version(options, lambda one: kafka_settings.get_min_in_sync(one) == 1)
-        durable = Promise(
-            "An acknowledged message keeps its offset, and consumers skip none",
-            REPLICATION,
-            given=awaits_all and is_clean,
-            unless=(UNSYNCED, ONLY_REPLICA) if may_be_alone else (UNSYNCED,),
-        )
-        promises = {"kafka": durable, "kafka-groups": durable}
+        promises = {"kafka": DURABLE, "kafka-groups": DURABLE}
         if awaits_all:  # a transactional producer accepts nothing else
-            atomic = "A transaction's messages and consumed offsets are committed together, or not at all"
-            promises["kafka-txn"] = replace(durable, sentence=atomic, source=SEMANTICS)
-        return promises
+            promises["kafka-txn"] = ATOMIC
+        if awaits_all and is_clean:
+            unless = (UNSYNCED, ONLY_REPLICA) if may_be_alone else (UNSYNCED,)
+            return {name: replace(one, unless=unless) for name, one in promises.items()}
+        setting = "unclean.leader.election.enable=true" if awaits_all else "acks=1"
+        return {
+            name: replace(one, sentence=f"{one.sentence}, even with {setting}", given=False)
+            for name, one in promises.items()
+        }
 
     def find_setup_problem(self, options: Options) -> str | None:
         return (
@@ -130,6 +134,8 @@ class Kafka(System):
             for (topic, number), one in partitions.items():
                 if one.leader < 0:
                     return f"knows no leader of {topic}-{number}"
+                if len(one.replicas) < kafka_settings.count_replicas(options):
+                    return f"knows only {len(one.replicas)} replicas of {topic}-{number}"
                 if one.in_sync != one.replicas:
                     return f"sees a replica of {topic}-{number} out of sync"
             return "" if (TOPIC, 0) in partitions else "does not know the topic"

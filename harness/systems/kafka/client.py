@@ -79,8 +79,7 @@ class KafkaClient:
         self._has_sent_positions = False
 
     def close(self) -> None:
-        # The destructor drops unsent messages. `purge` can wait forever with the GIL, and stop all clients.
-        self._producer = None
+        self._producer = None  # the destructor drops unsent messages
         while self._consumers:
             with suppress(self._library.KafkaException):
                 self._consumers.popitem()[1].close()
@@ -149,7 +148,7 @@ class KafkaClient:
         return polled
 
     @_translate_errors()
-    def commit_positions(self) -> None:
+    def commit_positions(self) -> int:
         ends = {record.partition(): record.offset() + 1 for record in self._uncommitted}
         positions = [self._library.TopicPartition(TOPIC, *one) for one in ends.items()]
         if positions and self._is_transactional:
@@ -158,6 +157,7 @@ class KafkaClient:
         elif positions:
             self._commit("member", positions)
             self._uncommitted = []
+        return len(positions)
 
     @_translate_errors()
     def leave_group(self) -> None:
@@ -173,6 +173,8 @@ class KafkaClient:
         self._uncommitted = []
 
     def _on_assign(self, member: Any, partitions: list[Any]) -> None:
+        if "member" not in self._consumers:
+            return  # during `close`, the next call would wait forever with the GIL, and stop all clients
         # A commit must name the generation that polled its records, or the broker cannot fence it.
         self._uncommitted, self._generation = [], member.consumer_group_metadata()
         member.assign([one for one in partitions if one.partition < PARTITIONS])

@@ -1,9 +1,12 @@
 """Kafka's promises and settings. tests/end_to_end/test_kafka.py has the tests that need a broker."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.kafka import Kafka
+from splitbrain.harness.systems.kafka.client import KafkaClient
 
 
 def build_options(*settings, nodes=3, **fields):
@@ -44,3 +47,18 @@ def test_the_promises_follow_the_settings(options, is_given, survives_crashes):
 def test_a_mistake_is_reported_with_its_remedy(monkeypatch, options, message):
     monkeypatch.delenv("KAFKA_HOME", raising=False)
     assert message in Kafka().find_setup_problem(options)
+
+
+def test_a_promise_that_is_not_given_names_the_setting():
+    assert "even with acks=1" in str(Kafka().promises(build_options("acks=1"))["kafka"])
+
+
+def test_an_assignment_during_close_does_not_query_the_ended_group(monkeypatch):
+    """The real library deadlocks then, but only in a race with its own thread."""
+    member = Mock(**{"poll.return_value": None})
+    monkeypatch.setattr("confluent_kafka.Consumer", lambda config: member)
+    client = KafkaClient("", True)
+    client.poll_group()
+    member.close.side_effect = lambda: member.subscribe.call_args.kwargs["on_assign"](member, [])
+    client.close()
+    assert (member.close.call_count, member.consumer_group_metadata.call_count) == (1, 0)

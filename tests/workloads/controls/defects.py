@@ -41,6 +41,8 @@ SPECIAL_DEFECTS = {
     "torn": "a commit drops some of its transaction's messages",
     "overshoot": "a group's member resumes one message too far",
     "h-stall": "from the first heal on, a group gets no message of one log",
+    "h-one-log": "from the first heal on, one log refuses every send",
+    "no-commit": "every commit of a group's positions is refused",
     "no-position": "a group's committed positions are dropped",
     "twice": "every job is done twice",
     "late-twice": "one job is done again, after the worker has caught up",

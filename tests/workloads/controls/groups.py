@@ -3,6 +3,7 @@
 import asyncio
 from types import SimpleNamespace
 
+from splitbrain import Refused
 from splitbrain.workloads.kafka import KEYS
 from tests.workloads.controls.clients import MessageClient, extend
 
@@ -21,6 +22,8 @@ class GroupClient(MessageClient):
             self.transaction.state = "aborted"
 
     async def send(self, key, message):
+        if self.has("h-one-log") and key == KEYS[1]:
+            raise Refused("no leader")
         is_torn = self.has("torn") and message % 7 == 0
         transaction = SimpleNamespace(state="aborted") if is_torn else self.transaction
         return extend(await self.begin_write(), key, [(message, transaction)])
@@ -51,8 +54,11 @@ class GroupClient(MessageClient):
         return polled
 
     async def commit_positions(self):
-        if self.transaction.state != "open":
+        if self.positions and self.has("no-commit"):
+            raise Refused("no coordinator")
+        if self.positions and self.transaction.state != "open":
             self.save_positions(await self.begin_write())
+        return len(self.positions)
 
     def save_positions(self, table):
         if not self.has("no-position"):
