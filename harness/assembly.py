@@ -287,7 +287,9 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     depends_on_host = (
         plan.mixture or holds_messages or any(get_fault_kind(kind).depends_on_host for kind in plan.kinds)
     )
-    if not isinstance(world, WorldWithHostSpecificCapabilities) or not depends_on_host:
+    if not isinstance(world, WorldWithHostSpecificCapabilities):
+        return {}
+    if not depends_on_host and {"kill", "pause"} <= world.capabilities:  # on pods, even these are optional
         return {}
     return {
         "besides": sorted(world.detect_extra_capabilities()),

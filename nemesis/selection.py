@@ -72,6 +72,9 @@ def build_package(
         capabilities -= _LINK_CAPABILITIES
     if plan.is_empty:
         return NONE
+    places = (plan.moment, *(fault.trigger.at for fault in plan.faults))
+    if "kill" in forbidden and any(place and place.event == "election" for place in places):
+        raise NemesisError(f"an election may need a kill of the leader: {forbidden['kill']}")
     if plan.mixture == "swarm":
         moment = format_place(plan.moment) if plan.moment else ""
         return build_swarm_package(capabilities, nodes, timing, seed, forbidden, moment)

@@ -87,7 +87,7 @@ def build_terminate_package(
     """Return the nemesis and schedule for graceful stops."""
     return build_package_of_kind(
         name="terminate",
-        capabilities=frozenset({"kill"}),
+        capabilities=frozenset({"stop" if "stop" in capabilities else "kill"}),
         nemesis=TerminateNemesis(),
         generator=schedule_kills("terminate", nodes, timing, random, capabilities),
         colour="#b05fa0",

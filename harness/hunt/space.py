@@ -89,6 +89,7 @@ class TrialSpace:
             excluded=HOLDING_PLANS * (not self.can_hold_messages)
             + STALLING_PLANS * (not self.can_stall_disks)
             + ("straggler", "held-pause") * self.is_application
+            + ("election",) * ("kill" in self.left_out)
             + ("swarm",) * (not can_swarm)
             + ("none",) * bool(given.interval or given.fault_duration or given.upgrade_to),
             operations=self.operations,

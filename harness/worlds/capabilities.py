@@ -12,6 +12,7 @@ CAPABILITIES: Mapping[str, str] = {
     "clients": "run clients that open their own sockets inside the cluster's network",
     "users": "run a node's processes as another user than root",
     "kill": "SIGKILL a node's process",
+    "stop": "stop a node's process gracefully, which every world with `kill` can",
     "pause": "SIGSTOP and SIGCONT a node's process",
     "cut": "drop all packets from one node to another, per direction",
     "power": "cut a node's power",

@@ -32,9 +32,10 @@ def list_capabilities():
         patch.object(docker.Docker, "_explain_missing_disk_faults", return_value=None),
     ):
         worlds = {"`netns`": netns.Netns(), "`docker`": docker.Docker(), "Compose, `--containers`": compose}
+        worlds["`kubernetes`"] = Kubernetes()
         found = {name: one.capabilities | one.detect_extra_capabilities() for name, one in worlds.items()}
     hosts = ssh.CAPABILITIES | ssh._find_extra_capabilities([], own_clocks=False)
-    return found | {"`kubernetes`": Kubernetes.capabilities, "`ssh`": hosts, "`sim`": Sim.capabilities}
+    return found | {"`ssh`": hosts, "`sim`": Sim.capabilities}
 
 
 def has_fault(capabilities, name):

@@ -13,11 +13,11 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.worlds.kubernetes import cuts
 from splitbrain.harness.worlds.kubernetes.processes import PodProcesses
 from splitbrain.harness.worlds.kubernetes.tunnel import (
     HEARTBEAT_SECONDS,
@@ -34,13 +34,6 @@ from splitbrain.harness.worlds.ssh import nfqueue
 GATE_FILE = "/dev/shm/splitbrain"
 """The gate waits for this file. All containers of a pod share the directory."""
 
-_TABLE = "inet splitbrain"
-_FAMILIES = {"ip": "ipv4_addr", "ip6": "ipv6_addr"}
-_SETS = {"senders": ("prerouting", "saddr", ""), "receivers": ("output", "daddr", "meta l4proto 6")}
-"""The hook, the address and the further condition of each set of peers.
-
-A response through a Service arrives from the Service's address, so its sender must drop it. That is done only
-for TCP, because the sender of a datagram would get an error instead of silence."""
 _SHAPED = Path("shaped")
 
 
@@ -55,7 +48,7 @@ def main() -> None:
                 asyncio.new_event_loop().run_until_complete(_Agent().serve())
         finally:
             PodProcesses().release()
-            Nftables().run(f"add table {_TABLE}\ndelete table {_TABLE}")
+            Nftables().run(cuts.REMOVAL)
             if _SHAPED.exists():
                 nfqueue.remove_rules()
     Path("healed").touch()
@@ -67,7 +60,7 @@ class _Agent:
         self._tunnel = Tunnel(self._send_frame)
         self._processes = PodProcesses()
         self._nft = Nftables()
-        self._peers: Mapping[str, Sequence[str]] = dict.fromkeys(_SETS, ())
+        self._is_cut = False
         self._shaper: nfqueue.NfqueueShaper | None = None
         self._probe: LinkProbe | None = None
         self._requests: dict[int, asyncio.Task[None]] = {}
@@ -76,7 +69,7 @@ class _Agent:
 
     async def serve(self) -> None:
         """Handle requests until the harness disconnects or falls silent."""
-        self._create_table()
+        self._nft.run(cuts.format_table())
         threading.Thread(target=self._read_frames, args=[asyncio.get_running_loop()], daemon=True).start()
         while not self._ended.is_set() and time.monotonic() - self._heard < LEASE_SECONDS:
             self._renew_lease()
@@ -85,8 +78,8 @@ class _Agent:
 
     def _renew_lease(self) -> None:
         Path("alive").touch()
-        if any(self._peers.values()):
-            self._fill_sets()
+        if self._is_cut:
+            self._nft.run(cuts.RENEWAL)
 
     def _read_frames(self, loop: asyncio.AbstractEventLoop) -> None:
         try:
@@ -127,11 +120,11 @@ class _Agent:
                     lambda: TunnelledConnection(self._tunnel, request["id"]), *request["to"]
                 )
             case "cut":
-                self._peers = request["peers"]
-                counter = format_dropping_chain(f"{_TABLE} dropping", request["probe ports"])
-                self._fill_sets(counter * request["is new"])
+                self._is_cut = any(request["cut"].values())
+                counter = format_dropping_chain(cuts.DROPPING_CHAIN, request["probe ports"])
+                self._nft.run(counter * request["is new"] + cuts.format_cut(**request["cut"]))
             case "count":
-                return self._nft.read_packet_count(f"{_TABLE} dropping")
+                return self._nft.read_packet_count(cuts.DROPPING_CHAIN)
             case "shape":
                 self._shape(request["shapes"])
             case "reset":
@@ -165,23 +158,3 @@ class _Agent:
             self._shaper = nfqueue.NfqueueShaper(())
         if self._shaper is not None:
             self._shaper.shape(shapes)
-
-    def _create_table(self) -> None:
-        commands = [f"{verb} table {_TABLE}" for verb in ("add", "delete", "add")]
-        commands += [f"add chain {_TABLE} dropping", format_dropping_chain(f"{_TABLE} dropping", ())]
-        for name, (hook, side, condition) in _SETS.items():
-            commands.append(f"add chain {_TABLE} {name} {{ type filter hook {hook} priority -300; }}")
-            for family, kind in _FAMILIES.items():
-                # The kernel ends a cut even if the whole helper is killed.
-                commands += [
-                    f"add set {_TABLE} {name}_{family} {{ type {kind}; timeout {2 * LEASE_SECONDS}s; }}",
-                    f"add rule {_TABLE} {name} {condition} {family} {side} @{name}_{family} jump dropping",
-                ]
-        self._nft.run("\n".join(commands))
-
-    def _fill_sets(self, commands: str = "") -> None:
-        for name, addresses in self._peers.items():
-            commands += "".join(f"flush set {_TABLE} {name}_{family}\n" for family in _FAMILIES)
-            for one in addresses:
-                commands += f"add element {_TABLE} {name}_{'ip6' if ':' in one else 'ip'} {{ {one} }}\n"
-        self._nft.run(commands)

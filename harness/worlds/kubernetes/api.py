@@ -10,7 +10,7 @@ import os
 import socket
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, wait
 from contextlib import contextmanager, suppress
 from http import HTTPStatus
@@ -20,9 +20,6 @@ from urllib.parse import urlencode
 from splitbrain.harness.worlds import CommandResult, SetupError
 
 MISSING_LIBRARY = "the kubernetes world needs the extra `kubernetes`: pip install kubernetes"
-
-Permission = tuple[str, str, str]
-"""An API group, a resource and a verb."""
 
 WATCH_SECONDS = 30
 """When the server should end a watch. A stream that is silent for much longer counts as broken."""
@@ -110,25 +107,6 @@ class Api:
                 opening.add_done_callback(lambda late: late.exception() or late.result().shutdown())
                 raise TimeoutError("the handshake timed out")
             return ExecStream(opening.result())
-
-    def check_permissions(self, needed: Iterable[Permission], role: str) -> None:
-        """Raise SetupError with the rules to add to `role`, unless the user has all permissions."""
-        missing: dict[tuple[str, str], list[str]] = {}
-        for group, resource, verb in sorted(set(needed)):
-            name, _, part = resource.partition("/")
-            asked = {"group": group, "resource": name, "subresource": part, "verb": verb}
-            review = {"spec": {"resourceAttributes": {**asked, "namespace": self.namespace}}}
-            path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
-            if not self.request("POST", path, review)["status"]["allowed"]:
-                missing.setdefault((group, resource), []).append(verb)
-        if missing:
-            rules = "".join(
-                f'\n- {{apiGroups: ["{group}"], resources: [{resource}], verbs: [{", ".join(verbs)}]}}'
-                for (group, resource), verbs in missing.items()
-            )
-            raise SetupError(
-                f"the context {self.context} lacks permissions; add these rules to {role}:{rules}"
-            )
 
     def delete_namespace(self) -> None:
         """Start the removal of the namespace, if it exists."""

@@ -10,7 +10,7 @@ import shlex
 import socket
 import threading
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import ExitStack, suppress
 from dataclasses import asdict
 from functools import partial
@@ -20,7 +20,7 @@ from typing import Any, NoReturn
 from splitbrain.harness.worlds import BaseCluster, CommandResult, Exit, Link, SetupError, Shape
 from splitbrain.harness.worlds.endpoints import USUAL
 from splitbrain.harness.worlds.errors import InjectionError
-from splitbrain.harness.worlds.kubernetes import helper, pods
+from splitbrain.harness.worlds.kubernetes import cuts, helper, pods
 from splitbrain.harness.worlds.kubernetes.api import WATCH_SECONDS, Api, ApiError
 from splitbrain.harness.worlds.kubernetes.client_network import ClientNetwork
 from splitbrain.harness.worlds.kubernetes.replica import RESTART_SECONDS, Replica, RunContext
@@ -31,17 +31,20 @@ from splitbrain.harness.worlds.real.cluster import RealCluster
 from splitbrain.harness.worlds.real.control import to_numbered_links
 from splitbrain.harness.worlds.shapes import SHAPE_CAPABILITIES
 
-CAPABILITIES = SHAPE_CAPABILITIES | RESET_CAPABILITIES | {"commands", "clients", "kill", "pause", "cut"}
+CAPABILITIES = SHAPE_CAPABILITIES | RESET_CAPABILITIES | {"commands", "clients", "stop", "cut"}
+SIGNAL_CAPABILITIES = frozenset({"kill", "pause"})
+"""What pods with `shareProcessNamespace` add."""
 
 _POLL_SECONDS = 0.1
 _PROGRESS_SECONDS = 10.0
 _UNREACHABLE = 255
+_TRIED_LINKS_MAX = 100
 
 
 class PodCluster(RealCluster, BaseCluster):
     """The pods of one run. Implements `ClusterOfExistingNodes` and `ClusterOfContainers`."""
 
-    capabilities = CAPABILITIES
+    capabilities = CAPABILITIES | SIGNAL_CAPABILITIES
     endpoints = USUAL
     restart_seconds = RESTART_SECONDS
     _hosts: dict[str, Any]
@@ -70,6 +73,9 @@ class PodCluster(RealCluster, BaseCluster):
         self._owners: dict[str, str] = {}
         """The last replica that had each address. Clients may still use an old one."""
         self._cut: frozenset[Link] = frozenset()
+        self._marks = dict(zip(nodes, cuts.MARKS, strict=False))
+        self._tried: set[Link] = set()
+        """The links on which the marks were tried."""
         self._shapes: Mapping[Link, Shape] = {}
         self._variables: dict[tuple[str, str], str | None] = {}
         self._cleanups = ExitStack()
@@ -339,7 +345,23 @@ class PodCluster(RealCluster, BaseCluster):
     async def cut(self, links: Iterable[Link]) -> None:
         to_numbered_links(links := frozenset(links), self._index)  # raises for an unknown link
         self._cut = links
-        await asyncio.gather(*(self._send_cut(node, is_new=True) for node in self.nodes))
+        untried = [one for one in links - self._tried if all(self._replicas[node].agent for node in one)]
+        trial = set(sorted(untried)[:_TRIED_LINKS_MAX])
+        await asyncio.gather(*(self._send_cut(node, is_new=True, by_mark_only=trial) for node in self.nodes))
+        if trial:
+            await self._try_marks(trial)
+            await asyncio.gather(*map(self._send_cut, self.nodes))
+
+    async def _try_marks(self, links: Set[Link]) -> None:
+        """Report if a probe crosses links that are cut by marks alone, as they are through some Services."""
+        self._tried |= links
+        await self.send_probes(token := f"marks-{len(self._tried)}", links, 1)
+        if crossed := await self.receive_probes(token):
+            names = ", ".join(f"{sender} to {receiver}" for sender, receiver in sorted(crossed))
+            self._add_note(
+                f"packets from {names} arrive without a DSCP mark, so cuts miss them if they go through a "
+                "Service that masquerades its clients; use a headless Service between the nodes"
+            )
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         to_numbered_links(links, self._index)
@@ -354,17 +376,15 @@ class PodCluster(RealCluster, BaseCluster):
         for send, links in ((self._send_cut, self._cut), (self._send_shapes, self._shapes)):
             await asyncio.gather(*map(send, {node for link in links for node in link}))
 
-    async def _send_cut(self, node: str, is_new: bool = False) -> None:
-        peers = {
-            "senders": [one for a, b in self._cut if b == node for one in self._replicas[a].addresses],
-            "receivers": [one for a, b in self._cut if a == node for one in self._replicas[b].addresses],
+    async def _send_cut(self, node: str, is_new: bool = False, by_mark_only: Set[Link] = frozenset()) -> None:
+        by_address = self._cut - by_mark_only
+        cut = {
+            "senders": [one for a, b in by_address if b == node for one in self._replicas[a].addresses],
+            "receivers": [one for a, b in by_address if a == node for one in self._replicas[b].addresses],
+            "sender_marks": [mark for sender, mark in self._marks.items() if (sender, node) in self._cut],
+            "own_mark": self._marks.get(node) if any(sender == node for sender, _ in self._cut) else None,
         }
-        request = {
-            "op": "cut",
-            "peers": peers,
-            "is new": is_new,
-            "probe ports": [*self._probe_ports.values()],
-        }
+        request = {"op": "cut", "cut": cut, "is new": is_new, "probe ports": [*self._probe_ports.values()]}
         await self._replicas[node].request(request)
 
     async def _send_shapes(self, node: str) -> None:

@@ -27,7 +27,8 @@ from typing import Any
 
 from splitbrain import ROOT
 from splitbrain.harness.worlds import InjectionError, SetupError
-from splitbrain.harness.worlds.kubernetes.api import ExecStream
+from splitbrain.harness.worlds.kubernetes import pods
+from splitbrain.harness.worlds.kubernetes.api import Api, ExecStream
 from splitbrain.harness.worlds.kubernetes.tunnel import (
     HEARTBEAT_SECONDS,
     LEASE_SECONDS,
@@ -43,6 +44,7 @@ START_SECONDS = 300
 """How long a pod or a helper may take to start. It may have to pull an image."""
 
 _RESPONSE_SECONDS = 30.0
+_RESCUE_SECONDS = 60
 _IMPORT = f"import sys; sys.path.insert(0, sys.argv.pop(1)); from {__package__} import agent; "
 _WATCHDOG = f"""
 trap '' TERM; mkdir -p {PREFIX}; cd {PREFIX}; left={START_SECONDS}
@@ -56,7 +58,7 @@ done
 last through the grace period of a deleted pod."""
 
 
-def describe_helper(name: str, image: str) -> dict[str, Any]:
+def describe_helper(name: str, image: str, script: str = _WATCHDOG) -> dict[str, Any]:
     """Return the patch that adds a helper to a pod. It has no target, because it would die with it."""
     rights = {
         "runAsUser": 0,
@@ -64,8 +66,29 @@ def describe_helper(name: str, image: str) -> dict[str, Any]:
         "allowPrivilegeEscalation": False,
         "capabilities": {"drop": ["ALL"], "add": ["NET_ADMIN", "NET_RAW", "KILL"]},
     }
-    container = {"name": name, "image": image, "command": ["sh", "-c", _WATCHDOG], "securityContext": rights}
+    container = {"name": name, "image": image, "command": ["sh", "-c", script], "securityContext": rights}
     return {"spec": {"ephemeralContainers": [container]}}
+
+
+async def add_helper(api: Api, pod: Any, patch: Mapping[str, Any]) -> None:
+    """Apply a patch of `describe_helper` to the pod, and never to a successor with its name."""
+    path = f"pods/{pod['metadata']['name']}/ephemeralcontainers"
+    await asyncio.to_thread(
+        api.request, "PATCH", path, {**patch, "metadata": {"uid": pod["metadata"]["uid"]}}
+    )
+
+
+async def continue_processes(api: Api, pod: Any, name: str, image: str) -> None:
+    """Send SIGCONT to all processes of the pod from a new helper. Raises SetupError."""
+    await add_helper(api, pod, describe_helper(name, image, "kill -CONT -1"))
+    fields = f"metadata.name={pod['metadata']['name']}"
+    for _ in range(_RESCUE_SECONDS):
+        await asyncio.sleep(1)
+        for found in (await asyncio.to_thread(api.request, "GET", "pods", fieldSelector=fields))["items"]:
+            state = pods.get_statuses(found, "ephemeralContainer").get(name, {}).get("state", {})
+            if state.get("terminated", {}).get("exitCode") == 0:
+                return
+    raise SetupError(f"its container {name} has not succeeded within {_RESCUE_SECONDS} s")
 
 
 def build_agent_command() -> list[str]:

@@ -31,7 +31,7 @@ RESOURCES = {
 }
 """The kinds that a run creates, in this order. Others, such as an Ingress, may act outside its namespace."""
 
-_WORKLOADS = ("StatefulSet", "Deployment")
+WORKLOADS = ("StatefulSet", "Deployment")
 _PRIVATE_VOLUMES = {
     *("name", "emptyDir", "configMap", "secret", "projected", "downwardAPI", "image"),
     *("persistentVolumeClaim", "ephemeral"),
@@ -91,7 +91,7 @@ class Manifests:
         order = list(RESOURCES)
         for one in sorted(self.objects, key=lambda one: order.index((one["apiVersion"], one["kind"]))):
             adapted = copy.deepcopy(one)
-            if one["kind"] in _WORKLOADS:
+            if one["kind"] in WORKLOADS:
                 template = adapted["spec"]["template"]
                 template.setdefault("metadata", {}).setdefault("labels", {})[SERVICE_LABEL] = one["metadata"][
                     "name"
@@ -130,7 +130,7 @@ class Manifests:
             for key in _PREEMPTING:
                 if spec["template"]["spec"].pop(key, None):
                     self.notes.append(f"{kind} {name} runs without `{key}`: priorities can evict other pods")
-        if kind in _WORKLOADS:
+        if kind in WORKLOADS:
             taken = {
                 replica for service in self.services for replica in (service, *self.list_replicas(service))
             }
@@ -162,11 +162,15 @@ def read_manifests(source: str, namespace: str = "splitbrain") -> Manifests:
     except (SetupError, yaml.YAMLError) as error:
         raise SetupError(f"{place}: {error}") from error
     except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
-        why = f"it lacks {error}" if isinstance(error, KeyError) else error
-        raise SetupError(f"{place}: this is no valid Kubernetes object: {why}") from error
+        raise SetupError(f"{place}: {explain_malformed(error)}") from error
     if not manifests.services:
         raise SetupError(f"{source} has no StatefulSet or Deployment; adopt an operator's pods with --pods")
     return manifests
+
+
+def explain_malformed(error: Exception) -> str:
+    """Describe an error that was raised while an object's fields were read."""
+    return f"this is no valid Kubernetes object: {'it lacks ' * isinstance(error, KeyError)}{error}"
 
 
 def _read_texts(paths: Sequence[Path], namespace: str) -> Iterator[tuple[Path, bytes]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import re
 import signal
+from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from typing import Any
 
@@ -18,6 +19,10 @@ SERVICE_LABEL = "splitbrain/service"
 _HOPELESS = ("ErrImageNeverPull", "ImagePullBackOff", "InvalidImageName")
 _RESTARTS_MAX = 4
 """Some services exit until another one is up. More restarts are a loop."""
+_EVENTS_MAX = 25
+"""After so many events about a pod, the kubelet sends only one in five minutes."""
+_STOP_SIGNALS = (signal.SIGTERM, signal.SIGKILL, signal.SIGINT, signal.SIGQUIT)
+_FATAL_SIGNALS = (signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGILL, signal.SIGFPE)
 
 
 def is_name(text: str) -> bool:
@@ -42,6 +47,10 @@ def get_group(pod: Any) -> str:
 
 def is_leaving(pod: Any) -> bool:
     return "deletionTimestamp" in pod["metadata"] or pod["status"].get("phase") in ("Failed", "Succeeded")
+
+
+def can_be_signalled(pod: Any) -> bool:
+    return bool(pod["spec"].get("shareProcessNamespace"))
 
 
 def get_main_container(pod: Any) -> Any:
@@ -79,6 +88,26 @@ def describe_exit(ending: Any) -> str:
 def was_signalled(ending: Any, *signals: signal.Signals) -> bool:
     """Return whether one of the signals has ended a container, and not for lack of memory."""
     return ending.get("exitCode", 0) - 128 in signals and ending.get("reason") != "OOMKilled"
+
+
+def has_stop_event(events: Sequence[Any], name: str, state: Any) -> bool:
+    """Return whether the kubelet has announced that it stops the container with this name and state."""
+    return bool(state.get("startedAt")) and any(
+        (one.get("reason"), one["involvedObject"].get("fieldPath"))
+        == ("Killing", f"spec.containers{{{name}}}")
+        and (one.get("lastTimestamp") or "") > state["startedAt"]
+        for one in events
+    )
+
+
+def is_certain_crash(ending: Any, events: Sequence[Any]) -> bool:
+    """Return whether a probe cannot explain an exit, given that none of the pod's events announces it."""
+    if not ending.get("exitCode") or was_signalled(ending, *_STOP_SIGNALS):
+        return False
+    # A program may also answer its stop signal with an error, so the events must be complete.
+    has_oldest = any(one.get("reason") == "Scheduled" for one in events)
+    is_complete = has_oldest and sum(one.get("count") or 1 for one in events) < _EVENTS_MAX
+    return is_complete or was_signalled(ending, *_FATAL_SIGNALS)
 
 
 def explain_not_ready(pod: Any) -> str:
@@ -120,16 +149,21 @@ def fetch_variable(api: Api, pod: Any, name: str) -> str | None:
     return None
 
 
-def _fetch_key(api: Api, source: Any, key: str) -> str | None:
+def list_references(source: Any) -> Iterator[tuple[str, Any]]:
+    """Yield the resource and the reference, if a `valueFrom` or `envFrom` names a Secret or a ConfigMap."""
     for kind in ("secret", "configMap"):
         if reference := source.get(f"{kind}KeyRef") or source.get(f"{kind}Ref"):
-            try:
-                data = api.request("GET", f"{kind.lower()}s/{reference['name']}").get("data", {})
-            except ApiError as error:
-                if error.status == HTTPStatus.NOT_FOUND:
-                    return None
-                api.check_permissions([("", f"{kind.lower()}s", "get")], "its role")
-                raise
-            value = data.get(reference.get("key", key), "")
-            return (base64.b64decode(value).decode(errors="replace") if kind == "secret" else value) or None
+            yield f"{kind.lower()}s", reference
+
+
+def _fetch_key(api: Api, source: Any, key: str) -> str | None:
+    for resource, reference in list_references(source):
+        try:
+            data = api.request("GET", f"{resource}/{reference['name']}").get("data", {})
+        except ApiError as error:
+            if error.status == HTTPStatus.NOT_FOUND:
+                return None
+            raise
+        value = data.get(reference.get("key", key), "")
+        return (base64.b64decode(value).decode(errors="replace") if resource == "secrets" else value) or None
     return None

@@ -67,6 +67,9 @@ class Replica:
         self._is_down = False
         """Whether the harness has taken the node down, and not yet started it."""
         self._is_paused = False
+        self._may_be_stopped = False
+        """Whether the agent was asked to stop processes, and has not confirmed that they continue."""
+        self._rescue: asyncio.Task[None] | None = None
         self._is_gone = False
         self._logs: dict[str, LogCopier] = {}
         """The copiers of the present pod, by container name."""
@@ -87,16 +90,12 @@ class Replica:
             else [one["ip"] for one in self.pod["status"].get("podIPs", ())]
         )
 
-    @property
-    def can_be_signalled(self) -> bool:
-        return bool(self.pod["spec"].get("shareProcessNamespace"))
-
     def update(self, pod: Any, *, is_gone: bool = False) -> None:
         """Take a new description of the pod, or a new pod if the place is vacant."""
         statuses = pods.get_statuses(pod, "initContainer", "container")
         is_adopted = statuses.pop(pods.GATE, None) is None and self.pod is None
         if self.is_vacant:
-            self._is_deleted = False
+            self._is_deleted = self._may_be_stopped = False
             self._close_logs()
         self.pod, self._is_gone, self.is_vacant = pod, is_gone, False
         if self._is_down or self._is_paused:
@@ -120,6 +119,7 @@ class Replica:
         self._close_logs()
         self._follower.cancel()
         await asyncio.wait([self._follower])
+        await (self._rescue or self._continue_processes())
         await self._detach()
 
     # --- Requests
@@ -132,12 +132,16 @@ class Replica:
             return {}
         others = pods.get_statuses(self.pod, "ephemeralContainer").values()
         spared = [one["containerID"].rpartition("/")[2] for one in others if "running" in one["state"]]
+        self._may_be_stopped |= message["op"] in ("pause", "kill")
         try:
-            return await agent.request({**message, "spared containers": spared})
+            result = await agent.request({**message, "spared containers": spared})
         except InjectionError:
             if agent is self.agent and not pods.is_leaving(self.pod):
                 raise
             return {}
+        if message["op"] in ("pause", "kill", "resume"):
+            self._may_be_stopped = message["op"] != "resume"
+        return result
 
     async def send_request_for_result(self, message: Mapping[str, Any]) -> Any:
         return await self.request(message)
@@ -217,17 +221,15 @@ class Replica:
                     lambda: self._status.get("started") or not is_up(), probe_deadline - clock(), ""
                 )
             # A stopped process gets the kubelet's SIGTERM only now.
-            if (
-                is_up()
-                and container in self._held
-                and await self._has_probe_event(self._status["state"]["running"])
-            ):
-                doomed.add(container)
+            if is_up() and container in self._held and self._has_probe:
+                state = self._status["state"]["running"]
+                if pods.has_stop_event(await self._fetch_events(), self._main, state):
+                    doomed.add(container)
             if is_up() or self._crashes > crashes:
                 return
 
     def _check_can_be_signalled(self) -> None:
-        if not self.can_be_signalled:
+        if not pods.can_be_signalled(self.pod):
             raise InjectionError(f"{self.name}: {NO_SIGNALS}")
 
     async def _await(self, condition: Callable[[], bool], seconds: float, otherwise: str) -> None:
@@ -276,6 +278,21 @@ class Replica:
                 if not self._is_leaving:
                     self.failure, self._container = str(error), None
                     self._run.on_exit(Exit(self.name, f"lost: {error}", expected=False, lost=True))
+                    self._rescue = asyncio.create_task(self._continue_processes())
+
+    async def _continue_processes(self) -> None:
+        """Leave no process stopped, even if the helper was killed. Otherwise, note what remains."""
+        if not self._may_be_stopped or self._is_leaving:
+            return
+        with suppress(InjectionError):
+            await self.request({"op": "resume"})
+            return
+        run, place = self._run, f"{self._run.api.namespace}/{self.pod['metadata']['name']}"
+        try:
+            await helper.continue_processes(run.api, self.pod, f"{run.helper_name}-resume", run.helper_image)
+            run.add_note(f"the helper of pod {place} was lost, so another one has resumed its processes")
+        except SetupError as error:
+            run.add_note(f"the processes of pod {place} may still be stopped; delete that pod: {error}")
 
     def _add_ending(self, name: str, container: str, ending: Any) -> None:
         inits = self.pod["spec"].get("initContainers", ())
@@ -304,31 +321,34 @@ class Replica:
             ending = self._endings.pop(container, {})
             # If a killed container's status is late, it is judged again when it comes.
             if not is_killed or (ending and not pods.was_signalled(ending, SIGKILL)):
-                expected = await self._has_failed_probe(container, ending)
-                record = Exit(self.name, pods.describe_exit(ending), expected)
-                self._crashes += not (expected or is_killed)
+                record = await self._judge_exit(container, ending)
+                self._crashes += not (record.expected or is_killed)
         finally:  # a cancelled kill has happened all the same
             if record and (is_current or not record.expected):
                 self._run.on_exit(record)
 
-    async def _has_failed_probe(self, container: str, ending: Any) -> bool:
-        """Return whether the kubelet has stopped the container, as it does after failed liveness probes."""
+    async def _judge_exit(self, container: str, ending: Any) -> Exit:
+        """Tell a crash from the kubelet's stop after failed probes. In doubt, the node counts as lost."""
+        how = pods.describe_exit(ending)
         if not self._has_probe or ending.get("reason") in ("OOMKilled", "StartError"):
-            return False
-        # The kubelet drops events once a pod has had many.
+            return Exit(self.name, how, expected=False)
+        events = await self._fetch_events()
         is_likely = container in self._held and pods.was_signalled(ending, SIGKILL, SIGTERM)
-        if has_failed := is_likely or await self._has_probe_event(ending):
+        if is_likely or pods.has_stop_event(events, self._main, ending):
             self._run.add_note(f"the kubelet restarted {self.name}, because a probe failed")
-        return has_failed
+            return Exit(self.name, how, expected=True)
+        if pods.is_certain_crash(ending, events):
+            return Exit(self.name, how, expected=False)
+        doubt = (
+            f"ended by a crash or by a failed probe ({how}); the kubelet's events do not show which, "
+            "so read its log, or run without its liveness and startup probes"
+        )
+        return Exit(self.name, doubt, expected=False, lost=True)
 
-    async def _has_probe_event(self, state: Any) -> bool:
-        """Return whether the kubelet has announced that it stops the main container with this state."""
-        if not (self._has_probe and state.get("startedAt")):
-            return False
-        fields = f"reason=Killing,involvedObject.uid={self.pod['metadata']['uid']}"
-        fields += f",involvedObject.fieldPath=spec.containers{{{self._main}}}"
+    async def _fetch_events(self) -> Any:
+        fields = f"involvedObject.uid={self.pod['metadata']['uid']}"
         events = await asyncio.to_thread(self._run.api.request, "GET", "events", fieldSelector=fields)
-        return any((one.get("lastTimestamp") or "") > state["startedAt"] for one in events["items"])
+        return events["items"]
 
     async def _await_log(self, container: str) -> None:
         log = self._logs[self._main]
@@ -370,9 +390,7 @@ class Replica:
     async def _attach(self) -> None:
         run, name = self._run, self.pod["metadata"]["name"]
         pods.check_pod_is_confined(self.pod["spec"])
-        patch = helper.describe_helper(run.helper_name, run.helper_image)
-        patch["metadata"] = {"uid": self.pod["metadata"]["uid"]}
-        await asyncio.to_thread(run.api.request, "PATCH", f"{self._path}/ephemeralcontainers", patch)
+        await helper.add_helper(run.api, self.pod, helper.describe_helper(run.helper_name, run.helper_image))
         await self._await(self._has_helper, helper.START_SECONDS, "got no helper")
         command = helper.build_agent_command()
         stream = await asyncio.to_thread(run.api.execute, name, run.helper_name, command, stdin=True)
@@ -385,7 +403,7 @@ class Replica:
         await self._hold_if_down()
 
     async def _hold_if_down(self) -> None:
-        if self._is_down and self.can_be_signalled:
+        if self._is_down and pods.can_be_signalled(self.pod):
             await self.request({"op": "pause"})
 
     def _has_helper(self) -> bool:

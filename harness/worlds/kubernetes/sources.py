@@ -12,23 +12,13 @@ from typing import Any
 
 from splitbrain import ROOT
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.kubernetes import helper, pods
+from splitbrain.harness.worlds.kubernetes import helper, permissions, pods
 from splitbrain.harness.worlds.kubernetes.api import Api, ApiError
 from splitbrain.harness.worlds.kubernetes.cluster import PodCluster
-from splitbrain.harness.worlds.kubernetes.manifests import RESOURCES, Manifests
-from splitbrain.harness.worlds.kubernetes.replica import NO_SIGNALS, Replica
+from splitbrain.harness.worlds.kubernetes.manifests import RESOURCES, WORKLOADS, Manifests, explain_malformed
+from splitbrain.harness.worlds.kubernetes.permissions import Permission
+from splitbrain.harness.worlds.kubernetes.replica import Replica
 from splitbrain.harness.worlds.real.threads import run_on_thread
-
-_PERMISSIONS = (
-    ("", "pods", "list"),
-    ("", "pods", "watch"),
-    ("", "pods/log", "get"),
-    ("", "pods/exec", "get"),
-    ("", "pods/exec", "create"),
-    ("", "pods/ephemeralcontainers", "patch"),
-    ("", "events", "list"),
-)
-_DELETION = ("", "pods", "delete")
 
 
 class ManifestCluster(PodCluster):
@@ -50,10 +40,7 @@ class ManifestCluster(PodCluster):
 
     def _create_objects(self) -> None:
         api, objects = self._api, list(self._manifests.adapt_to_run(self._context.helper_image))
-        kinds = [(one["apiVersion"], RESOURCES[one["apiVersion"], one["kind"]]) for one in objects]
-        needed = [*_PERMISSIONS, _DELETION, ("", "namespaces", "create"), ("", "namespaces", "delete")]
-        needed += [(version.rpartition("/")[0], resource, "create") for version, resource in kinds]
-        api.check_permissions(needed, "a ClusterRole of its user")
+        self._check_permissions(objects)
         # No other level of Pod Security allows the helper's NET_ADMIN.
         labels = {"splitbrain/run": self.run_name, "pod-security.kubernetes.io/enforce": "privileged"}
         removal = [sys.executable, "-P", "-m", Api.__module__, api.context, api.namespace]
@@ -75,13 +62,30 @@ class ManifestCluster(PodCluster):
             raise
         for note in (f"namespace {api.namespace} in the context {api.context}", *self._manifests.notes):
             self._add_note(note)
-        for one, (version, resource) in zip(objects, kinds, strict=True):
+        for one in objects:
+            version, resource = one["apiVersion"], RESOURCES[one["apiVersion"], one["kind"]]
             path = resource if version == "v1" else f"/apis/{version}/namespaces/{api.namespace}/{resource}"
             try:
                 api.request("POST", path, one, fieldValidation="Strict")
             except ApiError as error:
-                place = f"{self._manifests.source}: {one['kind']} {one['metadata']['name']}"
-                raise SetupError(f"{place}: {error}") from error
+                raise SetupError(f"{self._locate(one)}: {error}") from error
+
+    def _check_permissions(self, objects: Sequence[Any]) -> None:
+        needed = [*permissions.BASIC, permissions.DELETION]
+        needed += [Permission("", "namespaces", verb) for verb in ("create", "delete")]
+        for one in objects:
+            version, kind = one["apiVersion"], one["kind"]
+            needed.append(Permission(version.rpartition("/")[0], RESOURCES[version, kind], "create"))
+            try:
+                needed += permissions.list_for_grant(self._api, one, objects)
+                if kind in WORKLOADS:
+                    needed += permissions.list_for_logins(one["spec"]["template"])
+            except (LookupError, TypeError, AttributeError) as error:
+                raise SetupError(f"{self._locate(one)}: {explain_malformed(error)}") from error
+        permissions.check(self._api, needed, "a ClusterRole of its user")
+
+    def _locate(self, one: Any) -> str:
+        return f"{self._manifests.source}: {one['kind']} {one['metadata']['name']}"
 
     async def _release_pods(self) -> None:
         if self._guard is None:
@@ -111,17 +115,16 @@ class AdoptedPodCluster(PodCluster):
             replica = Replica(node, pods.get_group(pod), None if is_renamed else name, self._context)
             replica.update(pod)
             self._replicas[node] = replica
-            lacks = bool(needed & {"kill", "pause"}) and not replica.can_be_signalled
-            self._add_note(f"{node} is the pod {self._api.namespace}/{name}" + f": {NO_SIGNALS}" * lacks)
+            self._add_note(f"{node} is the pod {self._api.namespace}/{name}")
 
     def _check_pods(self, needed: frozenset[str]) -> Sequence[Any]:
         """Return the selected pods, if all can get a helper. This changes nothing."""
         api = self._api
-        api.check_permissions(
-            [*_PERMISSIONS, *[_DELETION] * ("kill" in needed)], f"a Role in {api.namespace}"
-        )
         if len(found := find_pods(api, self._selector)) != len(self.nodes):
             raise SetupError(f"--pods={self._selector} selects {len(found)} pods, and not {len(self.nodes)}")
+        rights = [*permissions.BASIC, *[permissions.DELETION] * ("stop" in needed)]
+        rights += [one for pod in found for one in permissions.list_for_logins(pod)]
+        permissions.check(api, rights, f"a Role in {api.namespace}")
         patch = helper.describe_helper(self._context.helper_name, self._context.helper_image)
         for name in (pod["metadata"]["name"] for pod in found):
             try:
@@ -154,7 +157,7 @@ def find_pods(api: Api, selector: str) -> list[Any]:
         listed = api.request("GET", "pods", labelSelector=selector)["items"]
     except ApiError as error:
         if error.status == HTTPStatus.FORBIDDEN:
-            api.check_permissions(_PERMISSIONS, f"a Role in {api.namespace}")
+            permissions.check(api, permissions.BASIC, f"a Role in {api.namespace}")
         raise
     found = {pod["metadata"]["name"]: pod for pod in listed if not pods.is_leaving(pod)}
     if not found:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import uuid
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any, TypeVar
@@ -13,8 +13,9 @@ from splitbrain.harness.worlds import SetupError, fast_loop
 from splitbrain.harness.worlds.endpoints import Endpoints, parse_endpoints
 from splitbrain.harness.worlds.kubernetes import helper, pods
 from splitbrain.harness.worlds.kubernetes.api import MISSING_LIBRARY, Api
-from splitbrain.harness.worlds.kubernetes.cluster import CAPABILITIES, PodCluster
+from splitbrain.harness.worlds.kubernetes.cluster import CAPABILITIES, SIGNAL_CAPABILITIES, PodCluster
 from splitbrain.harness.worlds.kubernetes.manifests import read_manifests
+from splitbrain.harness.worlds.kubernetes.replica import NO_SIGNALS
 from splitbrain.harness.worlds.kubernetes.sources import AdoptedPodCluster, ManifestCluster, find_pods
 
 _Result = TypeVar("_Result")
@@ -23,8 +24,8 @@ _Result = TypeVar("_Result")
 class Kubernetes:
     """The `kubernetes` world.
 
-    Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `WorldWithExistingNodes` and
-    `WorldWithPrivateCopies`.
+    Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `WorldWithExistingNodes`,
+    `WorldWithHostSpecificCapabilities` and `WorldWithPrivateCopies`.
     """
 
     name = "kubernetes"
@@ -63,8 +64,21 @@ class Kubernetes:
         given = self._check_options()
         if "manifests" in given:
             return read_manifests(given["manifests"]).select_nodes(given.get("services"))
+        return [pod["metadata"]["name"] for pod in self._find_pods()]
+
+    def detect_extra_capabilities(self) -> frozenset[str]:
+        return SIGNAL_CAPABILITIES.difference(self.explain_missing_capabilities())
+
+    def explain_missing_capabilities(self) -> Mapping[str, str]:
+        for pod in () if self.options["pods"] is None else self._find_pods():
+            if not pods.can_be_signalled(pod):
+                return dict.fromkeys(sorted(SIGNAL_CAPABILITIES), f"{pod['metadata']['name']}: {NO_SIGNALS}")
+        return {}
+
+    def _find_pods(self) -> list[Any]:
+        given = self._check_options()
         with closing(Api(given["kube-context"], given["kube-namespace"])) as api:
-            return [pod["metadata"]["name"] for pod in find_pods(api, given["pods"])]
+            return find_pods(api, given["pods"])
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
         return fast_loop.run(main)

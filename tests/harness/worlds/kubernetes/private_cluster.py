@@ -31,8 +31,12 @@ def start_cluster(directory, back_off="1s"):
     """Yield the path of a kubeconfig that has `CONTEXT`, and no current context."""
     require_root("a kubelet")
     require_programs("kubelet", "kube-apiserver", "kubectl", "coredns", "containerd", "etcd", "busybox")
-    if not (Path("/sys/fs/cgroup/unified").is_dir() and Path("/usr/lib/cni").is_dir()):
-        pytest.skip("the test cluster needs hybrid control groups (v1) and Debian's CNI plugins")
+    if not Path("/sys/fs/cgroup/unified").is_dir():
+        pytest.skip(
+            "Kubernetes is not tested: the test cluster needs cgroup v1 in hybrid mode, not cgroup v2"
+        )
+    if not Path("/usr/lib/cni").is_dir():
+        pytest.skip("the test cluster needs Debian's package containernetworking-plugins")
     write_images(directory)
     write_volumes(directory)
     with socket.create_server(("127.0.0.1", 0)) as listener:

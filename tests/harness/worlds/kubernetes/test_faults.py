@@ -1,6 +1,9 @@
 """The conformance suite on pods, and the ways in which a fault on Kubernetes can miss without an error."""
 
 import asyncio
+import json
+import re
+import sys
 import time
 from unittest.mock import patch
 
@@ -20,6 +23,7 @@ from tests.harness.worlds.kubernetes.private_cluster import kubectl
 
 pytestmark = pytest.mark.nightly
 
+CHECKS = conformance.list_applicable_checks(Kubernetes(), Kubernetes().detect_extra_capabilities())
 INAPPLICABLE = {
     "files_that_are_written_to_a_node_can_be_read_from_it",
     "a_process_finds_at_its_home_what_was_written_there",
@@ -34,6 +38,9 @@ INAPPLICABLE = {
 }
 """The checks that choose a node's program or files, or run a command on a node that is down."""
 ISOLATED = {link for link in ALL_LINKS if "n1" in link}
+LIST_SOCKETS = "print(open('/proc/net/tcp').read())"
+MASQUERADING = "10.78.0.9"
+"""An external address of n2's Service. kube-proxy treats it as it treats a ClusterIP with `masqueradeAll`."""
 
 
 @pytest.fixture(scope="module")
@@ -47,6 +54,8 @@ def opened(kubernetes, tmp_path_factory):
     world = create_world(manifests=write_manifests(directory, *workloads, describe_service("n2", 7002)))
     with asyncio.Runner() as runner:
         cluster = runner.run(world.open(NODES, directory))
+        change = json.dumps({"spec": {"externalIPs": [MASQUERADING]}})
+        kubectl(f"--namespace=splitbrain-{cluster.run_name}", "patch", "service/n2", f"--patch={change}")
         yield runner, cluster
         runner.run(cluster.close())
 
@@ -85,7 +94,7 @@ def run_check(opened, kubernetes):
 
 @pytest.mark.parametrize(
     "check",
-    [one for one in conformance.list_applicable_checks(Kubernetes()) if one.name not in INAPPLICABLE],
+    [one for one in CHECKS if one.name not in INAPPLICABLE],
     ids=str,
 )
 def test_it_conforms(run_check, check):
@@ -93,17 +102,23 @@ def test_it_conforms(run_check, check):
 
 
 @pytest.mark.parametrize("link", [("n1", "n2"), ("n2", "n1")], ids="-".join)
-def test_a_cut_holds_through_a_service(run_check, link):
+@pytest.mark.parametrize("service", ["n2", MASQUERADING])
+def test_a_cut_holds_through_a_service(run_check, link, service):
     async def check(probes):
         await probes.start()
         async with asyncio.timeout(60):
-            while not await probes.ask("n1", "dial", "old", "n2"):
+            while not all([await probes.ask(node, "dial", "old", service) for node in ("n1", "n3")]):
                 pass
+        # An established connection to port 7002, from the machine's address 10.77.0.1
+        sockets = (await probes.cluster.run("n2", [sys.executable, "-c", LIST_SOCKETS])).stdout
+        assert bool(re.search(rb":1B5A 01004D0A:.... 01", sockets)) == (service == MASQUERADING)
         began = time.monotonic()
         await probes.cluster.cut([link])
         print(f"the cut took {time.monotonic() - began:.3f} s")
         assert not await probes.ask("n1", "exchange", "old", "during", 0.5)
-        assert not await probes.ask("n1", "dial", "new", "n2")
+        assert not await probes.ask("n1", "dial", "new", service)
+        assert await probes.ask("n3", "exchange", "old", "during", 10)
+        assert await probes.cluster.count_dropped_packets()
         await probes.cluster.cut([])
         assert await probes.ask("n1", "exchange", "old", "after", 10)
 

@@ -7,16 +7,20 @@ import subprocess
 import sys
 import time
 import uuid
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 
 import pytest
 import yaml
 
+from splitbrain.harness.hunt.space import build_trial_space
+from splitbrain.harness.night.plan import build_entry
+from splitbrain.harness.options.parsing import parse_run_options
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES, ProbeClient
 from tests.harness.worlds.kubernetes.objects import create_world, describe_workload, write_manifests
-from tests.harness.worlds.kubernetes.private_cluster import HERE, kubectl, wait_until
+from tests.harness.worlds.kubernetes.private_cluster import CONTEXT, HERE, kubectl, wait_until
+from tests.support.commands import SPLITBRAIN, run
 
 pytestmark = [pytest.mark.nightly, pytest.mark.usefixtures("kubernetes")]
 
@@ -46,6 +50,18 @@ try:
 except OSError:
     pass
 """
+ERASE_MARKS = """
+sed 's/agent.main()/agent.Nftables().run(sys.argv[1])/' /splitbrain/tools/agent >/splitbrain/nft
+sh /splitbrain/nft 'table ip wipe { chain out { type filter hook postrouting priority 0; ip dscp set 0; }; }'
+"""
+"""Runs in a helper, whose only access to nftables is the agent's library."""
+KILL_HELPER = """
+for process in /proc/[0-9]*; do
+    [ $process != /proc/$$ ] && cmp -s $process/cgroup /proc/$$/cgroup && own="$own ${process#/proc/}"
+done
+kill -STOP $own; kill -KILL $own; true
+"""
+RBAC = "rbac.authorization.k8s.io"
 
 
 class Namespace:
@@ -71,6 +87,21 @@ class Namespace:
     def have_helpers_ended(self):
         return "running" not in self.kubectl("get", "pods", "-o=jsonpath={..ephemeralContainerStatuses}")
 
+    def create_tester(self, kubeconfig, file):
+        """Write the kubeconfig of an account without rights."""
+        self.kubectl("create", "serviceaccount", "tester")
+        config = json.loads(kubeconfig.read_text())
+        config["users"][0]["user"] = {"token": self.kubectl("create", "token", "tester").strip()}
+        file.write_text(json.dumps(config))
+
+    def grant(self, kind, refusal):
+        """Give the tester the rules that an error names, and return them."""
+        name, rules = uuid.uuid4().hex, yaml.safe_load(str(refusal).partition("\n")[2])
+        self.kubectl("create", "--filename=-", stdin=json.dumps(describe_rbac(kind, name, rules=rules)))
+        options = f"--{kind.lower()}={name}", f"--serviceaccount={self.name}:tester"
+        self.kubectl("create", f"{kind.lower()}binding", name, *options)
+        return rules
+
     @asynccontextmanager
     async def adopt(self, directory):
         cluster = await create_world(**self.options).open(NODES, directory)
@@ -78,6 +109,10 @@ class Namespace:
             yield cluster
         finally:
             await cluster.close()
+
+
+def describe_rbac(kind, name, **fields):
+    return {"apiVersion": f"{RBAC}/v1", "kind": kind, "metadata": {"name": name}, **fields}
 
 
 @pytest.fixture
@@ -109,6 +144,7 @@ def test_faults_end_by_themselves(shop, tmp_path, end):
         assert shop.can_reach("other-0", "db-0")
         began = time.monotonic()
         if end == "agents":
+            harness.send_signal(signal.SIGSTOP)  # or it would resume the processes itself
             for pod in ("db-0", "db-1", "db-2"):
                 shop.kubectl(
                     "exec", pod, f"-c=splitbrain-{name}", "--", "sh", "-c", "kill -9 $(cat /splitbrain/pid)"
@@ -175,23 +211,117 @@ def test_refusals_come_before_any_change_and_the_named_rules_suffice(shop, kuber
             async with shop.adopt(tmp_path) as cluster:
                 await cluster.cut(ALL_LINKS)
                 await ProbeClient(cluster).assert_only_links_work([])
+                assert await cluster.read_variable("n1", "PASSWORD") == "a b"
 
-    shop.deploy()
+    shop.kubectl("create", "secret", "generic", "login", "--from-literal=PASSWORD=a b")
+    shop.deploy(container={"envFrom": [{"secretRef": {"name": "login"}}]})
     with pytest.raises(SetupError, match="--kube-context=typo"):
         create_world(**shop.options, kube_context="typo").list_configured_hosts()
-    shop.kubectl("create", "serviceaccount", "tester")
-    config = json.loads(kubernetes.read_text())
-    config["users"][0]["user"] = {"token": shop.kubectl("create", "token", "tester").strip()}
-    (tmp_path / "config").write_text(json.dumps(config))
-    with pytest.raises(SetupError, match="add these rules to a Role") as refusal:
-        asyncio.run(adopt_as_tester())
-    rules = str(refusal.value).partition("\n")[2]
-    role = f"apiVersion: rbac.authorization.k8s.io/v1\nkind: Role\nmetadata: {{name: r}}\nrules:\n{rules}"
-    shop.kubectl("create", "--filename=-", stdin=role)
-    shop.kubectl("create", "rolebinding", "r", "--role=r", f"--serviceaccount={shop.name}:tester")
+    shop.create_tester(kubernetes, tmp_path / "config")
+    for lacking in ("pods/exec", "login"):  # only the pods show which Secret they use
+        with pytest.raises(SetupError, match="add these rules to a Role") as refusal:
+            asyncio.run(adopt_as_tester())
+        assert lacking in str(shop.grant("Role", refusal.value))
     kubectl("label", "namespace", shop.name, "pod-security.kubernetes.io/enforce=baseline")
     with pytest.raises(SetupError, match="whose policy allows"):
         asyncio.run(adopt_as_tester())
     assert "ephemeralContainers" not in shop.kubectl("get", "pods", "--output=json")
     kubectl("label", "namespace", shop.name, "pod-security.kubernetes.io/enforce-")
     asyncio.run(adopt_as_tester())
+
+
+def test_the_rights_to_grant_roles_are_checked_first_and_suffice(shop, kubernetes, tmp_path):
+    async def start_as_tester():
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("KUBECONFIG", str(tmp_path / "config"))
+            cluster = await create_world(manifests=manifests).open(["db"], tmp_path)
+            try:
+                assert await cluster.read_variable("db", "USER") == "ann"
+            finally:
+                await cluster.close()
+
+    rule = {"apiGroups": [""], "resources": ["endpoints"], "verbs": ["*"], "resourceNames": ["leader"]}
+    manifests = write_manifests(
+        tmp_path,
+        describe_workload("db", container={"envFrom": [{"configMapRef": {"name": "login"}}]}),
+        {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "login"}, "data": {"USER": "ann"}},
+        describe_rbac("Role", "elect", rules=[rule]),
+        describe_rbac("RoleBinding", "a", roleRef={"apiGroup": RBAC, "kind": "Role", "name": "elect"}),
+        describe_rbac("RoleBinding", "b", roleRef={"apiGroup": RBAC, "kind": "ClusterRole", "name": "view"}),
+    )
+    shop.create_tester(kubernetes, tmp_path / "config")
+    with pytest.raises(SetupError, match="add these rules to a ClusterRole") as refusal:
+        asyncio.run(start_as_tester())
+    assert rule in shop.grant("ClusterRole", refusal.value)
+    assert "escalate" not in str(refusal.value)
+    asyncio.run(start_as_tester())
+
+
+def test_signals_for_a_pid_1_are_refused_or_left_out_before_any_change(shop, tmp_path):
+    shop.deploy()
+    options = [f"--kube-context={CONTEXT}", f"--kube-namespace={shop.name}", "--pods=app=db", "--system=etcd"]
+    options += ["--world=kubernetes", "--workload=register"]
+    done = run([*SPLITBRAIN, "test", *options, "--nemesis=partition,kill"], tmp_path)
+    assert (done.returncode, "shareProcessNamespace" in done.stderr) == (pytest.ExitCode.USAGE_ERROR, True)
+    for kind in ("kill", "pause", "partition[at=election]", "terminate"):
+        entry = build_entry(parse_run_options([*options, f"--nemesis={kind}"]), "register", 0)
+        assert (entry.state == "skipped" and "shareProcessNamespace" in entry.reason) == (kind != "terminate")
+    space = build_trial_space(options)
+    assert "partition" in space.kinds[None]
+    for kind in ("kill", "pause"):
+        assert kind not in space.kinds[None]
+        assert "shareProcessNamespace" in space.left_out[kind]
+    assert "ephemeralContainers" not in shop.kubectl("get", "pods", "--output=json")
+
+
+def test_a_probes_restart_is_no_crash_once_the_kubelet_drops_events(shop, tmp_path):
+    async def check():
+        async with shop.adopt(tmp_path) as cluster:
+            exits = asyncio.Queue()
+            cluster.on_exit(exits.put_nowait)
+            for _ in range(25):
+                await cluster.run("n1", ["sh", "-c", ": >/sick"])
+                if not (await exits.get()).expected:
+                    break
+                await cluster.start_again("n1")
+            return cluster.exits
+
+    probe = {"exec": {"command": ["sh", "-c", "[ ! -e /sick ]"]}, "periodSeconds": 1, "timeoutSeconds": 30}
+    shop.deploy(container={"livenessProbe": probe})
+    first, *_, last = asyncio.run(check())
+    assert first.expected
+    assert last.lost
+    assert "a crash or by a failed probe" in last.status
+
+
+def test_a_network_that_erases_marks_is_noted_and_cut_by_address(shop, tmp_path):
+    async def check():
+        async with shop.adopt(tmp_path) as cluster:
+            shop.kubectl("exec", "db-0", f"-c=splitbrain-{cluster.run_name}", "--", "sh", "-c", ERASE_MARKS)
+            await cluster.cut(cut := {("n1", "n2"), ("n2", "n3")})
+            await ProbeClient(cluster).assert_only_links_work(set(ALL_LINKS) - cut)
+
+    shop.deploy()
+    asyncio.run(check())
+    assert "packets from n1 to n2 arrive without" in (tmp_path / "isolation.txt").read_text()
+
+
+def test_a_pause_and_a_cut_end_after_their_whole_helper_is_killed(shop, tmp_path):
+    async def check():
+        async with shop.adopt(tmp_path) as cluster:
+            exits = asyncio.Queue()
+            cluster.on_exit(exits.put_nowait)
+            await cluster.cut([("n2", "n1")])
+            await cluster.pause("n1")
+            with suppress(AssertionError):  # the command may die with its container
+                shop.kubectl(
+                    "exec", "db-0", f"-c=splitbrain-{cluster.run_name}", "--", "sh", "-c", KILL_HELPER
+                )
+            assert (await exits.get()).lost
+
+    shop.deploy(shareProcessNamespace=True)
+    asyncio.run(check())
+    statuses = shop.get_pod("db-0")["status"]["ephemeralContainerStatuses"]
+    assert sorted(one["state"]["terminated"]["exitCode"] for one in statuses) == [0, 137]
+    assert "has resumed its processes" in (tmp_path / "isolation.txt").read_text()
+    wait_until(lambda: shop.can_reach("db-1", "db-0"), 60)

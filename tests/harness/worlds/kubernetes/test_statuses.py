@@ -8,8 +8,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from splitbrain.harness.worlds import Exit
-from splitbrain.harness.worlds.kubernetes import api, logs, replica
+from splitbrain.harness.worlds import Exit, InjectionError, SetupError
+from splitbrain.harness.worlds.kubernetes import api, logs, permissions, replica
 from splitbrain.harness.worlds.kubernetes.manifests import Manifests
 from splitbrain.harness.worlds.kubernetes.sources import ManifestCluster
 
@@ -37,10 +37,11 @@ class Script:
     """Plays the API server and the agent of one replica."""
 
     def __init__(self, directory):
-        self.exits, self.notes, self.events, self.tasks = [], [], [], []
+        self.exits, self.notes, self.tasks = [], [], []
+        self.events = [{"reason": "Scheduled", "involvedObject": {}}]
         self.metadata, self.main = {"name": "p", "uid": "u"}, {"name": "main"}
         self.texts = {"main": "1", "side": "1"}
-        server = Mock(request=Mock(return_value={"items": self.events}))
+        server = Mock(namespace="shop", request=Mock(return_value={"items": self.events}))
         run = replica.RunContext(server, directory, "h", "i", None, self.record, self.notes.append)
         self.replica = replica.Replica("n", "g", "p", run)
         self.replica._attach = self.attach
@@ -68,7 +69,15 @@ class Script:
             case ["probe"]:
                 self.main["livenessProbe"] = {}
             case ["event", container]:
-                self.events.append({"lastTimestamp": f"T{container}.5"})
+                about = {"involvedObject": {"fieldPath": "spec.containers{main}"}}
+                self.events.append({"reason": "Killing", "lastTimestamp": f"T{container}.5", **about})
+            case ["flood"]:
+                self.events.append({"reason": "Unhealthy", "count": 25, "involvedObject": {}})
+            case ["expiry"]:
+                self.events.clear()
+            case ["outage"]:
+                self.replica.agent.request.side_effect = InjectionError("no helper")
+                self.replica._run.api.request.side_effect = api.ApiError("no server")
             case ["leaving"]:
                 self.metadata = {**self.metadata, "deletionTimestamp": "T"}
                 self.send_pod()
@@ -135,7 +144,13 @@ def play(tmp_path, monkeypatch):
         ("probe 1 pause resume 1=143", ["expected killed by SIGTERM"]),
         ("probe 1 pause 1=2", [CRASHED]),
         ("probe 1 pause 1=oom", ["crash killed by SIGKILL, out of memory"]),
-        ("probe 1 1=137", ["crash killed by SIGKILL"]),
+        ("probe 1 1=137", ["lost"]),
+        ("probe 1 1=0", ["lost"]),
+        ("probe 1 1=2", [CRASHED]),
+        ("probe 1 flood 1=2", ["lost"]),
+        ("probe 1 expiry 1=2", ["lost"]),
+        ("probe 1 flood 1=139", ["crash killed by SIGSEGV"]),
+        ("1 flood 1=0", ["crash exit status 0"]),
         ("1 pause 1=137", ["crash killed by SIGKILL"]),
         ("probe 1 kill 2 wait/2=137 start pending 3", [KILLED]),
         ("probe 1 kill 2 event:2 start pending 2=0 pending 3", [KILLED, "expected exit status 0"]),
@@ -143,6 +158,19 @@ def play(tmp_path, monkeypatch):
 )
 def test_exits(play, steps, exits):
     assert play(steps).exits == exits
+
+
+@pytest.mark.parametrize(("steps", "count"), [("pause", 1), ("kill", 1), ("pause resume", 0)])
+def test_processes_that_cannot_be_resumed_are_noted(play, steps, count):
+    note = "the processes of pod shop/p may still be stopped; delete that pod: no server"
+    assert play(f"1 {steps} outage").notes == [note] * count
+
+
+def test_a_malformed_binding_is_refused_with_its_place(tmp_path):
+    binding = {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "metadata": {"name": "b"}}
+    cluster = ManifestCluster(Manifests("m", [binding]), Mock(), "r", ["n"], tmp_path, "i")
+    with pytest.raises(SetupError, match=r"m: RoleBinding b: .* lacks 'roleRef'"):
+        cluster._create_objects()
 
 
 def test_a_sidecars_own_exit_is_noted_once(play):
@@ -184,6 +212,7 @@ def test_a_lost_service_without_faults_is_reported(tmp_path):
 @pytest.mark.parametrize(("status", "is_deleted"), [(0, True), (504, True), (403, False), (409, False)])
 def test_a_namespace_is_deleted_unless_its_creation_was_refused(tmp_path, monkeypatch, status, is_deleted):
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "none"))
+    monkeypatch.setattr(permissions, "check", Mock())
     server = Mock(context="c", namespace="n", request=Mock(side_effect=api.ApiError("no", status)))
     cluster = ManifestCluster(Manifests("m"), server, "r", ["n"], tmp_path, "i")
     with pytest.raises(api.ApiError):
