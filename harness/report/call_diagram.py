@@ -45,11 +45,20 @@ def find_nearest_faulted_call(calls: Sequence[Call], rows: Sequence[OperationRow
 
 
 def describe_faulted_call(call: Call, calls: Sequence[Call], rows: Sequence[OperationRow]) -> str:
-    """Describe the nearest faulted call. If it is not at the operations' nodes, add the next two.
+    """Describe the nearest faulted call, and up to two others that arrived late during the operations.
 
-    A worker handles a queued job at an unknown time, so the nearest fault may have hit another job.
+    If it is not at their nodes, add the next two. A worker handles a queued job at an unknown time, so the
+    nearest fault may have hit another job.
     """
     text = f"The nearest fault on a call: {_format_fault(call)}."
+    arrivals = [
+        f"{_format_fault(one)} until {format_seconds(at)}"
+        for one in calls
+        if one.fault and one != call and (at := one.delivered) is not None
+        if any(row.sent <= at <= (row.ended or row.sent) for row in rows)
+    ]
+    if arrivals:
+        text += f" Arrived late during the operations: {'; '.join(arrivals[:2])}."
     later = sorted((one for one in calls if one.fault and one.sent > call.sent), key=lambda one: one.sent)
     if later and {call.caller, call.callee}.isdisjoint(row.node for row in rows):
         text += f" Queued work may have met a later one: {'; '.join(map(_format_fault, later[:2]))}."

@@ -32,7 +32,7 @@ class InvolvedNode(NamedTuple):
 def describe_contacted_node(finding: Finding, roles: RoleTimeline, leadership: Leadership) -> InvolvedNode:
     label = "The client talked to"
     if leadership.has_routing_clients:
-        note = f"it sends writes and consistent reads to the node that it takes for the {leadership.title}"
+        note = "it chooses the node for each write and consistent read itself"
         return InvolvedNode(label, _UNKNOWN, note)
     role = roles.find_role(finding.client_node, finding.at)
     earlier = "" if finding.began is None else roles.find_role(finding.client_node, finding.began)

@@ -31,3 +31,12 @@ def test_a_busy_worker_leaves_room_for_the_calls_of_the_request():
     calls += [Call("worker", "db", "POP", 1.3 + number / 1000) for number in range(1, 30)]
     shown = {one.text for one in lay_out_diagram(calls, [ORDER], []).messages}
     assert shown == {"order", "ok", "INSERT", "SET: connection reset", "POP"}
+
+
+def test_another_request_that_arrives_late_during_the_operation_is_named():
+    own = Call("api", "db", "INSERT", 1.1, fault="delay", delivered=3.0)
+    late = Call("worker", "db", "COMMIT", 0.1, fault="delay", delivered=1.15)
+    early = Call("worker", "db", "BEGIN", 0.1, fault="delay", delivered=0.5)
+    text = describe_faulted_call(own, [early, late, own], [ORDER])
+    assert "COMMIT from worker to db was delayed until 1.150 s" in text
+    assert "BEGIN" not in text
