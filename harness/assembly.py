@@ -554,6 +554,6 @@ def explain_missing_promise(test: Test) -> str | None:
         )
         return f"{test.system.name} promises {test.workload.name} only with {kept}"
     return (
-        f"{test.system.name} makes no promise for {test.workload.name} with --reads={test.options.reads}; "
-        f"it promises {promised}"
+        f"{test.system.name} makes no promise for {test.workload.name} with --reads={test.options.reads}"
+        f"{' and these settings' if test.options.extra else ''}; it promises {promised}"
     )
