@@ -112,7 +112,7 @@ def draw_trials(
         settings: Settings = "none" if number == 0 else "all" if number == 1 else "some"
         style_quantile = (Random(f"{hunt.seed}/styles").random() + hunt.drawn * _STYLE_STEP) % 1
         entry = None
-        has_turn = hunt.drawn % 2 or hunt.drawn <= 2 * len(space.workloads)
+        has_turn = hunt.drawn % 2 or (space.is_application and hunt.drawn <= 2 * len(space.workloads))
         if (
             places is not None
             and places.aims_at_requests

@@ -84,3 +84,12 @@ def test_requests_that_the_application_no_longer_sends_get_no_more_faults(tmp_pa
     next(hunt(tmp_path, PLACES))
     _, *later = islice(hunt(tmp_path, PLACES[:1]), 5)
     assert {place for trial in later for place, _ in list_aims(trial)} == {PLACES[0]}
+
+
+def test_a_client_librarys_requests_leave_half_of_the_first_trials_to_other_faults(tmp_path):
+    if why := Netns().find_setup_problem():
+        pytest.skip(why)
+    space = build_trial_space(["--world=netns", "--system=kafka"], is_local=False)
+    record = create_hunt_record(space, 3600, 1, None)
+    trials = islice(draw_trials(space, record, PlaceSearch(space, record, tmp_path, pytest.fail)), 4)
+    assert [one.plan_names == ["requests"] for one in trials] == [True, False] * 2
