@@ -121,11 +121,12 @@ class ChunkReader:
         shape = (tokens.FIELDS_MAX, int(np.count_nonzero(text == ord("\n"))))
         # These sizes are for the worst case. Only the pages that are touched take memory.
         cells, (items, stack) = np.empty(shape, np.int64), (np.empty(len(data), np.int64) for _ in range(2))
-        for capacity in (len(data) // 200, len(data) // 2 + 512):  # a small hash table is faster
+        small, large = len(data) // 200, len(data) // 2 + 512  # a small hash table is faster
+        for capacity, packs in ((small, True), (large, True), (large, False)):
             places, recent = np.zeros(shape, np.int8), np.zeros(tokens.FIELDS_MAX + 1, np.int64)
             table, slots = np.empty((capacity, 3), np.int64), np.zeros(2 << capacity.bit_length(), np.int32)
             token_count, item_count = tokens.split_lines(
-                text, self._syntax, self._classes, cells, places, items, table, slots, stack, recent
+                text, self._syntax, self._classes, cells, places, items, table, slots, stack, recent, packs
             )
             if token_count >= 0:
                 break

@@ -58,12 +58,14 @@ def split_lines(
     slots: NDArray[np.int32],
     stack: NDArray[np.int64],
     names: NDArray[np.int64],
+    packs_maps: bool,
 ) -> tuple[int, int]:
     """Fill the arrays. Return the counts of tokens and items, or -1 if a line is irregular or `tokens` full.
 
     `cells[field, line]` is a value, in which token t is -1 - t. `places[field, line]` is the field's position
     in its line, from 1. `slots` is a hash table of zeros, and `stack` holds the items of open lists.
     `names` starts as zeros, and remembers the name at each position of a line.
+    With `packs_maps`, an unusual key in a step's map is irregular. Without it, each map is a token.
     This is one function, because a call with arrays costs as much as reading a token.
     """
     at = token_count = item_count = field_count = 0
@@ -110,6 +112,7 @@ def split_lines(
                 item_count, depth, top, bottom = item_count + 1, depth - 1, bottom - 1, stack[bottom - 1]
             elif (byte == _OPEN_LIST and field >= 0 and depth < _DEPTH_MAX) or (
                 byte == _OPEN_MAP
+                and packs_maps
                 and depth == _MAP_DEPTH - 1
                 and (
                     data[at + 1] == _CLOSE_MAP
@@ -184,6 +187,8 @@ def split_lines(
                     is_wrong = byte != _DOUBLE_QUOTE if syntax == JSON else cell < 0
                     for item in range(bottom, top, 2):
                         is_wrong |= stack[_unsigned(item)] == cell
+                    for offset in range(start, at):  # an escape could hide a repeated key
+                        is_wrong |= data[_unsigned(offset)] == _BACKSLASH
                     if is_wrong or top - bottom > _MAP_ITEMS_MAX:
                         return -1, 0
                 stack[_unsigned(top)] = cell

@@ -73,3 +73,19 @@ def test_a_map_in_a_step_is_read_alike_after_any_small_change(tmp_path, line):
             read_as_large(monkeypatch)
             assert describe_reading(path, options) == whole, text
             assert text != done or is_read_in_chunks(path)
+
+
+@pytest.mark.parametrize(
+    ("line", "keys"),
+    [
+        ('{"process":0,"type":"%s","f":"txn","value":[["poll",{"1":[7],"\\u0031":[8]}]]}', ["1"]),
+        ("{:process 0 :type :%s :f :txn :value [[:poll {1 [7] 1.5 [8]}]]}", [1, 1.5]),
+    ],
+)
+def test_a_map_with_an_unusual_key_is_still_read_in_chunks(tmp_path, monkeypatch, line, keys):
+    read_as_large(monkeypatch)
+    (path := tmp_path / "history").write_text(f"{line % 'invoke'}\n{line % 'ok'}\n")
+    assert is_read_in_chunks(path)
+    history = formats.read(path)
+    steps, _ = history._build_value_column(history.operations.complete).flatten()
+    assert steps.get_item(1, steps.is_list()).flatten_maps()[0] == keys
