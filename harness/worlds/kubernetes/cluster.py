@@ -346,7 +346,8 @@ class PodCluster(RealCluster, BaseCluster):
         to_numbered_links(links := frozenset(links), self._index)  # raises for an unknown link
         self._cut = links
         untried = [one for one in links - self._tried if all(self._replicas[node].agent for node in one)]
-        trial = set(sorted(untried)[:_TRIED_LINKS_MAX])
+        # A lost or delayed probe would seem to show that its mark works.
+        trial = set(sorted({*untried} - self._shapes.keys())[:_TRIED_LINKS_MAX])
         await asyncio.gather(*(self._send_cut(node, is_new=True, by_mark_only=trial) for node in self.nodes))
         if trial:
             await self._try_marks(trial)
@@ -355,7 +356,7 @@ class PodCluster(RealCluster, BaseCluster):
     async def _try_marks(self, links: Set[Link]) -> None:
         """Report if a probe crosses links that are cut by marks alone, as they are through some Services."""
         self._tried |= links
-        await self.send_probes(token := f"marks-{len(self._tried)}", links, 1)
+        await self.send_probes(token := f"marks-{len(self._tried)}", links, 3)
         if crossed := await self.receive_probes(token):
             names = ", ".join(f"{sender} to {receiver}" for sender, receiver in sorted(crossed))
             self._add_note(

@@ -20,6 +20,8 @@ RESTART_SECONDS = 360.0
 NO_SIGNALS = "kills and pauses need `shareProcessNamespace: true` in the pod; `terminate` works without it"
 
 _POLL_SECONDS = 0.02
+_EVENT_SECONDS = 1.0
+"""How long an event may follow the status that it explains. The kubelet posts the two separately."""
 _LOG_SECONDS = 5.0
 _PROBE_SECONDS = 45.0
 
@@ -334,6 +336,9 @@ class Replica:
             return Exit(self.name, how, expected=False)
         events = await self._fetch_events()
         is_likely = container in self._held and pods.was_signalled(ending, SIGKILL, SIGTERM)
+        if not (is_likely or pods.has_stop_event(events, self._main, ending)):
+            await asyncio.sleep(_EVENT_SECONDS)
+            events = await self._fetch_events()
         if is_likely or pods.has_stop_event(events, self._main, ending):
             self._run.add_note(f"the kubelet restarted {self.name}, because a probe failed")
             return Exit(self.name, how, expected=True)

@@ -71,6 +71,11 @@ class Script:
             case ["event", container]:
                 about = {"involvedObject": {"fieldPath": "spec.containers{main}"}}
                 self.events.append({"reason": "Killing", "lastTimestamp": f"T{container}.5", **about})
+            case ["lag"]:
+                self.replica._run.api.request.side_effect = [
+                    {"items": self.events[:1]},
+                    {"items": self.events},
+                ]
             case ["flood"]:
                 self.events.append({"reason": "Unhealthy", "count": 25, "involvedObject": {}})
             case ["expiry"]:
@@ -105,6 +110,7 @@ def play(tmp_path, monkeypatch):
     """Return a function that plays steps. Without threads and timers, load cannot change their order."""
     monkeypatch.setattr(replica, "LogCopier", lambda *_: Mock(complete=set()))
     monkeypatch.setattr(replica, "_POLL_SECONDS", 0)
+    monkeypatch.setattr(replica, "_EVENT_SECONDS", 0)
     monkeypatch.setattr(replica, "_LOG_SECONDS", -1)
     monkeypatch.setattr(asyncio, "to_thread", AsyncMock(side_effect=lambda call, *_, **__: call()))
 
@@ -133,6 +139,7 @@ def play(tmp_path, monkeypatch):
         ("1 delete+leaving", ["lost"]),
         ("1 delete leaving 1=137 new:2 leaving", [KILLED, "lost"]),
         # Crashes
+        ("probe 1 lag event:1 1=1", ["expected exit status 1"]),
         ("probe 1 event:1 1=0 2=2/1=0", ["expected exit status 0", CRASHED]),
         ("1 kill+1=2", [CRASHED]),
         ("1 kill 1=2", [KILLED, CRASHED]),
