@@ -163,7 +163,11 @@ class PhaseRunner:
             why := await client_program.find_breakage(test.options.client, self.cluster)
         ):
             problems.add("client", why, code="client-broken")
-        elif isinstance(self.cluster, ClusterWithClientHosts) and await self.cluster.has_frozen_clients():
+        elif (
+            problems.has_kind("recovery", "no-success")
+            and isinstance(self.cluster, ClusterWithClientHosts)
+            and await self.cluster.has_frozen_clients()
+        ):
             why = (
                 "the clients' process froze, so its timeouts say nothing about the system: look for a "
                 "blocking call in an `async` method, or a library call that waits while it holds the GIL"

@@ -20,6 +20,7 @@ from typing import Any
 from splitbrain._compat.renamed import CLIENT_METHODS
 from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, describe_exception
 from splitbrain.harness.worlds import ClientError, SetupError
+from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.node.client_host import CALL_BYTES, LENGTH_BYTES
 from splitbrain.harness.worlds.skew import ClusterTimeScale
 
@@ -97,7 +98,8 @@ class ClientHostConnection:
         """Return whether the process no longer responds, even to a request that involves no client."""
         if self._is_suspect and not self.has_ended:
             with suppress(TimeoutError, ClientError, Indeterminate):
-                await asyncio.wait_for(self.close_client(next(self._numbers)), _FROZEN_SECONDS)
+                async with asyncio.timeout(convert_real_to_loop_seconds(_FROZEN_SECONDS)):
+                    await self.close_client(next(self._numbers))
         return self._is_suspect and not self.has_ended
 
     def close(self) -> None:
