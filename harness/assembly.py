@@ -553,7 +553,12 @@ def explain_missing_promise(test: Test) -> str | None:
             "one datacenter: leave out --datacenters" if many else "several datacenters: add --datacenters=3"
         )
         return f"{test.system.name} promises {test.workload.name} only with {kept}"
+    cause, extra = f"--reads={test.options.reads}", test.options.extra or {}
+    for name, value in extra.items():
+        others = {one: extra[one] for one in extra if one != name}
+        with suppress(Exception):  # a user's adapter may depend on the setting
+            if test.workload.name in test.system.promises(replace(test.options, extra=others)):
+                cause = f"--setting={name}={value}"
     return (
-        f"{test.system.name} makes no promise for {test.workload.name} with --reads={test.options.reads}"
-        f"{' and these settings' if test.options.extra else ''}; it promises {promised}"
+        f"{test.system.name} makes no promise for {test.workload.name} with {cause}; it promises {promised}"
     )

@@ -4,9 +4,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from splitbrain.harness.assembly import explain_missing_promise
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.kafka import Kafka
 from splitbrain.harness.systems.kafka.client import KafkaClient
+from splitbrain.workloads.kafka_groups import KafkaTransactions
 
 
 def build_options(*settings, nodes=3, **fields):
@@ -62,3 +64,11 @@ def test_an_assignment_during_close_does_not_query_the_ended_group(monkeypatch):
     member.close.side_effect = lambda: member.subscribe.call_args.kwargs["on_assign"](member, [])
     client.close()
     assert (member.close.call_count, member.consumer_group_metadata.call_count) == (1, 0)
+
+
+def test_a_missing_promise_names_the_setting_that_rules_it_out():
+    test = Mock(
+        system=Kafka(), options=build_options("acks=1", "log.roll.ms=1000"), workload=KafkaTransactions()
+    )
+    test.promise = None
+    assert "for kafka-txn with --setting=acks=1;" in explain_missing_promise(test)
