@@ -253,8 +253,9 @@ class _Logs:
 
     def _may_be_seek(self, first: Integers, second: Integers) -> Mask:
         """Return which pairs of polled rows return to the beginning of their log after an `assign`."""
-        records, slot = self.records, self.slot[second]
-        is_beginning = (slot == 0) | (records.key[self.row_at[slot - 1]] != records.key[second])
+        records = self.records
+        previous = np.append(-1, self.kept_slots)[self.kept_slots.searchsorted(self.slot[second])]
+        is_beginning = (previous < 0) | (records.key[self.row_at[previous]] != records.key[second])
         return np.asarray(
             is_beginning & (records.last_assign[records.operation[second]] > records.operation[first])
         )

@@ -32,7 +32,7 @@ class GroupCatchesUp(Requirement):
     def check(self, run: ObservedRun) -> Iterator[Finding]:
         if run.heal_ns is None:  # `OperationsRecover` reports that
             return
-        group = _Group(self.keys)
+        group, bound = _Group(self.keys), run.recovery_seconds + self.grace_seconds
         for began_ns, op in run.iter_completed():
             group.record(op, is_recent=began_ns >= run.heal_ns)
         for key, log in group.logs.items():
@@ -40,10 +40,10 @@ class GroupCatchesUp(Requirement):
             polls = [time for time in group.poll_times if time > since_ns]
             if log.waiting and len(polls) >= _POLLS_PER_MEMBER * self.members:
                 seconds = (polls[-1] - since_ns) / 1e9
-                if seconds > run.recovery_seconds:
+                if seconds > bound:
                     sentence = (
                         f"The group consumed no new message of log {key} in {len(polls):,} polls and "
-                        f"{seconds:.1f} s{run.after_heal} (bound {run.recovery_seconds:g} s)."
+                        f"{seconds:.1f} s{run.after_heal} (bound {bound:g} s)."
                     )
                     yield Finding("unrecovered", "not-recovered", sentence, True, log.waiting)
                     return

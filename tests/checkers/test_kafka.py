@@ -59,6 +59,7 @@ ANOMALIES = [
     ("lost-message", txn(0, *BOTH) + drain(1) + drain(2)),
     ("lost-message", SENT + DRAINED + drain(1, A, B)),
     ("lost-message", SENT + assign(1) + txn(1, poll(1, B, C))),
+    ("lost-message", SENT + (assign(1) + txn(1, poll(1, B, C))) * 2),
     ("cycle", overlap(*(txn(n, send(n, *A), poll((n + 1) % 3, A)) for n in range(3)))),
     ("cycle", overlap(*(txn(n, send(n, *A), poll((n - 1) % 6, A)) for n in range(6)))),
     ("inconsistent-offset", txn(0, send(1, *A)) + txn(1, send(1, 0, "b"))),

@@ -72,7 +72,7 @@ def test_the_recovery_waits_for_a_first_commit():
     [
         (lambda second: [second], 1, "tested"),
         (lambda second: [second // 4], 1, "tested"),
-        (lambda second: [second] * (second < 55), 1, "tested"),
+        (lambda second: [second] * (second < 35), 1, "tested"),
         (lambda second: [second] * (second < 5), 1, "unrecovered"),
         (lambda second: [0], 1, "unrecovered"),
         (lambda second: [], 1, "unrecovered"),
@@ -88,4 +88,4 @@ def test_a_group_must_make_progress_on_a_log_with_new_messages(get_polled, membe
         for kind in ("invoke", "ok")
     ]
     run = ObservedRun(History(Op(at, *one) for at, one in enumerate(events)), 10)
-    assert [one.status for one in GroupCatchesUp(["1"], members).check(run)] == [status]
+    assert [one.status for one in GroupCatchesUp(["1"], members, 20).check(run)] == [status]
