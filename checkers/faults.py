@@ -340,7 +340,8 @@ class FaultEffectiveness:
                 continue
             for group in condition.find_connected_components(self.nodes):
                 tried = clients.count_in_interval(condition.begin_ns, condition.end_ns, sorted(group))
-                if self._is_majority(group) and _is_fully_connected(group, condition) and tried.begun:
+                is_unserved = tried.begun and not tried.ok
+                if self._is_majority(group) and _is_fully_connected(group, condition) and is_unserved:
                     together = " ".join(node for node in self.nodes if node in group)
                     return Evidence(
                         kind="majority-unserved",

@@ -14,6 +14,7 @@ from typing import Any
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Cluster, InjectionError
+from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.kill import list_targets_for_kill_or_pause
@@ -70,6 +71,8 @@ class PauseNemesis:
                 *filter(cluster.is_process_running, nodes)
             ]  # a pause ends a held system call, which may kill
             return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note}
+        if isinstance(cluster, ClusterWithSlowRestarts):  # a process that replaces a paused one is paused too
+            await asyncio.gather(*map(cluster.resume, self._paused))
         # A node that was killed meanwhile is restarted by the nemesis that killed it.
         nodes = [node for node in cluster.nodes if node in self._paused and cluster.is_process_running(node)]
         await asyncio.gather(*(cluster.resume(node) for node in nodes))
