@@ -7,6 +7,7 @@ import shutil
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -173,17 +174,27 @@ def explain_malformed(error: Exception) -> str:
     return f"this is no valid Kubernetes object: {'it lacks ' * isinstance(error, KeyError)}{error}"
 
 
+@lru_cache(maxsize=4)
+def _run_helm(command: tuple[str, ...], versions: object) -> bytes:
+    """Return helm's output. Planning a hunt asks a hundred times, so it is kept for the files' `versions`."""
+    done = subprocess.run(command, capture_output=True, stdin=subprocess.DEVNULL, check=False)
+    if done.returncode:
+        raise SetupError(f"helm: {done.stderr.decode(errors='replace').strip()}")
+    return done.stdout
+
+
 def _read_texts(paths: Sequence[Path], namespace: str) -> Iterator[tuple[Path, bytes]]:
     if (paths[0] / "Chart.yaml").is_file() or paths[0].suffix == ".tgz":
         if shutil.which("helm") is None:
             raise SetupError("a chart needs the program `helm`: install it")
         command = ["helm", "template", "test", str(paths[0].absolute()), f"--namespace={namespace}"]
         command += [f"--values={path.absolute()}" for path in paths[1:]]
-        done = subprocess.run(command, capture_output=True, stdin=subprocess.DEVNULL, check=False)
-        if done.returncode:
-            raise SetupError(f"helm: {done.stderr.decode(errors='replace').strip()}")
-        yield paths[0], done.stdout
+        files = sorted(filter(Path.is_file, [*paths, *paths[0].rglob("*")]))
+        yield paths[0], _run_helm(tuple(command), tuple((one, one.stat().st_ctime_ns) for one in files))
         return
+    for chart in (*paths, *(one.parent for one in paths if one.name == "templates")):
+        if (chart / "Chart.yaml").is_file():
+            raise SetupError(f"name the chart {chart} first, and then its values files")
     for path in paths:
         if (path / "kustomization.yaml").exists():
             raise SetupError(f"write the output of `kubectl kustomize {path}` to a file, and name that")

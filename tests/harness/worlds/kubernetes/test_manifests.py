@@ -108,3 +108,24 @@ def test_priorities_are_dropped_and_confined_capabilities_stay(tmp_path):
     manifests = read_manifests(write_manifests(tmp_path, urgent, web))
     assert [one["spec"] for one in manifests.objects] == [DB["spec"], web["spec"]]
     assert len(manifests.notes) == 3
+
+
+@pytest.mark.parametrize("source", ["app.yaml,chart", "chart/templates"])
+def test_a_chart_must_come_first(source):
+    Path("chart/templates").mkdir(parents=True)
+    Path("chart/Chart.yaml").touch()
+    with pytest.raises(SetupError, match="name the chart chart first"):
+        read_manifests(source)
+
+
+def test_a_chart_is_rendered_again_only_after_a_change(tmp_path, monkeypatch):
+    Path("chart").mkdir()
+    Path("chart/Chart.yaml").touch()
+    Path("helm").write_text("#!/bin/sh\nprintf x >>calls\ncat app.yaml\n")
+    Path("helm").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    read_manifests("chart")
+    read_manifests("chart")
+    Path("chart/values.yaml").touch()
+    read_manifests("chart")
+    assert Path("calls").read_text() == "xx"
