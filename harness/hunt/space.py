@@ -154,6 +154,8 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         if world.name == SIMULATED_WORLD:
             del left_out["broken-disk"]  # `swarm` has it
     is_application = not test.options.roles.has_majority
+    if "stop" in world.capabilities and not is_application and "nemesis" not in given.given:
+        left_out[TERMINATE.name] = "only --nemesis selects it, because a new pod has empty `emptyDir` volumes"
     added = []
     wanted = [REQUEST.name] if is_application or declared.client_timeout_seconds else []
     for kind in wanted + [TERMINATE.name] * is_application if "nemesis" not in given.given else ():

@@ -17,7 +17,8 @@ def report_nodes_left_stopped(cluster: Cluster, problems: Problems, left_out: Se
     The nodes in `left_out` are down on purpose. A node that has exited on its own is the system's crash.
     """
     for node, last in {one.node: one for one in cluster.exits}.items():
-        if last.expected and node not in left_out and not cluster.is_process_running(node):
+        is_ours = last.expected and not last.was_unhealthy
+        if is_ours and node not in left_out and not cluster.is_process_running(node):
             message = f"{node} was stopped by a fault ({last.status}), and the heal did not start it again"
             problems.add("injection", message, code="not-restarted", node=node)
 

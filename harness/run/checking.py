@@ -86,7 +86,8 @@ def check_history_and_decide_outcome(
     """
     verdicts = [run_checker_with_timeout(one, history, CHECK_TIMEOUT) for one in checkers]
     findings = [one.error for one in problems if one.kind == "logged" and one.error is not None]
-    problems = [one for one in problems if one.kind != "logged"]
+    limits = [one.message for one in problems if one.kind == "untested"]
+    problems = [one for one in problems if one.kind not in ("logged", "untested")]
     problems = _drop_unneeded_excuses(verdicts, problems, safety_only)
     verdicts = [lateness.excuse_verdict(one, problems, history) for one in verdicts]
     outcome, summary = decide_outcome(verdicts, problems, safety_only)
@@ -100,7 +101,7 @@ def check_history_and_decide_outcome(
         counts=counts,
         log_findings=findings,
         tested=_collect_sentences(verdicts, TESTED),
-        untested=[] if outcome == "setup failed" else _collect_sentences(verdicts, UNTESTED),
+        untested=[] if outcome == "setup failed" else _collect_sentences(verdicts, UNTESTED) + limits,
         seconds=(int(history.time[-1]) - int(history.time[0])) / 1e9 if len(history) else 0.0,
     )
 

@@ -28,6 +28,7 @@ ProblemKind = Literal[
     "clock",
     "tracer",
     "logged",
+    "untested",
 ]
 
 
@@ -35,7 +36,7 @@ ProblemKind = Literal[
 class Problem:
     """Something that went wrong during a run, such as a crashed node or a failed fault injection.
 
-    A run with a problem does not pass, unless the problem's kind is "interrupted" or "logged".
+    A run with a problem does not pass, unless its kind is "interrupted", "logged" or "untested".
     """
 
     kind: ProblemKind
@@ -55,6 +56,7 @@ class Problem:
         clock        the heal set a clock back, which excuses a missed time bound
         tracer       Go's runtime failed after a goroutine was held, which excuses every missed time bound
         logged       a node logged an error and survived; it becomes one of `Results.log_findings`
+        untested     a limit of what the run shows; it becomes one of `Results.untested`
         interrupted  the user pressed Ctrl-C; the history so far is checked
     """
     message: str

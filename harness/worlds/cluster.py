@@ -58,6 +58,8 @@ class Exit:
     """Whether the harness lost contact with the node, so that the state of the process is unknown."""
     was_held: bool = False
     """Whether a goroutine of the process was held, which may have damaged Go's runtime."""
+    was_unhealthy: bool = False
+    """Whether a supervisor, such as the kubelet, ended the process to restart it after failed probes."""
 
 
 DiskCondition = Literal["ordinary", "slow", "stalled", "full", "failing", "read-only"]

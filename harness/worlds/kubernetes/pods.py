@@ -6,6 +6,7 @@ import base64
 import re
 import signal
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from http import HTTPStatus
 from typing import Any
 
@@ -20,9 +21,9 @@ _HOPELESS = ("ErrImageNeverPull", "ImagePullBackOff", "InvalidImageName")
 _RESTARTS_MAX = 4
 """Some services exit until another one is up. More restarts are a loop."""
 _EVENTS_MAX = 25
-"""After so many events about a pod, the kubelet sends only one in five minutes."""
+"""After so many events about a pod, the kubelet sends only one in five minutes. Newer ones count by type."""
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGKILL, signal.SIGINT, signal.SIGQUIT)
-_FATAL_SIGNALS = (signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGILL, signal.SIGFPE)
+FATAL_SIGNALS = (signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGILL, signal.SIGFPE)
 
 
 def is_name(text: str) -> bool:
@@ -55,10 +56,25 @@ def can_be_signalled(pod: Any) -> bool:
 
 def get_main_container(pod: Any) -> Any:
     """Return the container that kubectl would choose."""
-    name = pod["metadata"].get("annotations", {}).get("kubectl.kubernetes.io/default-container")
+    name = _get_default_container_name(pod)
     return next(
         (one for one in pod["spec"]["containers"] if one["name"] == name), pod["spec"]["containers"][0]
     )
+
+
+def _get_default_container_name(pod: Any) -> Any:
+    return pod["metadata"].get("annotations", {}).get("kubectl.kubernetes.io/default-container")
+
+
+def find_possible_server(pod: Any, name: str) -> Any:
+    """Return the named container if it may be the system's server, and otherwise None."""
+    containers = {one["name"]: one for one in pod["spec"]["containers"]}
+    default = _get_default_container_name(pod)
+    return None if default in containers and default != name else containers.get(name)
+
+
+def list_restarting_probes(container: Any) -> list[Any]:
+    return [container[key] for key in ("livenessProbe", "startupProbe") if key in container]
 
 
 def get_statuses(pod: Any, *kinds: str) -> dict[str, Any]:
@@ -107,7 +123,20 @@ def is_certain_crash(ending: Any, events: Sequence[Any]) -> bool:
     # A program may also answer its stop signal with an error, so the events must be complete.
     has_oldest = any(one.get("reason") == "Scheduled" for one in events)
     is_complete = has_oldest and sum(one.get("count") or 1 for one in events) < _EVENTS_MAX
-    return is_complete or was_signalled(ending, *_FATAL_SIGNALS)
+    return is_complete or was_signalled(ending, *FATAL_SIGNALS)
+
+
+def is_early_failure(ending: Any, probes: Sequence[Any]) -> bool:
+    """Return whether a container exited with an error before any probe could have failed often enough."""
+    if not (ending.get("exitCode") and ending.get("startedAt") and ending.get("finishedAt")):
+        return False
+    lifetime = datetime.fromisoformat(ending["finishedAt"]) - datetime.fromisoformat(ending["startedAt"])
+    return all(  # the times are whole seconds
+        lifetime.total_seconds() + 1
+        <= one.get("initialDelaySeconds", 0)
+        + (one.get("failureThreshold", 3) - 1) * one.get("periodSeconds", 10)
+        for one in probes
+    )
 
 
 def explain_not_ready(pod: Any) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
 from typing import Any
@@ -60,9 +60,13 @@ class Replica:
         """The containers whose end a status has shown."""
         self._endings: dict[str, Any] = {}
         """The `terminated` states of main containers that are yet to be judged."""
+        self._other_endings: list[tuple[Any, str, Any]] = []
+        """The description, the id and the state of other containers whose failure is yet to be judged."""
+        self._early_failures: dict[str, int] = {}
+        """How many times in a row each container has failed too early for its probes."""
         self._killed: set[str | None] = set()
         self._held: set[str | None] = set()
-        """The main containers that were stopped at some time, by a pause or while the node was down."""
+        """The containers that were stopped at some time, by a pause or while the node was down."""
         self._is_deleted = False
         """Whether the harness has deleted the present pod."""
         self._crashes = 0
@@ -101,7 +105,7 @@ class Replica:
             self._close_logs()
         self.pod, self._is_gone, self.is_vacant = pod, is_gone, False
         if self._is_down or self._is_paused:
-            self._held.add(self._status.get("containerID"))
+            self._mark_as_held()
         for name, status in statuses.items():
             if name not in self._logs:
                 file = (
@@ -157,7 +161,7 @@ class Replica:
         if not self.is_running:
             raise InjectionError(f"{self.name} runs no process that could be paused")
         self._is_paused = True
-        self._held.add(self._container)
+        self._mark_as_held()
         await self.request({"op": "pause"})
 
     async def resume(self) -> None:
@@ -175,6 +179,7 @@ class Replica:
         self._check_can_be_signalled()
         async with self._lock:
             self._is_down, self._is_paused = True, False
+            self._early_failures.clear()
             if (container := self._container) is None:
                 await self.request({"op": "pause"})
                 return
@@ -230,6 +235,9 @@ class Replica:
             if is_up() or self._crashes > crashes:
                 return
 
+    def _mark_as_held(self) -> None:
+        self._held.update(one.get("containerID") for one in pods.get_statuses(self.pod, "container").values())
+
     def _check_can_be_signalled(self) -> None:
         if not pods.can_be_signalled(self.pod):
             raise InjectionError(f"{self.name}: {NO_SIGNALS}")
@@ -266,7 +274,7 @@ class Replica:
 
     @property
     def _has_probe(self) -> bool:
-        return bool(pods.get_main_container(self.pod).keys() & {"livenessProbe", "startupProbe"})
+        return bool(pods.list_restarting_probes(pods.get_main_container(self.pod)))
 
     async def _follow(self) -> None:
         while self.failure is None:
@@ -302,12 +310,22 @@ class Replica:
         is_ours = container in self._killed and pods.was_signalled(ending, SIGKILL)
         if name == self._main:
             self._endings[container] = ending
+        elif (
+            container not in self._killed
+            and ending["exitCode"]
+            and (spec := pods.find_possible_server(self.pod, name))
+        ):
+            self._other_endings.append((spec, container, ending))
         elif not is_ours and (ending["exitCode"] or not runs_once):
             self._run.add_note(f"the container {name} of {self.name} has ended: {pods.describe_exit(ending)}")
 
     async def _notice_exits(self) -> None:
         while self._endings:
             await self._report_exit(next(iter(self._endings)))
+        while self._other_endings:
+            spec, container, ending = self._other_endings.pop(0)
+            record = await self._judge_exit(spec, container, ending)
+            self._run.on_exit(replace(record, status=f"{record.status}, in its container {spec['name']}"))
         if self._container and not (self._is_alive or self._is_leaving):
             self._ended.add(self._container)
             await self._report_exit(self._container)
@@ -323,26 +341,29 @@ class Replica:
             ending = self._endings.pop(container, {})
             # If a killed container's status is late, it is judged again when it comes.
             if not is_killed or (ending and not pods.was_signalled(ending, SIGKILL)):
-                record = await self._judge_exit(container, ending)
+                record = await self._judge_exit(pods.get_main_container(self.pod), container, ending)
                 self._crashes += not (record.expected or is_killed)
         finally:  # a cancelled kill has happened all the same
             if record and (is_current or not record.expected):
                 self._run.on_exit(record)
 
-    async def _judge_exit(self, container: str, ending: Any) -> Exit:
+    async def _judge_exit(self, spec: Any, container: str, ending: Any) -> Exit:
         """Tell a crash from the kubelet's stop after failed probes. In doubt, the node counts as lost."""
-        how = pods.describe_exit(ending)
-        if not self._has_probe or ending.get("reason") in ("OOMKilled", "StartError"):
+        how, name, probes = pods.describe_exit(ending), spec["name"], pods.list_restarting_probes(spec)
+        if not probes or ending.get("reason") in ("OOMKilled", "StartError"):
             return Exit(self.name, how, expected=False)
+        # A probe's count of failures outlives a killed container, so it may explain one early failure.
+        early = self._early_failures.get(name, 0) + 1 if pods.is_early_failure(ending, probes) else 0
+        self._early_failures[name] = early
         events = await self._fetch_events()
         is_likely = container in self._held and pods.was_signalled(ending, SIGKILL, SIGTERM)
-        if not (is_likely or pods.has_stop_event(events, self._main, ending)):
+        if not (is_likely or pods.has_stop_event(events, name, ending)):
             await asyncio.sleep(_EVENT_SECONDS)
             events = await self._fetch_events()
-        if is_likely or pods.has_stop_event(events, self._main, ending):
+        if is_likely or pods.has_stop_event(events, name, ending):
             self._run.add_note(f"the kubelet restarted {self.name}, because a probe failed")
-            return Exit(self.name, how, expected=True)
-        if pods.is_certain_crash(ending, events):
+            return Exit(self.name, how, expected=True, was_unhealthy=True)
+        if early > 1 or pods.is_certain_crash(ending, events):
             return Exit(self.name, how, expected=False)
         doubt = (
             f"ended by a crash or by a failed probe ({how}); the kubelet's events do not show which, "
@@ -367,9 +388,10 @@ class Replica:
             self._container, how = None, "lost: its pod was evicted, or deleted by another program"
             self._run.on_exit(Exit(self.name, how, expected=False, lost=True))
         elif (container := self._container) and not self._is_alive:
-            self._container, how = None, pods.describe_exit(pods.get_endings(self._status).get(container))
+            self._container, ending = None, pods.get_endings(self._status).get(container, {})
             await self._await_log(container)
-            self._run.on_exit(Exit(self.name, how, expected=True))
+            has_crashed = pods.was_signalled(ending, *pods.FATAL_SIGNALS)
+            self._run.on_exit(Exit(self.name, pods.describe_exit(ending), expected=not has_crashed))
         # The kubelet reports the exit only after the helper's, but the log ends at once.
         if self._container is None or self._container in self._logs[self._main].complete:
             await self._detach()

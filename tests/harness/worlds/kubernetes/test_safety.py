@@ -9,15 +9,18 @@ import time
 import uuid
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 import yaml
 
+from splitbrain import Operation
 from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.night.plan import build_entry
 from splitbrain.harness.options.parsing import parse_run_options
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES, ProbeClient
+from splitbrain.nemesis.pause import PauseNemesis
 from tests.harness.worlds.kubernetes.objects import create_world, describe_workload, write_manifests
 from tests.harness.worlds.kubernetes.private_cluster import CONTEXT, HERE, kubectl, wait_until
 from tests.support.commands import SPLITBRAIN, run
@@ -197,6 +200,13 @@ def test_a_restart_by_a_liveness_probe_is_no_crash(shop, tmp_path):
             assert await cluster.is_paused("n1"), "the pause must apply to the new container"
             await cluster.resume("n1")
             assert await ProbeClient(cluster).ask("n1", "pid")
+            # This pause ends while the node has no container.
+            invoke = partial(PauseNemesis().invoke, Mock(cluster=cluster))
+            await invoke(Operation("start-pause", {"nodes": ["n2"]}))
+            while (await exits.get()).node != "n2":
+                pass
+            assert await invoke(Operation("stop-pause")) == {"nodes": ["n2"]}
+            assert await ProbeClient(cluster).ask("n2", "pid")
 
     probe = {"exec": {"command": ["sleep", "0.2"]}, "periodSeconds": 2, "timeoutSeconds": 3}
     shop.deploy(shareProcessNamespace=True, container={"livenessProbe": probe})
@@ -268,6 +278,7 @@ def test_signals_for_a_pid_1_are_refused_or_left_out_before_any_change(shop, tmp
         assert (entry.state == "skipped" and "shareProcessNamespace" in entry.reason) == (kind != "terminate")
     space = build_trial_space(options)
     assert "partition" in space.kinds[None]
+    assert "emptyDir" in space.left_out["terminate"]
     for kind in ("kill", "pause"):
         assert kind not in space.kinds[None]
         assert "shareProcessNamespace" in space.left_out[kind]

@@ -25,6 +25,11 @@ def describe_status(text, name="main"):
         state = {"containerID": name + container, "startedAt": f"T{container}"}
         if not code:
             return {"running": state} if container.isdigit() else {"waiting": {}}
+        if code == "early":
+            code, state = (
+                2,
+                state | {"startedAt": "2026-01-01T00:00:00Z", "finishedAt": "2026-01-01T00:00:01Z"},
+            )
         how = {"exitCode": 137, "reason": "OOMKilled"} if code == "oom" else {"exitCode": int(code)}
         return {"terminated": state | how}
 
@@ -71,6 +76,8 @@ class Script:
             case ["event", container]:
                 about = {"involvedObject": {"fieldPath": "spec.containers{main}"}}
                 self.events.append({"reason": "Killing", "lastTimestamp": f"T{container}.5", **about})
+            case ["annotation"]:
+                self.metadata["annotations"] = {"kubectl.kubernetes.io/default-container": "main"}
             case ["lag"]:
                 self.replica._run.api.request.side_effect = [
                     {"items": self.events[:1]},
@@ -139,6 +146,7 @@ def play(tmp_path, monkeypatch):
         ("1 delete+leaving", ["lost"]),
         ("1 delete leaving 1=137 new:2 leaving", [KILLED, "lost"]),
         # Crashes
+        ("1 delete leaving 1=134 new:2 start", ["crash killed by SIGABRT"]),
         ("probe 1 lag event:1 1=1", ["expected exit status 1"]),
         ("probe 1 event:1 1=0 2=2/1=0", ["expected exit status 0", CRASHED]),
         ("1 kill+1=2", [CRASHED]),
@@ -155,6 +163,8 @@ def play(tmp_path, monkeypatch):
         ("probe 1 1=0", ["lost"]),
         ("probe 1 1=2", [CRASHED]),
         ("probe 1 flood 1=2", ["lost"]),
+        ("probe 1 flood 1=early 2=early", ["lost", CRASHED]),
+        ("1 side:1=2 side:2/1=2 kill side:3/2=137", [f"{CRASHED}, in its container side", KILLED]),
         ("probe 1 expiry 1=2", ["lost"]),
         ("probe 1 flood 1=139", ["crash killed by SIGSEGV"]),
         ("1 flood 1=0", ["crash exit status 0"]),
@@ -181,7 +191,7 @@ def test_a_malformed_binding_is_refused_with_its_place(tmp_path):
 
 
 def test_a_sidecars_own_exit_is_noted_once(play):
-    script = play("1 side:1=2 side:2/1=2 kill side:3/2=137")
+    script = play("annotation 1 side:1=2 side:2/1=2 kill side:3/2=137")
     assert (script.exits, script.notes) == ([KILLED], ["the container side of n has ended: exit status 2"])
 
 
