@@ -325,7 +325,9 @@ class Replica:
         while self._other_endings:
             spec, container, ending = self._other_endings.pop(0)
             record = await self._judge_exit(spec, container, ending)
-            self._run.on_exit(replace(record, status=f"{record.status}, in its container {spec['name']}"))
+            self._run.on_exit(
+                replace(record, status=f"{record.status}, see the log of its container {spec['name']}")
+            )
         if self._container and not (self._is_alive or self._is_leaving):
             self._ended.add(self._container)
             await self._report_exit(self._container)

@@ -164,7 +164,10 @@ def play(tmp_path, monkeypatch):
         ("probe 1 1=2", [CRASHED]),
         ("probe 1 flood 1=2", ["lost"]),
         ("probe 1 flood 1=early 2=early", ["lost", CRASHED]),
-        ("1 side:1=2 side:2/1=2 kill side:3/2=137", [f"{CRASHED}, in its container side", KILLED]),
+        (
+            "1 side:1=2 side:2/1=2 kill side:3/2=137",
+            [f"{CRASHED}, see the log of its container side", KILLED],
+        ),
         ("probe 1 expiry 1=2", ["lost"]),
         ("probe 1 flood 1=139", ["crash killed by SIGSEGV"]),
         ("1 flood 1=0", ["crash exit status 0"]),
