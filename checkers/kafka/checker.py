@@ -43,7 +43,7 @@ from splitbrain.checkers.kafka.records import (
 )
 from splitbrain.checkers.offsets import Offsets
 from splitbrain.harness.history import FAIL, OK, History
-from splitbrain.harness.history.cells import Mask
+from splitbrain.harness.history.cells import Mask, sort_positions
 from splitbrain.harness.history.stored import pause_garbage_collection
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -98,7 +98,7 @@ class KafkaChecker:
 
 def _pair_neighbours(rows: Integers, group: Integers) -> tuple[Integers, Integers]:
     """Return the pairs of successive rows within each group. `group` has a number for each of `rows`."""
-    order = np.argsort(group, kind="stable")
+    order = sort_positions(group)
     is_same = np.diff(group[order]) == 0
     return rows[order[:-1][is_same]], rows[order[1:][is_same]]
 
@@ -289,6 +289,7 @@ class _Logs:
         yield from self._report("unconsumed message", text, skipped, poll_at[furthest[records.key[skipped]]])
         if delivery == "exactly-once":
             rows = rows[self.has_committed[records.operation[rows]]]
+            rows = rows[np.bincount(records.message[rows])[records.message[rows]] > 1]
             twice = _pair_neighbours(rows, records.message[rows])
             yield from self._report("repeated consumption", "{}, and {}, and both committed", *twice)
 

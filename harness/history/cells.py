@@ -320,7 +320,7 @@ class Column(Sequence[Any]):
 
     def get_item(self, position: int, where: Mask) -> Column:
         """Return an item of each list that the mask selects, and None for the other entries."""
-        if self._has_only_packed_lists():
+        if where.any() and self._has_only_packed_lists():
             items = self.pool.items.take(LIST + 1 + position - self.cells, mode="clip")
             items[~where] = NONE
             return Column(self.pool, narrow(items))

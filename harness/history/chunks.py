@@ -146,7 +146,7 @@ class ChunkReader:
             if low < 0:
                 rows = np.flatnonzero((local < 0) & (local > MAP))
                 local[rows] = meanings.take(local[rows])
-            return narrow(local) if low > MAP else local - offset * (local <= MAP)
+            return narrow(local) if low > MAP else (local <= MAP) * -offset + local  # NumPy reuses the array
 
         if item_count:
             self._items[offset] = translate(items[:item_count])
