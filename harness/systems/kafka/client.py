@@ -22,6 +22,7 @@ _REQUEST_SECONDS = 0.5
 RETRY_SECONDS = _REQUEST_SECONDS + 1
 """When the library has given up on a request at the latest. It looks for timeouts once a second."""
 _CALL_SECONDS = 4.0
+_LEAVE_SECONDS = 0.1
 _POLL_RECORDS_MAX = 100
 
 _COMMON = {
@@ -80,6 +81,13 @@ class KafkaClient:
 
     def close(self) -> None:
         self._producer = None  # the destructor drops unsent messages
+        if "member" in self._consumers:
+            # With a pending rebalance, the library's `close` can wait forever with the GIL (librdkafka's
+            # issue 4884). The destructor runs no callback, so a poll must complete the departure first.
+            with suppress(Indeterminate, self._library.KafkaException):
+                self.leave_group()
+                self._consumers["member"].poll(_LEAVE_SECONDS)
+            del self._consumers["member"]
         while self._consumers:
             with suppress(self._library.KafkaException):
                 self._consumers.popitem()[1].close()
@@ -130,13 +138,15 @@ class KafkaClient:
 
     @_translate_errors()
     def poll_group(self) -> dict[str, list[tuple[int, Any]]]:
-        member = self._get_consumer("member")
+        # No variable holds the consumer, because a traceback would keep it alive after `close`.
         if not self._is_subscribed:
-            member.subscribe([TOPIC], on_assign=self._on_assign, on_revoke=self._on_revoke)
+            self._get_consumer("member").subscribe(
+                [TOPIC], on_assign=self._on_assign, on_revoke=self._on_revoke
+            )
             self._is_subscribed = True
         before, count = self._uncommitted, len(self._uncommitted)
         for _ in range(_POLL_RECORDS_MAX):
-            if (record := member.poll(0.005)) is None:
+            if (record := self._consumers["member"].poll(0.005)) is None:
                 break
             self._raise_if(record.error())
             self._uncommitted.append(record)
@@ -173,8 +183,6 @@ class KafkaClient:
         self._uncommitted = []
 
     def _on_assign(self, member: Any, partitions: list[Any]) -> None:
-        if "member" not in self._consumers:
-            return  # during `close`, the next call would wait forever with the GIL, and stop all clients
         # A commit must name the generation that polled its records, or the broker cannot fence it.
         self._uncommitted, self._generation = [], member.consumer_group_metadata()
         member.assign([one for one in partitions if one.partition < PARTITIONS])

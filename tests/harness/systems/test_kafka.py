@@ -1,5 +1,7 @@
 """Kafka's promises and settings. tests/end_to_end/test_kafka.py has the tests that need a broker."""
 
+import subprocess
+import sys
 from unittest.mock import Mock
 
 import pytest
@@ -7,7 +9,6 @@ import pytest
 from splitbrain.harness.assembly import explain_missing_promise
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.kafka import Kafka
-from splitbrain.harness.systems.kafka.client import KafkaClient
 from splitbrain.workloads.kafka_groups import KafkaTransactions
 
 
@@ -55,15 +56,32 @@ def test_a_promise_that_is_not_given_names_the_setting():
     assert "even with acks=1" in str(Kafka().promises(build_options("acks=1"))["kafka"])
 
 
-def test_an_assignment_during_close_does_not_query_the_ended_group(monkeypatch):
-    """The real library deadlocks then, but only in a race with its own thread."""
-    member = Mock(**{"poll.return_value": None})
-    monkeypatch.setattr("confluent_kafka.Consumer", lambda config: member)
-    client = KafkaClient("", True)
-    client.poll_group()
-    member.close.side_effect = lambda: member.subscribe.call_args.kwargs["on_assign"](member, [])
-    client.close()
-    assert (member.close.call_count, member.consumer_group_metadata.call_count) == (1, 0)
+CLOSE_DURING_REBALANCE = """
+import time
+from concurrent.futures import ThreadPoolExecutor
+from confluent_kafka import Producer
+from splitbrain.harness.systems.kafka.client import TOPIC, KafkaClient
+
+for _ in range(3):
+    server = Producer({"test.mock.num.brokers": 1})
+    [broker] = server.list_topics(TOPIC, 30).brokers.values()
+    members = [KafkaClient(f"{broker.host}:{broker.port}", True) for _ in range(20)]
+    members[0].create_group()
+    for member in members:
+        member.poll_group()
+    time.sleep(5)  # each gets an assignment
+    for member in members[::2]:
+        member.poll_group()
+    del server
+    time.sleep(4.5)  # their sessions expire
+    list(ThreadPoolExecutor(20).map(KafkaClient.close, members))
+"""
+
+
+@pytest.mark.nightly
+def test_closing_members_with_a_pending_rebalance_does_not_freeze_their_process():
+    done = subprocess.run([sys.executable, "-c", CLOSE_DURING_REBALANCE], timeout=100, check=False)
+    assert done.returncode == 0
 
 
 def test_a_missing_promise_names_the_setting_that_rules_it_out():
