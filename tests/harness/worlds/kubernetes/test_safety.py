@@ -9,7 +9,7 @@ import time
 import uuid
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
-from unittest.mock import Mock
+from random import Random
 
 import pytest
 import yaml
@@ -18,6 +18,8 @@ from splitbrain import Operation
 from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.night.plan import build_entry
 from splitbrain.harness.options.parsing import parse_run_options
+from splitbrain.harness.systems import Options
+from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES, ProbeClient
 from splitbrain.nemesis.pause import PauseNemesis
@@ -201,7 +203,7 @@ def test_a_restart_by_a_liveness_probe_is_no_crash(shop, tmp_path):
             await cluster.resume("n1")
             assert await ProbeClient(cluster).ask("n1", "pid")
             # This pause ends while the node has no container.
-            invoke = partial(PauseNemesis().invoke, Mock(cluster=cluster))
+            invoke = partial(PauseNemesis().invoke, Environment(cluster, None, Options(NODES, 3), Random(0)))
             await invoke(Operation("start-pause", {"nodes": ["n2"]}))
             while (await exits.get()).node != "n2":
                 pass
