@@ -1,14 +1,17 @@
 """Kafka's promises and settings. tests/end_to_end/test_kafka.py has the tests that need a broker."""
 
+import asyncio
 import subprocess
 import sys
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from splitbrain.harness.assembly import explain_missing_promise
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.kafka import Kafka
+from splitbrain.harness.systems.kafka import Kafka, adapter
+from splitbrain.harness.systems.kafka.client import TOPIC
+from splitbrain.harness.systems.kafka.metadata import Metadata, Partition
 from splitbrain.workloads.kafka_groups import KafkaTransactions
 
 
@@ -54,6 +57,23 @@ def test_a_mistake_is_reported_with_its_remedy(monkeypatch, options, message):
 
 def test_a_promise_that_is_not_given_names_the_setting():
     assert "even with acks=1" in str(Kafka().promises(build_options("acks=1"))["kafka"])
+
+
+@pytest.mark.parametrize(
+    ("partition", "condition"),
+    [
+        (Partition(1, {1, 2, 3}, {1, 2, 3}), None),
+        (Partition(-1, {1, 2, 3}, {1, 2, 3}), "no leader"),
+        (Partition(1, {1}, {1}), "only 1 replicas"),
+        (Partition(1, {1, 2, 3}, {1, 2}), "out of sync"),
+    ],
+)
+def test_recovery_needs_a_leader_and_every_replica(monkeypatch, partition, condition):
+    monkeypatch.setattr(
+        adapter, "fetch_metadata", AsyncMock(return_value=Metadata(3, {(TOPIC, 0): partition}))
+    )
+    found = asyncio.run(Kafka().has_finished_recovering(None, build_options()))
+    assert condition in found.condition if condition else found is True
 
 
 CLOSE_DURING_REBALANCE = """
