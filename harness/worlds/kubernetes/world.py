@@ -52,6 +52,11 @@ class Kubernetes:
     def find_setup_problem(self) -> str | None:
         if importlib.util.find_spec("kubernetes") is None:
             return MISSING_LIBRARY
+        if context := self.options["kube-context"]:
+            try:
+                Api(context, "").close()
+            except SetupError as error:
+                return str(error)
         if not helper.find_iptables():
             return "the kubernetes world copies iptables from this machine: sudo apt-get install iptables"
         return None

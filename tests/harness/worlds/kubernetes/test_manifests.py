@@ -10,6 +10,7 @@ from splitbrain.harness.options.parsing import parse_run_options
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.kubernetes.manifests import read_manifests
 from tests.harness.worlds.kubernetes.objects import describe_service, describe_workload, write_manifests
+from tests.support.commands import SPLITBRAIN, run
 
 DB = describe_workload("db", ["db"], 3)
 
@@ -50,6 +51,16 @@ def parse(text):
 def test_wrong_options_are_refused(text, message):
     with pytest.raises(WrongOption, match=message):
         parse(text)
+
+
+@pytest.mark.parametrize(("command", "status"), [("test", 4), ("hunt", 64)])
+def test_an_unknown_context_is_refused_before_a_run_is_stored(tmp_path, command, status):
+    done = run(
+        [*SPLITBRAIN, command, "--system=etcd", "--manifests=app.yaml", "--kube-context=typo"], tmp_path
+    )
+    assert done.returncode == status
+    assert done.stderr.count("kubectl config get-contexts") == 1
+    assert not [*tmp_path.glob("store/*/test.json")]
 
 
 def test_each_run_has_its_own_nodes_and_a_stored_one_needs_trust():
