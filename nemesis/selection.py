@@ -33,6 +33,7 @@ from splitbrain.nemesis.planned import (
     fit_plan_to_run,
 )
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget
+from splitbrain.nemesis.sequences import ROLLING
 from splitbrain.nemesis.swarm import build_swarm_package
 
 _ENOUGH_NODES = 5
@@ -136,9 +137,16 @@ def build_package(
             raise InvalidFault(one.position, "kind", f"{kind}: {skipped[kind]}; change the fault or the run")
     if skipped and not plan.mixture:
         raise NemesisError("; ".join(f"{kind}: {why}" for kind, why in skipped.items()))
-    if not plan.is_pooled:
-        return compose_tracks(plan, chosen, name=name, skipped=in_part)
-    return compose([one.package for one in chosen], name=name, skipped=skipped | in_part, moment=plan.moment)
+    whole = (
+        compose([one.package for one in chosen], name=name, skipped=skipped | in_part, moment=plan.moment)
+        if plan.is_pooled
+        else compose_tracks(plan, chosen, name=name, skipped=in_part)
+    )
+    return replace(whole, rotations={one.fault.kind: nodes for one in chosen if _hits_all_in_turn(one.fault)})
+
+
+def _hits_all_in_turn(fault: PlannedFault) -> bool:
+    return ROLLING in fault.variants and not (fault.all_victims or fault.times)
 
 
 def _should_take_turns(fault: PlannedFault) -> bool:

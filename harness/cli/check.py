@@ -353,7 +353,7 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
     from splitbrain.harness.assembly import build_checkers
     from splitbrain.harness.execution.recheck import load_stored_test
     from splitbrain.harness.results import check_and_write_results
-    from splitbrain.harness.run.checking import check_history_and_decide_outcome
+    from splitbrain.harness.run.checking import check_history_and_decide_outcome, copy_run_observations
     from splitbrain.harness.run.speed import list_speed_problems
 
     test = load_stored_test(path, untrusted=untrusted, own_code_only=own_code_only)
@@ -367,7 +367,7 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
             index.update_or_print_error(root, sys.stderr)
         return results
     results = check_history_and_decide_outcome(history, checkers, [*earlier.problems, *faster], safety_only)
-    results.log_findings = earlier.log_findings
+    copy_run_observations(earlier, results)
     return results
 
 

@@ -106,6 +106,13 @@ def check_history_and_decide_outcome(
     )
 
 
+def copy_run_observations(earlier: Results, rechecked: Results) -> None:
+    """Copy what only the live run could observe, and no checker can derive from its history."""
+    rechecked.log_findings = earlier.log_findings
+    from_checkers = _collect_sentences(earlier.verdicts, UNTESTED)
+    rechecked.untested += [one for one in earlier.untested if one not in from_checkers]
+
+
 def _collect_sentences(verdicts: Sequence[Verdict], key: str) -> list[str]:
     values = (verdict.details.get(key, ()) for verdict in verdicts)
     return [str(one) for value in values for one in (value if isinstance(value, list | tuple) else [value])]

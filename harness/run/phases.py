@@ -159,6 +159,8 @@ class PhaseRunner:
             await final_phase.run_final_phase(test, self.cluster, self.driver)
             if isinstance(test.system, Replicated) and not problems.is_fatal():
                 await self.driver.run_generator(gen.nemesis(Operation(COMPARE)))
+        for sentence in () if problems.is_fatal() else self.injector.describe_unfinished_rotations():
+            problems.add("untested", sentence, code="unfinished-rotation")
         if test.options.client and (
             why := await client_program.find_breakage(test.options.client, self.cluster)
         ):

@@ -17,6 +17,7 @@ from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.nemesis import NemesisError
 from splitbrain.nemesis.moments import parse_moment_option
 from splitbrain.nemesis.schedule import DurationPreservingSchedule
+from tests.support import commands
 
 SMALL = ["--world=sim", "--nodes=3", "--rate=5", "--concurrency=3", "--seed=1"]
 
@@ -44,6 +45,21 @@ def test_rolling_faults_hit_the_nodes_in_rotation(tmp_path, kind):
     assert len(set(hit[:3])) == 3
     assert hit[3:] == hit[:-3]
     assert all(0 < later.begin_ns - earlier.end_ns < 1.1 * SECOND for earlier, later in pairwise(faults))
+
+
+@pytest.mark.parametrize("nemesis", ["terminate:rolling", "partition:rolling"])
+def test_an_unfinished_rotation_is_reported(tmp_path, nemesis):
+    test, world = build(nemesis, "--interval=12", "--fault-duration=6", "--time-limit=6")
+    [problem] = run_synchronously(test, world, tmp_path, PhaseRecorder())
+    assert (problem.kind, problem.code) == ("untested", "unfinished-rotation")
+
+
+def test_a_second_check_repeats_what_the_run_did_not_test(tmp_path):
+    options = ["--workload=set", "--nemesis=kill:rolling", "--fault-duration=6", "--time-limit=7"]
+    for command in (["test", *SMALL, *options], ["check", "store/latest"]):
+        done = commands.run([*commands.SPLITBRAIN, *command], tmp_path)
+        assert done.returncode == 0
+        assert "not tested: The kill faults reached only" in done.stdout
 
 
 def test_a_relapse_is_brief_and_follows_the_recovery_closely(tmp_path):
