@@ -40,6 +40,7 @@ from splitbrain.harness.faults.timeline import (
     OPTIONAL,
     PLANNED_FAULT,
     PLANNED_SECONDS,
+    SHAPED,
     SPARED_SERVICES,
     ClusterFaultState,
     Fault,
@@ -403,6 +404,11 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
         why += (
             f" The call on {files.pop()} never came. "
             "`splitbrain hunt --nemesis=syscall` lists the calls and files that it sees."
+        )
+    if any(SHAPED in value for value in values):
+        why += (
+            " No packet of the system met the network fault. If the nodes talk through a Service that "
+            "masquerades its clients, use a headless Service."
         )
     if any("lacked" in value for value in values):
         why += (

@@ -21,9 +21,11 @@ from typing import Any
 
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults import values
+from splitbrain.harness.faults.timeline import SHAPED
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError, Link, Shape
+from splitbrain.harness.worlds.cluster import ShapedPacketCountingCluster
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.messages import LinkMessageHolder, set_link_shapes
@@ -75,6 +77,8 @@ class NetworkNemesis:
     def __init__(self) -> None:
         self._repeating: list[asyncio.Task[None]] = []
         self._resets = 0
+        self._is_shaping = False
+        """Whether the present fault acts only by shaping packets."""
         self._hold = LinkMessageHolder("network's hold")
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
@@ -83,7 +87,9 @@ class NetworkNemesis:
         await self._hold.release(environment)
         if operation.f == "stop-network":
             await set_shapes({})
-            return reset
+            count = await _take_shaped_packet_count(environment) if self._is_shaping else None
+            self._is_shaping = False
+            return reset if count is None else {SHAPED: count}
         links, note = await _resolve_links(environment, operation.value["links"])
         shape, repeats = (
             values.parse_link_shape(operation.value),
@@ -91,6 +97,8 @@ class NetworkNemesis:
         )
         is_plain_hold = shape == Shape(held=True) and not repeats.flap_seconds
         shaped = {} if is_plain_hold or shape == Shape() else dict.fromkeys(links, shape)
+        self._is_shaping = not repeats.reset_seconds
+        await _take_shaped_packet_count(environment)
         await set_shapes(shaped)
         if is_plain_hold:
             await self._hold.start(environment, links)
@@ -133,6 +141,12 @@ class NetworkNemesis:
             with suppress(asyncio.CancelledError):
                 await task
         return fields
+
+
+async def _take_shaped_packet_count(environment: Environment) -> int | None:
+    if isinstance(environment.cluster, ShapedPacketCountingCluster):
+        return await environment.cluster.take_shaped_packet_count()
+    return None
 
 
 def _make_link_flapping_callback(

@@ -31,13 +31,15 @@ Link = tuple[str, str]
 DROPPED = "dropped"
 """The field with the number of the system's packets that a partition dropped. The operation that ends the
 partition has it, which may be the start of the next one."""
+SHAPED = "shaped"
+"""The field of `stop-network` with the number of the system's packets that met the fault, if it is known."""
 SPARED_SERVICES = "spared services"
 """The field of a fault's start that names the Compose services which are not nodes."""
 
-STOP_FIELDS = ("fell", "lacked", "done", "refused", "fired", DROPPED)
+STOP_FIELDS = ("fell", "lacked", "done", "refused", "fired", DROPPED, SHAPED)
 """Fields that the stop of a fault adds to its value: the nodes that reached a crash point, hit a limit,
 completed or refused an operator's action, or made the system call that the fault waited for; and
-`DROPPED`."""
+`DROPPED` and `SHAPED`."""
 
 PLANNED = "planned"
 """The field that lists, as [seconds since its invocation, f, value], what an operation was doing when it
@@ -260,7 +262,7 @@ def has_fault_taken_effect(value: Any) -> bool:
 
     - one whose target was already down, had no data to damage, or had no connection to reset;
     - a disk fault on a node that never wrote to its disk;
-    - a resource limit that no node hit;
+    - a resource limit that no node hit, or a network fault that no packet met;
     - a crash point that no node reached, unless the leader was killed to cause an election;
     - a fault at a system call that never fired, unless its nodes were killed so that it could hit their
       restart.
@@ -269,7 +271,7 @@ def has_fault_taken_effect(value: Any) -> bool:
         return True
     if "fired" in value:
         return bool(value["fired"] or (value.get("absence") is not None and value.get("nodes")))
-    for field in ("lacked", "done"):
+    for field in ("lacked", "done", SHAPED):
         if field in value:
             return bool(value[field])
     unwritten = _read_node_names(value, "unwritten")

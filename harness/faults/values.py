@@ -151,6 +151,7 @@ OBSERVED = frozenset(
         "lookups",
         "unverified",
         "dropped",
+        "shaped",
         "exits",
         "spared services",
         PLANNED_FAULT,

@@ -377,6 +377,15 @@ class PacketCountingCluster(Protocol):
 
 
 @runtime_checkable
+class ShapedPacketCountingCluster(Protocol):
+    """A cluster in which the system's packets can bypass a shape, although the probes cannot."""
+
+    async def take_shaped_packet_count(self) -> int | None:
+        """Return how many of the system's packets were shaped since the last call, or None if unknown."""
+        ...
+
+
+@runtime_checkable
 class ClusterWithSparedServices(Protocol):
     """A cluster that runs parts of the system which are not nodes, and so get no faults."""
 

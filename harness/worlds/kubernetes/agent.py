@@ -62,6 +62,7 @@ class _Agent:
         self._nft = Nftables()
         self._is_cut = False
         self._shaper: nfqueue.NfqueueShaper | None = None
+        self._shaped_packets = 0
         self._probe: LinkProbe | None = None
         self._requests: dict[int, asyncio.Task[None]] = {}
         self._heard = time.monotonic()
@@ -127,6 +128,8 @@ class _Agent:
                 return self._nft.read_packet_count(cuts.DROPPING_CHAIN)
             case "shape":
                 self._shape(request["shapes"])
+            case "count shaped":
+                return self._shaped_packets
             case "reset":
                 return reset.reset_connections(request["peers"])
             case "pause":
@@ -155,6 +158,14 @@ class _Agent:
     def _shape(self, shapes: Any) -> None:
         if shapes and self._shaper is None:
             _SHAPED.touch()
-            self._shaper = nfqueue.NfqueueShaper(())
+            self._shaper = nfqueue.NfqueueShaper((), self._count_shaped_packet)
         if self._shaper is not None:
             self._shaper.shape(shapes)
+
+    def _count_shaped_packet(self, packet: bytes) -> None:
+        """Count an IP packet, unless it is the harness's probe or the kernel's ICMP."""
+        protocol, start = (packet[6], 40) if packet[0] >> 4 == 6 else (packet[9], 4 * (packet[0] & 0xF))
+        source_port = int.from_bytes(packet[start : start + 2])
+        is_probe = protocol == socket.IPPROTO_UDP and self._probe and source_port == self._probe.port
+        if not is_probe and protocol not in (socket.IPPROTO_ICMP, socket.IPPROTO_ICMPV6):
+            self._shaped_packets += 1

@@ -77,6 +77,8 @@ class PodCluster(RealCluster, BaseCluster):
         self._tried: set[Link] = set()
         """The links on which the marks were tried."""
         self._shapes: Mapping[Link, Shape] = {}
+        self._shaped_counts: dict[helper.AgentConnection | None, int] = {}
+        """The last count of shaped packets from each node's agent."""
         self._variables: dict[tuple[str, str], str | None] = {}
         self._cleanups = ExitStack()
         self._is_ready = False
@@ -372,6 +374,15 @@ class PodCluster(RealCluster, BaseCluster):
     async def count_dropped_packets(self) -> int:
         counts = await asyncio.gather(*(self._replicas[node].request({"op": "count"}) for node in self.nodes))
         return sum(filter(None, counts))
+
+    async def take_shaped_packet_count(self) -> int | None:
+        replicas = [self._replicas[node] for node in self.nodes]
+        agents = [one.agent for one in replicas]
+        counts = await asyncio.gather(*(one.request({"op": "count shaped"}) for one in replicas))
+        now = {agent: count for agent, count in zip(agents, counts, strict=True) if isinstance(count, int)}
+        before, self._shaped_counts = self._shaped_counts, now
+        # A deleted pod takes its count with it.
+        return sum(now.values()) - sum(before.values()) if before.keys() <= now.keys() else None
 
     async def _apply_network_faults(self) -> None:
         for send, links in ((self._send_cut, self._cut), (self._send_shapes, self._shapes)):

@@ -19,7 +19,7 @@ import socket
 import struct
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -74,12 +74,15 @@ class NfqueueShaper:
     It works only as long as this process lives.
     """
 
-    def __init__(self, ports: Sequence[int]) -> None:
+    def __init__(
+        self, ports: Sequence[int], on_packet: Callable[[bytes], None] = lambda packet: None
+    ) -> None:
         """Bind the netfilter queues, and start the thread that serves them.
 
-        Traffic on the SSH `ports` is never queued. Raises OSError if iptables or netfilter queues are
-        unavailable.
+        Traffic on the SSH `ports` is never queued. The thread calls `on_packet` with each queued packet.
+        Raises OSError if iptables or netfilter queues are unavailable.
         """
+        self._on_packet = on_packet
         self._shapes: dict[int, Shape] = {}
         """The shape of each queue, by queue number."""
         self._models: dict[tuple[int, bytes], LinkModel] = {}
@@ -152,6 +155,7 @@ class NfqueueShaper:
         queue = int.from_bytes(message[18:20])
         packet = int.from_bytes(attributes[_PACKET_HEADER][:4])
         content = attributes[_PAYLOAD]
+        self._on_packet(content)
         six = content[0] >> 4 == 6
         link, shape = (queue, _parse_destination_ip(content)), self._shapes[queue]
         if (model := self._models.get(link)) is None or model.shape != shape:

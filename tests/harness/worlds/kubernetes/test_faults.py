@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from splitbrain.harness.worlds import Exit, SetupError, conformance
+from splitbrain.harness.worlds import Exit, SetupError, Shape, conformance
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES, ProbeClient
 from splitbrain.harness.worlds.kubernetes.world import Kubernetes
 from tests.harness.worlds.kubernetes.objects import (
@@ -121,6 +121,26 @@ def test_a_cut_holds_through_a_service(run_check, link, service):
         assert await probes.cluster.count_dropped_packets()
         await probes.cluster.cut([])
         assert await probes.ask("n1", "exchange", "old", "after", 10)
+
+    run_check(check)
+
+
+@pytest.mark.parametrize("service", ["n2", MASQUERADING])
+def test_the_count_shows_whether_a_delay_reached_a_service(run_check, service):
+    async def check(probes):
+        await probes.start()
+        cluster, links = probes.cluster, [("n1", "n2"), ("n2", "n1")]
+        async with asyncio.timeout(60):
+            while not await probes.ask("n1", "dial", "old", service):
+                pass
+        await cluster.take_shaped_packet_count()
+        await cluster.shape(dict.fromkeys(links, Shape(latency_ms=1000)))
+        await cluster.send_probes("ignored", links, 3)
+        is_delayed = not await probes.ask("n1", "exchange", "old", "during", 0.9)
+        assert (await cluster.take_shaped_packet_count() > 0) == is_delayed == (service != MASQUERADING)
+        await cluster.stop("n2")
+        await probes.start("n2")
+        assert await cluster.take_shaped_packet_count() is None
 
     run_check(check)
 

@@ -112,6 +112,13 @@ def test_etcd_survives_a_rolling_restart_pauses_and_bad_links(kubernetes, tmp_pa
 
 
 @pytest.mark.nightly
+def test_a_network_fault_that_meets_no_packet_earns_no_pass(kubernetes, tmp_path):
+    found = run_register(tmp_path, *ETCD, "--nemesis=network:udp", "--time-limit=10")
+    assert found["outcome"] == "unknown"
+    assert "No packet of the system met the network fault" in found["summary"]
+
+
+@pytest.mark.nightly
 def test_the_suite(kubernetes, tmp_path):
     options = [*describe_proconsul(tmp_path), CLUSTER, f"--store={tmp_path}/store"]
     assert_succeeds([sys.executable, "-m", "pytest", "harness/", "--nemesis=partition", *options], ROOT)
