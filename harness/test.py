@@ -421,8 +421,8 @@ class Package:
     """The spare faults of each kind."""
     startup: Package | None = None
     """Faults that hit while the cluster forms. Its generator is a list of operations with explicit values."""
-    rotations: Mapping[str, int] = field(default_factory=dict)
-    """The kinds of fault that should hit every server in turn, each with the number of servers."""
+    rotations: frozenset[str] = frozenset()
+    """The faults that should hit every server in turn, named as in `asked`."""
 
     @property
     def kinds(self) -> frozenset[str]:

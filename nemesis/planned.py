@@ -36,7 +36,7 @@ from splitbrain.nemesis.schedule import (
     DurationPreservingSchedule,
     FaultTiming,
 )
-from splitbrain.nemesis.sequences import SEQUENCES, STRAGGLER
+from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, STRAGGLER
 from splitbrain.nemesis.tracks import Track, TriggeredSchedule
 
 USUAL_SECONDS = 5.0
@@ -172,11 +172,17 @@ def compose_tracks(
         generator=TriggeredSchedule(tuple(tracks)),
         asked=(*required, *[frozenset(aimed)] * (len(required) < len(aimed))),
         spare=spare,
+        rotations=frozenset(label for label, one in aimed.items() if is_rotation(one.fault)),
         skipped={
             **skipped,
             **dict.fromkeys(_iter_unused_options(plan), "each fault of the plan has its own"),
         },
     )
+
+
+def is_rotation(fault: PlannedFault) -> bool:
+    """Return whether the fault hits every server in turn if the run is long enough."""
+    return ROLLING in fault.variants and not (fault.all_victims or fault.times or fault.trigger.anchor)
 
 
 def _build_track(scheduled: ScheduledFault, label: str) -> Track:

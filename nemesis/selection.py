@@ -31,9 +31,9 @@ from splitbrain.nemesis.planned import (
     compute_own_timing,
     describe_services,
     fit_plan_to_run,
+    is_rotation,
 )
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget
-from splitbrain.nemesis.sequences import ROLLING
 from splitbrain.nemesis.swarm import build_swarm_package
 
 _ENOUGH_NODES = 5
@@ -137,16 +137,10 @@ def build_package(
             raise InvalidFault(one.position, "kind", f"{kind}: {skipped[kind]}; change the fault or the run")
     if skipped and not plan.mixture:
         raise NemesisError("; ".join(f"{kind}: {why}" for kind, why in skipped.items()))
-    whole = (
-        compose([one.package for one in chosen], name=name, skipped=skipped | in_part, moment=plan.moment)
-        if plan.is_pooled
-        else compose_tracks(plan, chosen, name=name, skipped=in_part)
-    )
-    return replace(whole, rotations={one.fault.kind: nodes for one in chosen if _hits_all_in_turn(one.fault)})
-
-
-def _hits_all_in_turn(fault: PlannedFault) -> bool:
-    return ROLLING in fault.variants and not (fault.all_victims or fault.times)
+    if not plan.is_pooled:
+        return compose_tracks(plan, chosen, name=name, skipped=in_part)
+    whole = compose([one.package for one in chosen], name=name, skipped=skipped | in_part, moment=plan.moment)
+    return replace(whole, rotations=frozenset(one.fault.kind for one in chosen if is_rotation(one.fault)))
 
 
 def _should_take_turns(fault: PlannedFault) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -196,15 +196,6 @@ class FaultInjector:
             if not kinds & effective
         )
         return [min(kinds) for kinds in candidates if kinds]
-
-    def describe_unfinished_rotations(self) -> Iterator[str]:
-        """Yield a sentence for each kind of fault that should have hit every server, but hit only some."""
-        for kind, servers in self._package.rotations.items():
-            own = (one for one in list_effective_faults(self.build_history()) if one.kind == kind)
-            # A partition has no nodes, but its target names the isolated one.
-            hit = {node for one in own for node in one.nodes or [one.value.get("target")]}
-            if 0 < len(hit) < servers:
-                yield f"The {kind} faults reached only {len(hit)} of {servers} servers: raise --time-limit."
 
     def close(self) -> None:
         self._leaders.close()

@@ -10,7 +10,7 @@ from splitbrain.harness.faults.timeline import COLLECT_ASSERTIONS
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.timing import stagger_bursts
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
-from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas
+from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas, rotations
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.evidence import choose_long_fault, extend_baseline
@@ -159,8 +159,8 @@ class PhaseRunner:
             await final_phase.run_final_phase(test, self.cluster, self.driver)
             if isinstance(test.system, Replicated) and not problems.is_fatal():
                 await self.driver.run_generator(gen.nemesis(Operation(COMPARE)))
-        for sentence in () if problems.is_fatal() else self.injector.describe_unfinished_rotations():
-            problems.add("untested", sentence, code="unfinished-rotation")
+        if test.nemesis.rotations and not problems.is_fatal():
+            rotations.report_unfinished_rotations(test, self.injector.build_history(), problems)
         if test.options.client and (
             why := await client_program.find_breakage(test.options.client, self.cluster)
         ):

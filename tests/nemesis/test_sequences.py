@@ -47,11 +47,19 @@ def test_rolling_faults_hit_the_nodes_in_rotation(tmp_path, kind):
     assert all(0 < later.begin_ns - earlier.end_ns < 1.1 * SECOND for earlier, later in pairwise(faults))
 
 
-@pytest.mark.parametrize("nemesis", ["terminate:rolling", "partition:rolling"])
+@pytest.mark.parametrize(
+    "nemesis", ["terminate:rolling", "partition:rolling", "kill:rolling,kill:all[start=0.1 duration=0.2]"]
+)
 def test_an_unfinished_rotation_is_reported(tmp_path, nemesis):
     test, world = build(nemesis, "--interval=12", "--fault-duration=6", "--time-limit=6")
     [problem] = run_synchronously(test, world, tmp_path, PhaseRecorder())
     assert (problem.kind, problem.code) == ("untested", "unfinished-rotation")
+
+
+@pytest.mark.parametrize("kind", ["kill", "partition"])
+def test_a_rotation_need_not_reach_nodes_that_are_no_servers(tmp_path, kind):
+    words = ["--nodes=4", "--servers=3", "--interval=2", "--fault-duration=1", "--time-limit=9"]
+    assert not run_synchronously(*build(f"{kind}:rolling", *words), tmp_path, PhaseRecorder())
 
 
 def test_a_second_check_repeats_what_the_run_did_not_test(tmp_path):
@@ -59,7 +67,7 @@ def test_a_second_check_repeats_what_the_run_did_not_test(tmp_path):
     for command in (["test", *SMALL, *options], ["check", "store/latest"]):
         done = commands.run([*commands.SPLITBRAIN, *command], tmp_path)
         assert done.returncode == 0
-        assert "not tested: The kill faults reached only" in done.stdout
+        assert "not tested: The rolling kill never reached n" in done.stdout
 
 
 def test_a_relapse_is_brief_and_follows_the_recovery_closely(tmp_path):
