@@ -405,10 +405,10 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
             f" The call on {files.pop()} never came. "
             "`splitbrain hunt --nemesis=syscall` lists the calls and files that it sees."
         )
-    if any(SHAPED in value for value in values):
+    if {one.value[SHAPED] for one in done if _get_recorded(one, SHAPED) is not None} == {0}:
         why += (
-            " No packet of the system met the network fault. If the nodes talk through a Service that "
-            "masquerades its clients, use a headless Service."
+            " No packet of the system met the network fault: check its links and its protocol. If the nodes "
+            "talk through a Service that masquerades its clients, use a headless Service."
         )
     if any("lacked" in value for value in values):
         why += (
@@ -481,9 +481,10 @@ def _describe_unverified_faults(effective: Sequence[Fault]) -> str | None:
     `harness.run.audit` does the verification during the run.
     """
     reasons = [
-        fault.value["unverified"]
+        fault.value.get("unverified", "a node that was replaced or silent could not count its packets")
         for fault in effective
-        if isinstance(fault.value, dict) and "unverified" in fault.value
+        if isinstance(fault.value, dict)
+        and ("unverified" in fault.value or fault.value.get(SHAPED, 0) is None)
     ]
     return f"{len(reasons)} of the faults were not verified: {reasons[0]}." if reasons else None
 

@@ -77,8 +77,8 @@ class NetworkNemesis:
     def __init__(self) -> None:
         self._repeating: list[asyncio.Task[None]] = []
         self._resets = 0
-        self._is_shaping = False
-        """Whether the present fault acts only by shaping packets."""
+        self._needs_packets = False
+        """Whether a fault is active that has no effect unless it meets a packet."""
         self._hold = LinkMessageHolder("network's hold")
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
@@ -87,9 +87,8 @@ class NetworkNemesis:
         await self._hold.release(environment)
         if operation.f == "stop-network":
             await set_shapes({})
-            count = await _take_shaped_packet_count(environment) if self._is_shaping else None
-            self._is_shaping = False
-            return reset if count is None else {SHAPED: count}
+            needed_packets, self._needs_packets = self._needs_packets, False
+            return await _take_shaped_packet_count(environment) if needed_packets else reset
         links, note = await _resolve_links(environment, operation.value["links"])
         shape, repeats = (
             values.parse_link_shape(operation.value),
@@ -97,8 +96,8 @@ class NetworkNemesis:
         )
         is_plain_hold = shape == Shape(held=True) and not repeats.flap_seconds
         shaped = {} if is_plain_hold or shape == Shape() else dict.fromkeys(links, shape)
-        self._is_shaping = not repeats.reset_seconds
-        await _take_shaped_packet_count(environment)
+        self._needs_packets = not repeats.reset_seconds
+        await _take_shaped_packet_count(environment)  # earlier packets are not this fault's
         await set_shapes(shaped)
         if is_plain_hold:
             await self._hold.start(environment, links)
@@ -143,10 +142,11 @@ class NetworkNemesis:
         return fields
 
 
-async def _take_shaped_packet_count(environment: Environment) -> int | None:
+async def _take_shaped_packet_count(environment: Environment) -> dict[str, int | None]:
+    """Return the count as a field for the history, if the world has one."""
     if isinstance(environment.cluster, ShapedPacketCountingCluster):
-        return await environment.cluster.take_shaped_packet_count()
-    return None
+        return {SHAPED: await environment.cluster.take_shaped_packet_count()}
+    return {}
 
 
 def _make_link_flapping_callback(

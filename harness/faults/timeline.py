@@ -32,7 +32,7 @@ DROPPED = "dropped"
 """The field with the number of the system's packets that a partition dropped. The operation that ends the
 partition has it, which may be the start of the next one."""
 SHAPED = "shaped"
-"""The field of `stop-network` with the number of the system's packets that met the fault, if it is known."""
+"""The field of `stop-network` that counts the system's packets which met the fault. None means unknown."""
 SPARED_SERVICES = "spared services"
 """The field of a fault's start that names the Compose services which are not nodes."""
 
@@ -271,7 +271,9 @@ def has_fault_taken_effect(value: Any) -> bool:
         return True
     if "fired" in value:
         return bool(value["fired"] or (value.get("absence") is not None and value.get("nodes")))
-    for field in ("lacked", "done", SHAPED):
+    if value.get(SHAPED) == 0:
+        return False
+    for field in ("lacked", "done"):
         if field in value:
             return bool(value[field])
     unwritten = _read_node_names(value, "unwritten")

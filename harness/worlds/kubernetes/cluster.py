@@ -77,8 +77,8 @@ class PodCluster(RealCluster, BaseCluster):
         self._tried: set[Link] = set()
         """The links on which the marks were tried."""
         self._shapes: Mapping[Link, Shape] = {}
-        self._shaped_counts: dict[helper.AgentConnection | None, int] = {}
-        """The last count of shaped packets from each node's agent."""
+        self._shaped_counts: dict[str, tuple[helper.AgentConnection | None, int | None]] = {}
+        """Each node's agent and its total of shaped packets, at the last count."""
         self._variables: dict[tuple[str, str], str | None] = {}
         self._cleanups = ExitStack()
         self._is_ready = False
@@ -376,13 +376,19 @@ class PodCluster(RealCluster, BaseCluster):
         return sum(filter(None, counts))
 
     async def take_shaped_packet_count(self) -> int | None:
-        replicas = [self._replicas[node] for node in self.nodes]
-        agents = [one.agent for one in replicas]
-        counts = await asyncio.gather(*(one.request({"op": "count shaped"}) for one in replicas))
-        now = {agent: count for agent, count in zip(agents, counts, strict=True) if isinstance(count, int)}
-        before, self._shaped_counts = self._shaped_counts, now
-        # A deleted pod takes its count with it.
-        return sum(now.values()) - sum(before.values()) if before.keys() <= now.keys() else None
+        counts = await asyncio.gather(*map(self._take_shaped_packet_count_of, self.nodes))
+        return sum(filter(None, counts)) or (None if None in counts else 0)
+
+    async def _take_shaped_packet_count_of(self, node: str) -> int | None:
+        agent, total = self._replicas[node].agent, None
+        with suppress(InjectionError):  # the replica reports a lost agent
+            total = await self._replicas[node].request({"op": "count shaped"})
+        total = total if isinstance(total, int) else None
+        last_agent, last_total = self._shaped_counts.get(node, (None, None))
+        self._shaped_counts[node] = agent, total
+        if agent is not last_agent:
+            return total or None  # the deleted pod has taken its count with it
+        return None if total is None or last_total is None else total - last_total
 
     async def _apply_network_faults(self) -> None:
         for send, links in ((self._send_cut, self._cut), (self._send_shapes, self._shapes)):

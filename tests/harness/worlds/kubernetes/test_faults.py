@@ -137,6 +137,7 @@ def test_the_count_shows_whether_a_delay_reached_a_service(run_check, service):
         await cluster.shape(dict.fromkeys(links, Shape(latency_ms=1000)))
         await cluster.send_probes("ignored", links, 3)
         is_delayed = not await probes.ask("n1", "exchange", "old", "during", 0.9)
+        await cluster.shape({})
         assert (await cluster.take_shaped_packet_count() > 0) == is_delayed == (service != MASQUERADING)
         await cluster.stop("n2")
         await probes.start("n2")
