@@ -36,8 +36,7 @@ class PodProcesses:
         _HELD.touch()
         self._holding = self._holding or asyncio.create_task(self._stop_new_processes())
         deadline = time.monotonic() + _SIGNAL_SECONDS
-        # A process that forks and exits can evade one scan.
-        while any(self._stop_running_processes() for _ in range(3)):
+        while self._stop_running_processes():
             _sleep_or_time_out(deadline, "stopped")
 
     def kill(self) -> None:
@@ -72,21 +71,27 @@ class PodProcesses:
                 seen = now if not self._stop_running_processes() and is_settled else []
 
     def _stop_running_processes(self) -> bool:
-        running = [pid for pid, states in self._list().items() if states != {"T"}]
-        for pid in running:
-            _send_signal(pid, signal.SIGSTOP)
-        return any(not (states := _read_states(pid)) or states - _STILL for pid in running)
+        """Send SIGSTOP to each process that is not stopped. Return whether any may still run."""
+        pids, may_run = _list_pids(), False
+        for pid in reversed(pids):  # the newest is the likeliest to exit before its signal
+            if self._read_target_states(pid) - {"T"}:
+                _send_signal(pid, signal.SIGSTOP)
+                may_run |= not _read_states(pid) <= _STILL
+        # A process that forks and exits evades the scan, but leaves a new pid.
+        return may_run or not {*_list_pids()} <= {*pids}
 
     def _list(self) -> dict[str, set[str]]:
         """Return the states of each live process's threads."""
-        found = {}
-        for pid in _list_pids():
-            with suppress(FileNotFoundError, ProcessLookupError):
-                group = Path(f"/proc/{pid}/cgroup").read_text()
-                is_spared = group == self._own_group or any(one in group for one in self.spared)
-                if not is_spared and not _is_runtime(pid) and (states := _read_states(pid)):
-                    found[pid] = states
-        return found
+        return {pid: states for pid in _list_pids() if (states := self._read_target_states(pid))}
+
+    def _read_target_states(self, pid: str) -> set[str]:
+        """Return the states of a process's threads, or none if it is spared or has exited."""
+        with suppress(FileNotFoundError, ProcessLookupError):
+            group = Path(f"/proc/{pid}/cgroup").read_text()
+            is_spared = group == self._own_group or any(one in group for one in self.spared)
+            if not is_spared and not _is_runtime(pid):
+                return _read_states(pid)
+        return set()
 
 
 def _list_pids() -> list[str]:
