@@ -199,6 +199,12 @@ class RunOptions:
         metavar="NAMES",
         world="docker",
     )
+    egress: str | None = _declare(
+        "whether the services of --compose or --manifests may connect to hosts outside the run (default: "
+        "allow)",
+        choices=("allow", "deny"),
+        world="docker",
+    )
     ports: str | None = _declare(
         "the ports of your containers or pods that differ from the system's usual ones: 2379:12379,...",
         metavar="USUAL:ACTUAL",

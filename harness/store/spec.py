@@ -117,6 +117,8 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
     """The project's services that are nodes."""
     share: str | None = None
     """The user's paths, volumes and the like that the Compose project may use instead of private ones."""
+    egress: str | None = None
+    """With "deny", the project's services cannot connect to hosts outside the run."""
     ports: str | None = None
     """The containers' ports that differ from the usual ones (`worlds.endpoints`)."""
     tls: str | None = None
@@ -154,6 +156,7 @@ PLACEMENT_FIELDS = (
     "helper_image",
     "services",
     "share",
+    "egress",
     "ports",
     "tls",
 )

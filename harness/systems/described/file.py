@@ -118,6 +118,7 @@ class _File(msgspec.Struct, forbid_unknown_fields=True):
     compose: str | list[str] | None = None
     manifests: str | list[str] | None = None
     share: list[str] | None = None
+    egress: Literal["allow", "deny"] | None = None
     services: list[str] | None = None
     requests_to: _Names | None = None
     service: dict[str, Any] = {}
@@ -545,6 +546,7 @@ class _Reader:
                 for name, paths in (("compose", top.compose), ("manifests", top.manifests))
             },
             "share": top.share and ",".join(top.share),
+            "egress": top.egress,
             "services": not top.service and ",".join(top.services or [ALL_SERVICES] * is_application),
             "image": top.image and (locate(top.image) if os.path.exists(locate(top.image)) else top.image),
             "tls": ",".join(map(locate, top.tls)) if isinstance(top.tls, list) else top.tls and "on",

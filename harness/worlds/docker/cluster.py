@@ -82,7 +82,7 @@ class Docker(metaclass=KeepsOldNames):
 
     def __init__(self) -> None:
         self.options: dict[str, str | None] = dict.fromkeys(
-            ("image", "containers", "compose", "services", "share", "ports", "tls")
+            ("image", "containers", "compose", "services", "share", "egress", "ports", "tls")
         )
         """`image` is an image name, a Dockerfile or its directory; by default, an image is built from this
         project. `containers` is a comma-separated list of containers to adopt; by default, new ones are

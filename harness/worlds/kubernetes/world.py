@@ -42,6 +42,8 @@ class Kubernetes:
                 "pods",
                 "helper-image",
                 "services",
+                "share",
+                "egress",
                 "ports",
                 "tls",
             )
