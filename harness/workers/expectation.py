@@ -1,0 +1,67 @@
+"""How long a worker expects its current activity to take, in memory that it shares with its pool.
+
+Memory needs no reader, so a worker never blocks on it, and the pool can read it while the worker is stuck.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+import struct
+import tempfile
+import time
+from typing import IO, NamedTuple
+
+ORDINARY_SECONDS = 900.0
+"""The expectation for work that has timeouts of its own, and does not announce its length."""
+
+_LAYOUT = struct.Struct("qd?64p")
+
+
+class Expectation(NamedTuple):
+    stamp: int
+    """Differs between any two announcements."""
+    seconds: float
+    is_cleaning_up: bool
+    activity: str
+    """Completes "it made no progress ...", such as "in the main phase"."""
+
+
+class SharedExpectation:
+    """The latest `Expectation` of one worker process. Both the worker and its pool write it."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._memory = mmap.mmap(descriptor, _LAYOUT.size)
+
+    def write(self, seconds: float, activity: str, *, is_cleaning_up: bool = False) -> None:
+        self._memory[:] = _LAYOUT.pack(time.monotonic_ns(), seconds, is_cleaning_up, activity.encode())
+
+    def read(self) -> Expectation:
+        stamp, seconds, is_cleaning_up, activity = _LAYOUT.unpack(self._memory[:])
+        return Expectation(stamp, seconds, is_cleaning_up, activity.decode(errors="replace"))
+
+
+def create_memory() -> IO[bytes]:
+    """Return a file without a name for a `SharedExpectation`. Raises OSError."""
+    has_memfd = hasattr(os, "memfd_create")  # it works on a full disk too
+    file = open(os.memfd_create("expectation"), "r+b") if has_memfd else tempfile.TemporaryFile()  # noqa: SIM115
+    os.write(file.fileno(), bytes(_LAYOUT.size))
+    return file
+
+
+_own: SharedExpectation | None = None
+
+
+def attach(descriptor: int) -> None:
+    """Make `expect` write to the file that this worker got from its pool."""
+    global _own
+    _own = SharedExpectation(descriptor)
+
+
+def expect(seconds: float, activity: str, *, is_cleaning_up: bool = False) -> None:
+    """Announce that the next call, or the job's next update, comes within `seconds`.
+
+    The pool kills a worker that is far past that time. Outside a worker, this does nothing.
+    """
+    if _own is not None:
+        _own.write(seconds, activity, is_cleaning_up=is_cleaning_up)

@@ -1,0 +1,60 @@
+"""Derives from a run's phases and events how long its worker may be silent.
+
+A run has timeouts for all that it awaits, so these times only have to catch code that blocks its event loop
+or never ends. They are far above what a healthy run needs.
+"""
+
+from __future__ import annotations
+
+from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
+
+_FOREIGN_SETUP_SECONDS = 7200.0
+"""Images are pulled and built, and packages installed."""
+_CLOSE_SECONDS = 1800.0
+"""From the cluster's shutdown to the report, with the checkers and their compilation."""
+_PHASE_SECONDS_MAX = 3600.0
+"""How long a phase may outlast three time limits on the run's clock, before its events are no progress."""
+_SIMULATED_NODES_AT_REAL_TIME = 10
+"""A simulation of this many nodes is faster than real time. Its cost grows with the number of links."""
+
+
+class RunPace:
+    """The announcer of one run's progress to the pool, if the run is in a worker."""
+
+    def __init__(self, seconds: float, nodes: int, *, is_foreign: bool, is_virtual: bool) -> None:
+        """`seconds` is the run's time limit plus its operation timeout."""
+        self._main_seconds = seconds
+        self._other_seconds = seconds + (60.0 if is_virtual else ORDINARY_SECONDS)
+        self._scale = max(1.0, nodes / _SIMULATED_NODES_AT_REAL_TIME) ** 2 if is_virtual else 1.0
+        self._is_foreign = is_foreign
+        self._phase = ""
+        self._is_injecting = False
+        self._next_announcement = 0.0
+        self._phase_end: float | None = None
+
+    def on_phase(self, phase: str) -> None:
+        self._phase, self._phase_end = phase, None
+        self._announce()
+
+    def on_event(self, seconds: float, *, is_fault: bool) -> None:
+        """Note an event at `seconds` on the run's clock. A fault's beginning and completion alternate."""
+        if is_fault:
+            self._is_injecting = not self._is_injecting
+        elif seconds < self._next_announcement:
+            return
+        self._next_announcement = seconds + 1
+        self._phase_end = self._phase_end or seconds + 3 * self._main_seconds + _PHASE_SECONDS_MAX
+        if seconds < self._phase_end:
+            self._announce()
+
+    def _announce(self) -> None:
+        if self._phase == "close":
+            expect(_CLOSE_SECONDS, "in the shutdown or the checkers", is_cleaning_up=True)
+            return
+        if self._phase == "setup" and self._is_foreign:
+            seconds = _FOREIGN_SETUP_SECONDS
+        elif self._phase == "main" and not self._is_injecting:
+            seconds = self._main_seconds
+        else:
+            seconds = self._other_seconds
+        expect(seconds * self._scale, f"in the {self._phase} phase")
