@@ -27,6 +27,7 @@ from splitbrain.harness.systems import System, declared
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.log_patterns import LogPatterns
+from splitbrain.harness.systems.support.raft_logs import COMMON_PATTERNS
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.catalogue import WORLDS as WORLDS
 
@@ -49,9 +50,6 @@ SYSTEMS: Mapping[str, str] = {
     "maelstrom": "splitbrain.harness.systems.maelstrom:Maelstrom",
     "memory": "splitbrain.harness.systems.memory:Memory",
 }
-
-_WITH_COMMON_LOGS = ("proconsul", "etcd")
-"""The systems whose log patterns are tried on every system, because many use the same Raft libraries."""
 
 _OPTIONAL = frozenset({"list_requirements", *LATER_SYSTEM_ATTRIBUTES})
 """Members that a class written for an earlier release lacks, if it does not inherit from the protocol."""
@@ -123,8 +121,8 @@ def get_default_workloads(name: str) -> tuple[str, ...]:
 
 def list_log_patterns(name: str) -> list[LogPatterns]:
     """Return the patterns to try on the named system's logs, its own first. Imports no user's code."""
-    adapters = (find_adapter_class(one, may_import=False) for one in (name, *_WITH_COMMON_LOGS))
-    return list(dict.fromkeys(filter(None, map(declared.get_log_patterns, adapters))))
+    own = declared.get_log_patterns(find_adapter_class(name, may_import=False))
+    return list(dict.fromkeys(filter(None, (own, *COMMON_PATTERNS))))
 
 
 def instantiate_class_by_name(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
