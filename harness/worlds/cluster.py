@@ -60,6 +60,8 @@ class Exit:
     """Whether a goroutine of the process was held, which may have damaged Go's runtime."""
     was_unhealthy: bool = False
     """Whether a supervisor, such as the kubelet, ended the process to restart it after failed probes."""
+    unhealthy_between: tuple[float, float] | None = None
+    """The event loop's times between which those probes certainly failed. The restart was decided then."""
 
 
 DiskCondition = Literal["ordinary", "slow", "stalled", "full", "failing", "read-only"]
