@@ -8,6 +8,7 @@ Verifies
     - has no acknowledged ID *missing* (unless at most once).
     A result is final once no check's result has changed for `Query.within` seconds. Until then workers may
     be busy, so only a repeated or refused ID is a violation, and nothing is a pass.
+    `EffectsAreSeen` requires proof that the operations had an effect: a listing, or a count that grew.
     A `submit` that got a `conflict` is `ok`, because the application served it. Its result is "declined",
     which counts as refused, or "partly declined", which counts as crashed.
 
@@ -39,17 +40,24 @@ SHOWN_MAX = 3
 _LATEST = 5
 """One of this many last operations must be listed, to show that the workers got to the end."""
 _PAGE_SIZES = frozenset({10, 15, 20, 25, 30, 50, 100, 200, 250, 500, 1000, 10_000})
+_DECLINES_MAX = 20
+"""How many operations in a row may be declined by chance: two whole groups."""
+_DECLINED = " The application declined it: use {group} for new resources."
 _EFFECT_BY_RESULT = {"declined": "fail", "partly declined": "info"}
 
 
-class Query(msgspec.Struct, frozen=True):
+class Query(msgspec.Struct, frozen=True, omit_defaults=True):
     """The argument of a `check`. It has all that the checker needs, because a run does not store its file."""
 
-    expect: Literal["nothing", "exactly once", "at least once", "at most once"]
+    expect: Literal["nothing", "exactly once", "at least once", "at most once", "growth"]
     operations: list[str]
     within: float
     checks: list[str]
     """The names of all checks, so that one that never began is noticed."""
+    writes: list[str] = []
+    """The operations that should have an effect."""
+    grouped: list[str] = []
+    """The operations that keep getting new resources, and so are never sold out for long."""
 
 
 class Result(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -61,10 +69,13 @@ class Result(msgspec.Struct, frozen=True, omit_defaults=True):
     """The first rows of a check that must return nothing."""
     size: int = 0
     """The number of rows, if a request listed them."""
+    count: int | float | None = None
+    """The number that a check with `grows` returned."""
 
     def is_same(self, other: Result) -> bool:
         """Return whether no progress shows. Rows without IDs, such as a backlog's length, have only text."""
-        return self.ids == other.ids and (any(self.ids) or self.examples == other.examples)
+        is_text_same = any(self.ids) or self.examples == other.examples
+        return (self.ids, self.count) == (other.ids, other.count) and is_text_same
 
 
 class Poll(NamedTuple):
@@ -83,7 +94,9 @@ class Polls(msgspec.Struct, frozen=True):
     changed_ns: int = 0
 
     def add(self, invoke: Op, completion: Op) -> Polls:
-        """Return the state after one more `check`."""
+        """Return the state after one more `check`, or after a `submit`, which may change any result."""
+        if invoke.f == "submit":
+            return Polls(self.latest, completion.time)
         if completion.type != "ok":
             return self
         name, result = str(invoke.key), msgspec.convert(completion.value, Result)
@@ -114,9 +127,14 @@ class _Run:
         self.sent: dict[int, _Submission] = {}
         self.polls = Polls()
         self.last_attempts: dict[str, Op | None] = {}
+        self.before_last_submit: Mapping[str, Poll] = {}
+        """The results from before the operations that must make the counts grow."""
         for invoke, completion in history.pairs():
             if invoke.f == "submit":
                 self.sent[msgspec.convert(invoke.value, int)] = _Submission(invoke, completion or invoke)
+                if self.last_attempts:
+                    self.before_last_submit = self.polls.latest
+                    self.polls = self.polls.add(invoke, completion or invoke)
             elif invoke.f == "check":
                 names = dict.fromkeys(msgspec.convert(invoke.value, Query).checks)
                 self.last_attempts = names | self.last_attempts | {str(invoke.key): completion}
@@ -208,6 +226,8 @@ def _find_violations(run: _Run, name: str) -> Iterator[Evidence]:
             details={"check": name, "kind": label, "ids": ids, "affected": [sent[i].end.index for i in ids]},
         )
 
+    if expect == "growth":
+        return
     if expect == "nothing":
         if rows and is_final:
             ids = [one for one in sent if one in listed]
@@ -231,26 +251,28 @@ def _count(items: Sequence[object], noun: str) -> str:
 
 @dataclass(frozen=True)
 class EffectsAreSeen(Requirement):
-    """The requirement that each operation succeeded, and that its checks show the application's last work."""
+    """The requirement that each operation succeeded, and that a check shows the application's last work.
+
+    A check that must return nothing also holds if every job is dropped. It may be about any operation, so
+    each one that writes then needs a listing of its IDs, or a count that grows.
+    """
 
     def check(self, run: ObservedRun) -> Iterator[Finding]:
         observed = _Run(run.history)
         polls = observed.polls.latest
+        queries = [poll.query for poll in polls.values()]
         names = {str(one.invoke.key) for one in observed.sent.values()}
-        for name in sorted(names.union(*(poll.query.operations for poll in polls.values()))):
-            served = [
-                one for one in observed.sent.values() if one.invoke.key == name and one.end.type == "ok"
-            ]
-            done = [one.invoke for one in served if one.effect == "ok"]
-            remedy = " The application declined it: use {group} for new resources."
-            if not done:
-                yield Finding("missing", "effects", f"No {name} was acknowledged.{remedy * bool(served)}")
+        for name in sorted(names.union(*(query.operations for query in queries))):
+            sent = [one for one in observed.sent.values() if one.invoke.key == name]
+            served = [one for one in sent if one.end.type == "ok"]
+            if not (done := [one.invoke for one in served if one.effect == "ok"]):
+                yield Finding("missing", "effects", f"No {name} was acknowledged.{_DECLINED * bool(served)}")
                 continue
             if done[-1].time < (run.heal_ns or 0) <= served[-1].invoke.time:
-                yield Finding("untested", "effects", f"No {name} took effect{run.after_heal}.{remedy}")
+                yield _describe_declines(name, served, any(name in query.grouped for query in queries))
             listing = {check: poll for check, poll in polls.items() if name in poll.query.operations}
-            if not listing:
-                yield Finding("untested", "effects", f"No check lists IDs to show that {name} had an effect.")
+            if not listing and polls.keys() == observed.last_attempts.keys():
+                yield from _describe_unlisted_operation(name, queries)
             latest = {one.value for one in done[-_LATEST:]}
             for check, poll in listing.items():
                 if any(latest.intersection(row) for row in poll.result.ids):
@@ -258,3 +280,49 @@ class EffectsAreSeen(Requirement):
                 else:
                     why = f"“{check}” lists none of the last IDs of {name}, so work may be unfinished."
                     yield Finding("missing", "effects", why, needs_recovery=True)
+        for check, poll in polls.items():
+            if poll.query.expect == "growth":
+                yield _describe_growth(check, observed.before_last_submit.get(check), poll)
+
+
+def _describe_declines(name: str, served: Sequence[_Submission], is_grouped: bool) -> Finding:
+    """Describe an operation that was only declined after the last heal."""
+    *earlier, last = map(len, "".join(" " if one.effect == "ok" else "x" for one in served).split(" "))
+    sentence = f"No {name} took effect after the last heal."
+    if not is_grouped:
+        return Finding("untested", "effects", sentence + _DECLINED)
+    if last <= max(_DECLINES_MAX, 2 * max(earlier)):
+        return Finding("untested", "effects", sentence)
+    why = f" The application declined the last {last:,}, although their {{group}} kept changing."
+    return Finding("missing", "effects", sentence + why, needs_recovery=True, example=served[-1].end)
+
+
+def _describe_unlisted_operation(name: str, queries: Sequence[Query]) -> Iterator[Finding]:
+    if not queries or any(query.expect == "growth" for query in queries):
+        return
+    empty = [query for query in queries if query.expect == "nothing"]
+    if len(empty) == len(queries) or any(name in query.writes for query in empty):
+        yield Finding(
+            "missing",
+            "effects",
+            f"No check shows that {name} had an effect, and one that must return nothing also holds if every "
+            f"{name} is dropped. Add a check that counts the effects, with `grows = true`, or one that lists "
+            "their IDs.",
+        )
+    else:
+        yield Finding("untested", "effects", f"No check lists IDs to show that {name} had an effect.")
+
+
+def _describe_growth(check: str, first: Poll | None, last: Poll) -> Finding:
+    if first is None or first.result.count is None or last.result.count is None:
+        why = f"“{check}” could not be counted before the last operations, so nothing shows that it grows."
+        return Finding("missing", "effects", why, needs_recovery=True)
+    before, after = first.result.count, last.result.count
+    if after > before:
+        return Finding(
+            "tested", "effects", f"The last operations made “{check}” grow from {before} to {after}."
+        )
+    change = f"stayed at {after}" if after == before else f"fell from {before} to {after}"
+    why = f"“{check}” must grow, but {change}, so nothing shows that the last operations had an effect."
+    # No fault excuses a count that never left 0.
+    return Finding("missing", "effects", why, needs_recovery=bool(before), example=last.completion)

@@ -2,6 +2,8 @@
 
 Clients send each operation with a unique ID. After the recovery, the checks are repeated until their results
 have stopped changing. A check that holds is repeated too, because a worker may yet do a job again.
+A count that must grow is read first, and a few more operations follow it. Its growth then shows that the
+application works after the last fault.
 """
 
 from __future__ import annotations
@@ -22,11 +24,13 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.described.invariant import Invariant
 from splitbrain.harness.systems.described.invariant_client import (
+    FINAL_IDS,
     FIRST_IDS,
     GROUP_SIZE,
     PROBE_IDS,
     InvariantClient,
     find_ids,
+    parse_count,
 )
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -37,6 +41,8 @@ BACKLOG_SECONDS = 60.0
 _ROUNDS = 6
 """How often each check is made in the time `within`."""
 _ROW_MAX = 200
+_ATTEMPTS = 3
+"""How often a count may be tried first, and how often each operation is then sent."""
 
 
 class InvariantWorkload(Workload):
@@ -61,7 +67,8 @@ class InvariantWorkload(Workload):
 
     def final_generator(self, test: Test) -> Source:
         limit_ns = gen.nanoseconds(self.get_final_seconds(test))
-        return _CheckGenerator(_get_invariant(test), test.concurrency, limit_ns)
+        invariant = _get_invariant(test)
+        return _CheckGenerator(invariant, test.concurrency, limit_ns, _list_growth_steps(invariant))
 
     def get_final_seconds(self, test: Test) -> float:
         return 2 * _get_invariant(test).within_seconds + BACKLOG_SECONDS
@@ -98,12 +105,40 @@ def _get_operation_name(op: Op) -> str | None:
     return str(op.key) if op.f == "submit" else None
 
 
+def _build_check(invariant: Invariant, name: str) -> Operation:
+    check = invariant.checks[name]
+    query = Query(
+        check.expect,
+        [*check.operations],
+        invariant.within_seconds,
+        [*invariant.checks],
+        invariant.list_writing_operations(),
+        invariant.list_grouped_operations(),
+    )
+    return Operation("check", msgspec.to_builtins(query), name)
+
+
+def _list_growth_steps(invariant: Invariant) -> list[Operation]:
+    """Return the first reads of the counts that must grow, and the operations that should raise them."""
+    counts = [
+        _build_check(invariant, name) for name, one in invariant.checks.items() if one.expect == "growth"
+    ]
+    if not counts:
+        return []
+    grouped = invariant.list_grouped_operations()
+    names = grouped * _ATTEMPTS + [name for name in invariant.operations if name not in grouped] * _ATTEMPTS
+    submits = [Operation("submit", one, name) for one, name in enumerate(names, secrets.choice(FINAL_IDS))]
+    return counts * _ATTEMPTS + submits
+
+
 class _CheckGenerator(msgspec.Struct, frozen=True):
     """A generator that makes the checks in turn, until all results are final or the time is up."""
 
     invariant: Invariant
     concurrency: int
     limit_ns: int
+    steps: Sequence[Operation]
+    """The operations that come first, one at a time."""
     polls: Polls = Polls()
     count: int = 0
     began_ns: int = 0
@@ -118,24 +153,27 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
         threads = [one for one in range(self.concurrency) if context.threads & context.get_thread_bit(one)]
         if not threads or self.next_ns > self.began_ns + self.limit_ns:
             return None
-        thread = threads[self.count // len(names) % len(threads)]  # each round asks the next node
+        turn = len(self.steps) or self.count // len(names)
+        thread = threads[turn % len(threads)]  # each round asks the next node
         if self.pending is not None or not context.free & context.get_thread_bit(thread):
             return PENDING
         process = context.processes[thread]
-        check = self.invariant.checks[name := names[self.count % len(names)]]
-        query = Query(check.expect, [*check.operations], self.invariant.within_seconds, names)
-        operation = Operation(
-            "check", msgspec.to_builtins(query), name, process, max(context.time, self.next_ns)
-        )
+        step = self.steps[0] if self.steps else _build_check(self.invariant, names[self.count % len(names)])
+        operation = Operation(step.f, step.value, step.key, process, max(context.time, self.next_ns))
+        if self.steps:
+            return operation, replace(self, steps=self.steps[1:])
         return operation, replace(self, count=self.count + 1, began_ns=self.began_ns or context.time)
 
     def update(self, context: Context, event: Op) -> Generator:
-        if event.f != "check":
-            return self
-        if self.pending is None:
+        if event.type == "invoke" and event.f in ("check", "submit"):
             return replace(self, pending=event)
-        rest = 0.0 if self.count % len(self.invariant.checks) else self.invariant.within_seconds / _ROUNDS
+        if self.pending is None or event.process != self.pending.process:
+            return self
         polls = self.polls.add(self.pending, event)
+        if not self.count:
+            steps = [one for one in self.steps if one.f == "submit" or one.key not in polls.latest]
+            return replace(self, polls=polls, pending=None, steps=steps)
+        rest = 0.0 if self.count % len(self.invariant.checks) else self.invariant.within_seconds / _ROUNDS
         return replace(self, polls=polls, pending=None, next_ns=event.time + gen.nanoseconds(rest))
 
 
@@ -158,8 +196,10 @@ class _Client:
                 return identifier
             case "check":
                 rows = await self._client.run_check(name)
+                if (check := self._invariant.checks[name]).expect == "growth":
+                    return msgspec.to_builtins(Result([], count=parse_count(rows)))
                 ids = sorted(map(find_ids, rows))
-                if (check := self._invariant.checks[name]).operations:
+                if check.operations:
                     return msgspec.to_builtins(
                         Result([*filter(None, ids)], size=len(rows) if check.request else 0)
                     )

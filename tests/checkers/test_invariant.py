@@ -122,3 +122,49 @@ def test_a_shrinking_backlog_without_ids_is_progress():
     polls = [poll("nothing", [[]], examples=[f"{count} waiting"]) for count in (9, 5, 5)]
     assert judge(*polls[:2]) == "unknown not-settled"
     assert judge(*polls) == "invalid not-empty"
+
+
+def find_effects(*operations, heal_second=0):
+    run = ObservedRun(build_history(*operations), 1)
+    vars(run)["heal_ns"] = heal_second * 10**9
+    return " ".join(one.status for one in EffectsAreSeen().check(run))
+
+
+def ask(operation, **query):
+    return *operation[:2], operation[2] | query, *operation[3:]
+
+
+def test_a_check_that_must_return_nothing_needs_proof_of_each_operation_that_writes():
+    sent = submit(7), submit(8, name="refund")
+    listing, empty = poll("exactly once", [[7]], "a", "ab"), poll("nothing", [], "b", "ab")
+    assert find_effects(submit(7), poll("nothing", [])) == "missing"
+    assert find_effects(*sent, listing, ask(empty, writes=["order", "refund"])) == "tested missing"
+    assert find_effects(*sent, listing, ask(empty, writes=["order"])) == "tested untested"
+    assert find_effects(*sent, ask(poll("exactly once", [[7]]), writes=["refund"])) == "tested untested"
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "expected"), [(3, 4, "tested"), (3, 3, "missing"), (3, 2, "missing")]
+)
+def test_a_count_must_grow_with_the_last_operations(before, after, expected):
+    first, last = (poll("growth", [], count=count) for count in (before, after))
+    counts = [ask(one, operations=[]) for one in (first, last)]
+    assert find_effects(submit(7), counts[0], submit(8), counts[1]) == expected
+    assert find_effects(submit(7), *counts) == "missing"
+
+
+def test_a_count_from_before_the_last_operations_is_not_final():
+    count = poll("growth", [], count=3)
+    slow = ask(count, within=1.5)
+    assert judge(slow, submit(7), submit(8), slow) == "unknown not-settled"
+    assert judge(slow, submit(7), submit(8), slow, slow) == "valid"
+
+
+@pytest.mark.parametrize(
+    ("grouped", "declines", "expected"),
+    [([], 30, "untested"), (["order"], 30, "missing"), (["order"], 9, "untested")],
+)
+def test_new_resources_cannot_be_sold_out_for_long(grouped, declines, expected):
+    declined = [("submit", "order", 8 + one, "ok", "declined") for one in range(declines)]
+    listing = ask(poll("exactly once", [[7]]), grouped=grouped)
+    assert find_effects(submit(7), *declined, listing, heal_second=2) == f"{expected} tested"

@@ -12,12 +12,13 @@ import msgspec
 from splitbrain.harness.systems.described.credentials import Credentials
 from splitbrain.harness.systems.described.request import Request
 
-Expectation = Literal["nothing", "exactly once", "at least once", "at most once"]
+Expectation = Literal["nothing", "exactly once", "at least once", "at most once", "growth"]
 
 _EXPECTATIONS: Mapping[str, Expectation] = {
     "exactly_once": "exactly once",
     "at_least_once": "at least once",
     "at_most_once": "at most once",
+    "grows": "growth",
 }
 _COMMAND_PLACEHOLDERS = ("here", "node", "address", "port", "data")
 _NAME = re.compile(r"\w[\w -]{0,59}")
@@ -53,12 +54,20 @@ class Invariant:
             if any(one.has_placeholder("group") for one in some)
         ]
 
+    def list_writing_operations(self) -> list[str]:
+        """Return the operations that should have an effect: all but plain reads, which send no `{id}`."""
+        return [
+            name
+            for name, some in self.operations.items()
+            if any(one.method not in ("GET", "HEAD") or one.has_placeholder("id") for one in some)
+        ]
+
     def describe(self) -> str:
         """Return the promise as one sentence."""
         return "In the end, " + "; ".join(
             f"“{name}” lists each {' and '.join(check.operations)} {check.expect}"
             if check.operations
-            else f"“{name}” returns nothing"
+            else f"“{name}” {'grows' if check.expect == 'growth' else 'returns nothing'}"
             for name, check in self.checks.items()
         )
 
@@ -67,6 +76,7 @@ class _Check(msgspec.Struct, forbid_unknown_fields=True):
     exactly_once: str | list[str] | None = None
     at_least_once: str | list[str] | None = None
     at_most_once: str | list[str] | None = None
+    grows: bool = False
     command: str | None = None
     service: str | None = None
     # The reader of requests validates the rest.
@@ -147,11 +157,13 @@ class InvariantReader:
     def _read_expectation(
         self, key: str, table: Mapping[str, Any], operations: Mapping[str, Sequence[Request]]
     ) -> tuple[Expectation, list[str]]:
-        if not (words := [word for word in _EXPECTATIONS if word in table]):
+        if not (words := [word for word in _EXPECTATIONS if table.get(word, False) is not False]):
             return "nothing", []
         word, *others = words
         if others:
             raise self.fail(key, f"it has both {word} and {others[0]}; remove one, or write two checks")
+        if word == "grows":
+            return "growth", []
         names = [table[word]] if isinstance(table[word], str) else table[word]
         for name in names or [""]:
             if name not in operations:

@@ -6,7 +6,7 @@ import asyncio
 import os
 import re
 import secrets
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Literal
@@ -29,12 +29,15 @@ from splitbrain.harness.worlds import Cluster, SetupError
 
 FIRST_IDS = range(100_000_000, 800_000_000, 1000)
 """Where a run's IDs may start. Nine digits fit a 32-bit column, and differ from serial numbers and times."""
+FINAL_IDS = range(850_000_000, 900_000_000, 1000)
+"""Where the IDs may start of the last operations, which must make a count grow."""
 PROBE_IDS = range(900_000_000, 1_000_000_000)
 """The IDs of requests that only find out whether the application serves."""
 GROUP_SIZE = 10
 """How many consecutive IDs share a `{group}`. That has eight digits, so it is not taken for an ID."""
 
 _ID = re.compile(r"(?<![0-9])(?<![0-9]\.)[1-9][0-9]{8}(?![0-9])")
+_COUNT = re.compile(r"-?[0-9]{1,30}(\.[0-9]+)?")
 _COMMAND_SECONDS = 3600.0
 """Only a last resort, because each caller has its own timeout."""
 _ATTEMPT_SECONDS = 10.0
@@ -46,6 +49,16 @@ _POLL_SECONDS = 0.25
 def find_ids(row: str) -> list[int]:
     """Return the different numbers in a row that have the form of an ID."""
     return sorted(set(map(int, _ID.findall(row))))
+
+
+def parse_count(rows: Sequence[str]) -> int | float | None:
+    """Return the number that is the only row, or None. A missing key and a sum of no rows count as 0."""
+    text = "\n".join(rows).strip()
+    if text.lower() in ("", "null"):
+        return 0
+    if (match := _COUNT.fullmatch(text)) is None:
+        return None
+    return float(text) if match[1] else int(text)
 
 
 class InvariantClient:
@@ -79,10 +92,17 @@ class InvariantClient:
 
     async def run_check(self, name: str) -> list[str]:
         """Return the rows of a check's result. Raises SetupError if its service or program is unknown."""
-        check = self._invariant.checks[name]
-        if check.request is not None:
-            return await self._http.fetch_rows(check.request)
-        place, hide = f"{self.file}: checks.{name}", self._invariant.credentials.hide
+        check, place = self._invariant.checks[name], f"{self.file}: checks.{name}"
+        rows = await (self._http.fetch_rows(check.request) if check.request else self._run(check, place))
+        if check.expect == "growth" and parse_count(rows) is None:
+            shown = format_json([*map(self._invariant.credentials.hide, rows)])
+            raise UnexpectedResponse(
+                f"{place}: it returns {shown}; with `grows`, it must return one number, without a header"
+            )
+        return rows
+
+    async def _run(self, check: Check, place: str) -> list[str]:
+        hide = self._invariant.credentials.hide
         try:
             node = self._find_node(check.service)
             result = await self._cluster.run(node, self._fill_command(check, node), _COMMAND_SECONDS)

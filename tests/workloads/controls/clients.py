@@ -366,7 +366,8 @@ class ObjectClient(BaseClient):
 
 
 class ApplicationClient(BaseClient):
-    """Orders, which the check `all` lists. The check `twice` lists those that were stored again."""
+    """Orders, which the check `all` lists. The check `twice` lists those that were stored again, and `count`
+    counts them all."""
 
     async def submit(self, operation, identifier):
         table = await self.begin_write()
@@ -389,6 +390,8 @@ class ApplicationClient(BaseClient):
 
     async def run_check(self, name):
         orders = (await self.begin_read()).get("orders", ())
+        if name == "count":
+            return [str(len(orders))]
         return [one for one in orders if name == "all" or orders.count(one) > 1]
 
 

@@ -117,6 +117,10 @@ ROWS = (
     Row("invariant", "", {"expect": "at-least-once"}, daily="f-drop", nightly="backlog endless lag"),
     Row("invariant", "", {"expect": "at-most-once"}, daily="f-drop late-twice endless", nightly="backlog"),
     Row("invariant", "", {"expect": "nothing"}, daily="late-twice", nightly="twice backlog"),
+    Row(
+        "invariant", "", {"expect": "growth"}, daily="drop f-drop empty twice backlog", nightly="endless lag"
+    ),
+    Row("invariant", "", {"expect": "unproven"}, daily="drop", nightly="twice", without=" ".join(AWKWARD)),
     # Coordination
     *(Row(name, daily="grant-all no-release", without=OF_READS) for name in ("mutex", "lock", "semaphore")),
     Row("leader", daily="empty f-stuck", nightly="grant-all"),

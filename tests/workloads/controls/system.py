@@ -3,12 +3,15 @@
 from splitbrain import Promise, System
 from splitbrain.harness.systems import MembershipBounds
 from splitbrain.harness.systems.described.invariant import Check, Invariant
+from splitbrain.harness.systems.described.request import Request
 from splitbrain.harness.worlds.memory import Memory, MemoryCluster
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.workloads import get_workload_class_paths
 from tests.workloads.controls.clients import REQUESTS, ApplicationClient, Client
 from tests.workloads.controls.groups import GroupClient
 from tests.workloads.controls.store import Store
+
+ORDER = Request("order", "POST", "/{id}", "", {}, [], None, [], None)
 
 
 class VirtualTime(Memory):
@@ -61,7 +64,9 @@ class Broken(System):
         checks = {"all": Check(expect, ["order"])}
         if expect == "nothing":
             checks = {"all": Check("at least once", ["order"]), "twice": Check(expect)}
-        self.invariant = Invariant({"order": []}, checks, 3.0)
+        elif expect in ("unproven", "growth"):
+            checks = {"twice": Check("nothing")} | ({"count": Check(expect)} if expect == "growth" else {})
+        self.invariant = Invariant({"order": [ORDER]}, checks, 3.0)
 
     def open_invariant_client(self, cluster, node):
         return ApplicationClient(self.store, None, node)

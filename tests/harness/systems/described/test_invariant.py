@@ -60,6 +60,8 @@ def in_shell(script, service="db"):
         (f'{LIST}, exactly_once = "odrer"', ORDER, "no operation 'odrer'; there are order"),
         (f"{LIST}, exactly_once = []", ORDER, "there are order"),
         (f'{LIST}, exactly_once = "order", at_most_once = "order"', ORDER, "it has both"),
+        (f'{LIST}, exactly_once = "order", grows = true', ORDER, "it has both exactly_once and grows"),
+        (f'{LIST}, grows = "order"', ORDER, "checks.c.grows: expected `bool`"),
         (f'{LIST}, at_most_once = "order"', '{ request = "POST /" }', "it must send {id}"),
     ],
 )
@@ -75,6 +77,14 @@ def test_the_manuals_tables_are_promised_and_need_each_other(tmp_path):
     file.write_text(TOP + tables.partition("[checks]")[0])
     with pytest.raises(InvalidSystemFile, match="checks: an invariant needs at least one"):
         read_description(str(file))
+
+
+@pytest.mark.parametrize(
+    ("rows", "count"),
+    [([], 0), (["NULL"], 0), (["  12\r"], 12), (["-1.50"], -1.5), (["nan"], None), (["9" * 5000], None)],
+)
+def test_a_count_is_one_number(rows, count):
+    assert invariant_client.parse_count(rows) == count
 
 
 def test_an_id_is_found_in_any_row_but_not_inside_other_numbers():
@@ -154,6 +164,9 @@ async def call(description, responses, method, *arguments):
         (PAGES, [FIRST_PAGE, '200 {"r": [2, 3]}'], Indeterminate),
         (PAGES, [FIRST_PAGE, '200 {"r": [3, 2]}'], ["1", "2", "3", "2"]),
         ("service = 'db', command = 'echo \"a\u00a0b\"'", [], ["a\u00a0b"]),
+        (f'{LIST}, value = "n", grows = true', ['200 {"n": 7}'], ["7"]),
+        (f"{LIST}, grows = true", ["200 [7, 8]"], Indeterminate),
+        (f"{LIST}, grows = false", ["200 [7, 8]"], ["7", "8"]),
         (in_shell("echo"), [], []),
         (in_shell("echo [1, 1]"), [], ["1", "1"]),
         (in_shell("echo {node}; echo warning >&2"), [], ["db-2"]),
@@ -187,6 +200,7 @@ def test_an_operation_is_refused_only_if_none_of_its_requests_had_an_effect(tmp_
         (f'{LIST}, exactly_once = "order"', "409", "operations.order: each response is a `conflict`"),
         (LIST, "500", "operations.order did not succeed"),
         (in_shell("echo 0 rows"), "200", "without a header or a count"),
+        (in_shell("echo count; echo 0") + ", grows = true", "200", "it must return one number"),
         (in_shell("echo no table >&2; exit 3"), "200", 'checks.c: exit status 3: "no table"'),
         (f'{LIST}, at_most_once = "order"', "200 []", "without the ID of an acknowledged order"),
     ],
