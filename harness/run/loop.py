@@ -48,7 +48,7 @@ import msgspec
 from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness import store
 from splitbrain.harness.errors import ErrorCode, describe_exception
-from splitbrain.harness.history import Op
+from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.exits import CrashTracker
@@ -64,6 +64,7 @@ from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import get_log_patterns, get_packages
 from splitbrain.harness.test import OnlineChecker, Test, get_traits
+from splitbrain.harness.workers.pace import RunPace
 from splitbrain.harness.worlds import (
     Cluster,
     Exit,
@@ -78,6 +79,7 @@ from splitbrain.harness.worlds import (
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from splitbrain.harness.worlds.cluster import CallWatchingCluster
 from splitbrain.harness.worlds.errors import InvariantReport
+from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.harness.worlds.services import WorldWithServices
 from splitbrain.harness.worlds.skew import ClusterTimeScale
 
@@ -185,6 +187,12 @@ class _TestRunner:
         self.starting: asyncio.Task[None] | None = None
         self.phases: PhaseRunner | None = None
         self._reached_speed = 1
+        self._pace = RunPace(
+            test.time_limit + test.operation_timeout,
+            len(test.nodes),
+            is_foreign=getattr(world, "foreign", False),
+            is_virtual=isinstance(asyncio.get_running_loop(), VirtualTimeLoop),
+        )
 
     async def run(self) -> RunLoopResult:
         recorder = Recorder(
@@ -267,6 +275,7 @@ class _TestRunner:
 
     def _begin_phase(self, phase: str) -> None:
         self.phase = phase
+        self._pace.on_phase(phase)
         self.observer.on_phase(phase)
 
     async def _pause_for_inspection(self, cluster: Cluster) -> None:
@@ -332,6 +341,7 @@ class _TestRunner:
     # --- Failures and interruptions ------------------------------------------------------------------
 
     def _on_event(self, event: Op) -> None:
+        self._pace.on_event(event.time / 1e9, is_fault=event.process == NEMESIS)
         self.observer.on_event(event)
         if event.type != "invoke" and self.phases is not None:
             self.phases.on_event(event)
