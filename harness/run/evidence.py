@@ -16,7 +16,8 @@ from splitbrain.harness.test import Test
 def list_requirements(test: Test) -> list[Requirement]:
     """Return the workload's requirements, and the one that all workloads share."""
     # A workload of an earlier release need not inherit from `Workload`.
-    declared = [*test.workload.list_requirements(test)] if hasattr(test.workload, "list_requirements") else []
+    method = getattr(test.workload, "list_requirements", None)
+    declared = [*method(test)] if callable(method) else []
     if any(isinstance(requirement, OperationsRecover) for requirement in declared):
         return declared
     return [OperationsRecover(), *(declared or [NothingDeclared()])]

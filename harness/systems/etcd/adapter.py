@@ -28,6 +28,7 @@ from splitbrain.harness.systems.etcd.objects import REQUESTS
 from splitbrain.harness.systems.etcd.search import SEARCH_SPACE
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.log_patterns import LogPatterns
+from splitbrain.harness.systems.support import raft_logs
 from splitbrain.harness.systems.support.http import HttpClient, request_once
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import (
@@ -121,7 +122,7 @@ KNOWN = (
     ),
 )
 
-LOG_PATTERNS = LogPatterns(role=re.compile(r"\bbecame ([\w-]+) at term (\d+)"))
+LOG_PATTERNS = raft_logs.ETCD_STYLE
 
 
 class Etcd(System):

@@ -33,6 +33,7 @@ class Maelstrom(System):
 
     name = "maelstrom"
     settings = Settings.__struct_fields__
+    works_without_messages = True  # its nodes may talk only to Maelstrom's services
 
     def __init__(self) -> None:
         self._hub: RelayHub | None = None

@@ -7,10 +7,9 @@ both are in `consul_api.promises`.
 from __future__ import annotations
 
 import asyncio
-import re
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
 from random import Random
 from typing import Any
@@ -31,7 +30,9 @@ from splitbrain.harness.systems.consul_api.client import (
 from splitbrain.harness.systems.consul_api.features import (
     FEATURE_OF_OPERATION,
     FEATURE_SETS,
+    FEATURES,
     RECOVERY_TOKEN,
+    add_features,
     build_feature_config,
     decode_settings,
     find_features_error,
@@ -46,6 +47,7 @@ from splitbrain.harness.systems.consul_api.operator import Operator
 from splitbrain.harness.systems.consul_api.syntax import draw_address_template, format_interfaces
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.proconsul.search import SEARCH_SPACE, draw_settings
+from splitbrain.harness.systems.support import raft_logs
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse, request_once
 from splitbrain.harness.systems.support.keys import decode_base64_value
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
@@ -61,13 +63,7 @@ _OPERATOR_PROMISES = {
     "configuration": "A reload applies a valid configuration, and refuses a broken one as a whole.",
 }
 
-LOG_PATTERNS = LogPatterns(
-    role=re.compile(r"entering ([\w-]+) state: term (\d+)"),
-    started=re.compile(r"agent \S+ of datacenter \S+ started: server, id (\S+)"),
-    vote=re.compile(r"votes for (\S+): term (\d+)"),
-    leader=re.compile(r"leader is (\S+): term (\d+)"),
-    member=re.compile(r"member (\S+) (joined|suspected|cleared|failed|left)\b"),
-)
+LOG_PATTERNS = raft_logs.CONSUL_STYLE
 
 
 class Proconsul(System):
@@ -122,13 +118,27 @@ class Proconsul(System):
         )
         own = (
             {}
-            if options.adopted or options.datacenters > 1 or self.name != "proconsul"
+            if options.adopted or options.datacenters > 1 or not self._runs_proconsul(options)
             else _OPERATOR_PROMISES
         )
         promises = consul_promises.build_proconsul_promises(
             options, self._get_gossip_bounds_if_known(options), timing.LEASE * multiplier + timing.SLACK
         )
         return promises | {name: Promise(text, consul_promises.MANUAL) for name, text in own.items()}
+
+    def _runs_proconsul(self, options: Options) -> bool:
+        """Return False for a subclass that has its own name and may start another program."""
+        methods = ("start", "_build_agent_command")
+        inherits_start = all(getattr(type(self), one) is getattr(Proconsul, one) for one in methods)
+        return self.name == Proconsul.name or (inherits_start and not options.agent)
+
+    def add_required_settings(
+        self, settings: Mapping[str, str], features: Collection[str], operations: Collection[str]
+    ) -> Mapping[str, str]:
+        """Turn on the features that the workload and the named maintenance operations need."""
+        needed = {*features, *map(FEATURE_OF_OPERATION.get, operations)}
+        known = [one for one in FEATURES if one in needed]
+        return add_features(settings, known) if known else settings
 
     def _get_gossip_bounds_if_known(self, options: Options) -> MembershipBounds | None:
         """Return the time bounds of gossip, or None if they are unknown.
@@ -167,7 +177,7 @@ class Proconsul(System):
         is_wanted = get_config_style(options) > 0 or "overlay" in get_features(options)
         return (
             is_wanted
-            and self.name == "proconsul"
+            and self._runs_proconsul(options)
             and not options.agent
             and cluster.address(node).startswith("10.")
         )
@@ -346,6 +356,7 @@ class Proconsul(System):
         "force-leave",
         *FEATURE_OF_OPERATION,
     )
+    shrinking_operations: Sequence[str] = ("remove-peer", "force-leave")
 
     def is_operation_available(self, options: Options, operation: str) -> bool:
         """Return whether the run has the feature that a maintenance operation needs."""
