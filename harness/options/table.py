@@ -193,18 +193,6 @@ class RunOptions:
         "that keep running); the others run without faults (default: all, if they have the same image)",
         world="docker",
     )
-    share: str | None = _declare(
-        "let the Compose project use these of your paths, volumes, devices or networks (comma-separated), "
-        "and write to them (default: it gets private copies and empty volumes)",
-        metavar="NAMES",
-        world="docker",
-    )
-    egress: str | None = _declare(
-        "whether the services of --compose or --manifests may connect to hosts outside the run (default: "
-        "allow)",
-        choices=("allow", "deny"),
-        world="docker",
-    )
     ports: str | None = _declare(
         "the ports of your containers or pods that differ from the system's usual ones: 2379:12379,...",
         metavar="USUAL:ACTUAL",
@@ -226,6 +214,19 @@ class RunOptions:
         "dedicated machines (default: only the clocks of the system's processes)",
         choices=("hosts",),
         world="ssh",
+    )
+    share: str | None = _declare(
+        "let the run use these of your paths, volumes, devices, networks or labels (comma-separated), and "
+        "write to them (default: a Compose project gets private copies and empty volumes, and each netns "
+        "node its own /tmp)",
+        metavar="NAMES",
+        world=REAL_WORLD,
+    )
+    egress: str | None = _declare(
+        "whether the services of --compose or --manifests may connect to hosts outside the run (default: "
+        "allow; netns nodes never can)",
+        choices=("allow", "deny"),
+        world=REAL_WORLD,
     )
     system: str = _declare(
         "the system under test: proconsul, etcd, redis, ..., memory, FILE.toml, or module:Class "

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import index, registry, store
+from splitbrain.harness import index, store
 from splitbrain.harness.assembly import (
     add_metadata_to_record,
     build_checkers,
@@ -42,7 +42,7 @@ def replay(
     world: World = (
         Sim(scenario.index_packet_and_disk_faults())
         if world_name == Sim.name
-        else registry.create_world(world_name)
+        else scenario.create_world(world_name)
     )
     notes = []
     if world_name != Sim.name and scenario.departures:

@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from splitbrain.harness import registry
 from splitbrain.harness.assembly import (
     build_in_process_checkers,
     build_test,
@@ -105,7 +104,7 @@ def run_scenario(scenario: Scenario) -> RunResult:
     return _run_and_check(
         scenario.build_test(scenario.world),
         scenario.build_test_record(scenario.world),
-        registry.create_world(scenario.world),
+        scenario.create_world(scenario.world),
     )
 
 
@@ -204,6 +203,7 @@ def build_scenario_from_run(
         workload=record.workload,
         nodes=len(record.nodes),
         names=record.nodes if record.roles.services else [],
+        placement={"share": record.share} if record.share and not record.project else {},
         rate=record.rate,
         time_limit=max(record.time_limit, course.healed),
         entropy=record.seed,

@@ -84,8 +84,8 @@ def _iter_value_errors(scenario: Scenario) -> Iterator[str]:
     has_services = scenario.placement.keys() & PROJECT_FIELDS or is_system_file(scenario.system)
     if scenario.names and (not has_services or len({*scenario.names}) != scenario.nodes):
         yield f"names: must be the {scenario.nodes} nodes of the Compose file in `placement`, or of `system`"
-    if scenario.placement and scenario.script is None:
-        yield "placement: only a scenario with a script can have it"
+    if scenario.placement.keys() - {"share"} and scenario.script is None:
+        yield "placement: only a scenario with a script can have more in it than `share`"
     nodes = scenario.node_names
     functions = list_functions(scenario.workload)
     for number, invocation in enumerate(scenario.operations):

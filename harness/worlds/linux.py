@@ -25,9 +25,12 @@ CLONE_NEWNET = 0x40000000
 CLONE_FS = 0x00000200
 """The `unshare` flag that gives the calling thread its own working directory."""
 
+MS_RDONLY = 0x1
 MS_NOSUID = 0x2
 MS_NODEV = 0x4
+MS_REMOUNT = 0x20
 MS_BIND = 0x1000
+MS_MOVE = 0x2000
 MS_REC = 0x4000
 MS_PRIVATE = 0x40000
 
@@ -63,7 +66,7 @@ def setns(fd: int, flag: int) -> None:
 
 def mount(source: str, target: str, kind: str | None, flags: int = 0, options: str | None = None) -> None:
     kind_bytes, options_bytes = (None if text is None else text.encode() for text in (kind, options))
-    call = _libc.mount(source.encode(), os.fsencode(target), kind_bytes, flags, options_bytes)
+    call = _libc.mount(os.fsencode(source), os.fsencode(target), kind_bytes, flags, options_bytes)
     _raise_on_error(call, f"mount {target}")
 
 

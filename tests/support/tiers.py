@@ -37,7 +37,7 @@ _SAMPLES = """
     impl/server/test_query.py impl/server/test_tls.py impl/simulation/test_shell_rules.py
     impl/test_address_templates.py impl/test_config_files.py impl/test_hcl.py impl/test_logs.py
     impl/simulation/test_shell_invariants.py harness/worlds/test_clocks.py harness/worlds/test_disks.py
-    harness/worlds/kubernetes/test_manifests.py
+    harness/worlds/kubernetes/test_manifests.py harness/worlds/test_temporary_directories.py
     workloads/test_agent.py workloads/test_model.py
 """
 """Short files of the directories that are otherwise slow, so that each package has a quick test."""

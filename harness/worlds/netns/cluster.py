@@ -7,8 +7,9 @@ Rules
 2. When the harness exits, however that happens, so does the helper, and with it every process, interface,
    mount and rule. The helper and the nodes have their own sessions, so Ctrl-C reaches only the harness.
 3. A node resembles a host: it has its own interfaces, host name, process ids and /proc, and it can resolve
-   the other nodes' names. It shares this machine's files. Its processes run as root of the world's user
-   namespace, or as another user in a nested one. Outside, they all belong to the user who runs the harness.
+   the other nodes' names. It shares this machine's files, except for what it creates in a temporary
+   directory (`netns.temporary`). Its processes run as root of the world's user namespace, or as another user
+   in a nested one. Outside, they all belong to the user who runs the harness.
 4. After a cut heals, an established TCP connection resumes at the kernel's next retransmission, which may
    take up to twice as long as the cut lasted. Recovery bounds must allow for that, as on any network.
 """
@@ -41,6 +42,7 @@ from splitbrain.harness.worlds.capabilities import GOROUTINE_HOLD, REQUEST_FAULT
 from splitbrain.harness.worlds.catalogue import WORLDS
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
+from splitbrain.harness.worlds.netns import temporary
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
 from splitbrain.harness.worlds.real.call_watching import CallWatching
 from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
@@ -81,8 +83,8 @@ _LOG = "netns.log"
 class Netns(metaclass=KeepsOldNames):
     """The `netns` world.
 
-    Implements `World`, `WorldWithLazyFaultSetup`, `TrafficShapingWorld`, `WorldWithServices` and
-    `WorldWithHostSpecificCapabilities`.
+    Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `TrafficShapingWorld`,
+    `WorldWithServices` and `WorldWithHostSpecificCapabilities`.
     """
 
     name = "netns"
@@ -92,6 +94,31 @@ class Netns(metaclass=KeepsOldNames):
     def __init__(self) -> None:
         self.needed: frozenset[str] = frozenset()
         self.services: Mapping[str, Sequence[str]] = {}
+        self.options: dict[str, str | None] = dict.fromkeys(("share", "egress"))
+        self.tell: Callable[[str], None] = lambda line: None
+
+    def list_configured_hosts(self) -> None:
+        """Check the options. Raises SetupError."""
+        if self.options["egress"] == "allow":
+            raise SetupError("--egress=allow: the netns world has no route to outside hosts; use --compose")
+        self._list_shared_entries()
+
+    def _list_shared_entries(self) -> list[str]:
+        """Return the temporary directories, and their entries, that `--share` names. Raises SetupError."""
+        shared = []
+        for path in filter(None, map(str.strip, (self.options["share"] or "").split(","))):
+            entry = temporary.find_entry(os.path.expanduser(path))
+            if entry is None and not os.path.exists(os.path.expanduser(path)):
+                raise SetupError(
+                    f"--share={path}: there is no such path. Without --compose or --manifests, it takes "
+                    f"absolute paths in {', '.join(temporary.list_temporary_directories())}"
+                )
+            if entry is not None and not os.path.lexists(entry):
+                # Only an existing path can be mounted, and this one may become a file or a directory.
+                entry = os.path.dirname(entry)
+                self.tell(f"{path} does not exist yet, so the nodes share all of {entry}")
+            shared += [entry] if entry else []
+        return shared
 
     def find_setup_problem(self) -> str | None:
         """Return why this machine cannot run the `netns` world and how to fix that, or None if it can.
@@ -144,6 +171,7 @@ class Netns(metaclass=KeepsOldNames):
             )
         cluster = NetnsCluster([*nodes, *spared], directory, disks=bool(self.needed & DISK_CAPABILITIES))
         cluster.capabilities |= self.needed & SYSCALL_CAPABILITIES
+        cluster._tell, cluster._shared = self.tell, self._list_shared_entries()
         try:
             await cluster._boot(self.services)
             cluster.nodes = tuple(nodes)  # faults choose among these
@@ -233,6 +261,9 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         )
         self._helper: subprocess.Popen[bytes] | None = None
         self._transports: WeakSet[asyncio.Transport] = WeakSet()
+        self._tell: Callable[[str], None] = lambda line: None
+        self._shared: Sequence[str] = ()
+        self._reported_paths: set[str] = set()
 
     async def _boot(self, services: Mapping[str, Sequence[str]]) -> None:
         pairs = [socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in (None, *self.nodes)]
@@ -264,6 +295,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
                 "address": self.address(node),
                 "fd": fd,
                 "disk": self._supports_disk_faults,
+                "shared": self._shared,
             }
             for node, fd in zip(self.nodes, fds[1:], strict=True)
         ]
@@ -320,8 +352,16 @@ class NetnsCluster(GoroutineHolds, CallWatching):
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
+        self._report_private_paths([*argv, *env.values()])
         await self._boot_node(node)
         await self._start_process(node, argv, {**os.environ, **env}, user)
+
+    def _report_private_paths(self, texts: Sequence[str]) -> None:
+        """Report the new temporary paths in a node's command, because the user may expect to see them."""
+        for path in sorted(temporary.find_named_entries(texts) - self._reported_paths):
+            if os.path.dirname(path) not in self._shared and not os.path.lexists(path):
+                self._reported_paths.add(path)
+                self._tell(f"{path} is private to each node; create it before the run to share it")
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None

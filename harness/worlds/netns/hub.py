@@ -47,13 +47,15 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, NoReturn, TypedDict
+from typing import TYPE_CHECKING, NamedTuple, NoReturn, NotRequired, TypedDict
 
 from splitbrain.harness.worlds import linux
-from splitbrain.harness.worlds.netns import interfaces
+from splitbrain.harness.worlds.netns.temporary import TemporaryDirectories
 from splitbrain.harness.worlds.node import init
 
 if TYPE_CHECKING:
+    from pyroute2 import IPRoute
+
     from splitbrain.harness.worlds.links.bridge import Bridge
 
 HUB_ADDRESS = "198.18.0.254"
@@ -72,6 +74,8 @@ class NodeSpec(TypedDict):
     """This process's file descriptor of the node's control socket."""
     disk: bool
     """Whether the node supports disk and power faults."""
+    shared: NotRequired[Sequence[str]]
+    """The temporary directories, and their entries, that the node shares with the machine."""
 
 
 class UnsupportedError(Exception):
@@ -255,14 +259,16 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
     if pid == 0:
         _close_fds_except(node["fd"], ready_write)
         try:
-            init.enter_node_namespaces(node["name"], node["directory"])
+            init.enter_node_namespaces(node["name"], "/")
+            temporary = TemporaryDirectories(node.get("shared", ()))
+            os.chdir(node["directory"])  # only now, because it may be in a temporary directory
         except OSError as error:
             os.write(ready_write, json.dumps([error.errno, str(error)]).encode())
             os._exit(1)
         os.write(ready_write, b"null")
         os.close(ready_write)
         faults = PowerAndDiskFaults("data") if node["disk"] else None
-        init.serve(socket.socket(fileno=node["fd"]), faults=faults)
+        init.serve(socket.socket(fileno=node["fd"]), faults=faults, before_spawn=temporary.prepare_process)
     linux.setns(own, linux.CLONE_NEWPID)
     os.close(own)
     os.close(ready_write)
@@ -280,8 +286,9 @@ def _close_fds_except(*keep: int) -> None:
 def _create_bridge_and_veth_pairs(pids: Sequence[int], addresses: Sequence[str]) -> None:
     """Create the bridge, and a veth pair from it to the network namespace of each process."""
     try:
-        interfaces.add_bridge("br0", _make_mac_address(0xFFFE))
-        interfaces.add_address("br0", HUB_ADDRESS, PREFIX_LENGTH)
+        with _open_netlink() as hub:
+            hub.link("add", ifname="br0", kind="bridge", address=_make_mac_address(0xFFFE), state="up")
+            hub.addr("add", index=socket.if_nametoindex("br0"), address=HUB_ADDRESS, prefixlen=PREFIX_LENGTH)
         for i, (pid, address) in enumerate(zip(pids, addresses, strict=True)):
             _attach_to_bridge(i, pid, address)
     except OSError as error:
@@ -292,11 +299,27 @@ def _create_bridge_and_veth_pairs(pids: Sequence[int], addresses: Sequence[str])
 
 
 def _attach_to_bridge(number: int, pid: int, address: str) -> None:
-    interfaces.add_veth_pair("br0", _format_port_name(number), "eth0", _make_mac_address(number), pid)
-    with _enter_network_namespace(f"/proc/{pid}/ns/net"):
-        interfaces.add_address("eth0", address, PREFIX_LENGTH)
-        interfaces.bring_up("eth0")
-        interfaces.bring_up("lo")
+    peer = {"ifname": "eth0", "address": _make_mac_address(number), "net_ns_pid": pid}
+    with _open_netlink() as hub:
+        bridge = socket.if_nametoindex("br0")
+        hub.link("add", ifname=_format_port_name(number), kind="veth", master=bridge, state="up", peer=peer)
+    with _enter_network_namespace(f"/proc/{pid}/ns/net"), _open_netlink() as node:
+        node.addr("add", index=socket.if_nametoindex("eth0"), address=address, prefixlen=PREFIX_LENGTH)
+        for name in ("eth0", "lo"):
+            node.link("set", index=socket.if_nametoindex(name), state="up")
+
+
+@contextmanager
+def _open_netlink() -> Iterator[IPRoute]:
+    """Connect to the calling thread's network namespace. A refused request raises OSError."""
+    # Imported after the nodes were forked, which do not need it.
+    from pyroute2 import IPRoute, NetlinkError
+
+    try:
+        with IPRoute() as connection:
+            yield connection
+    except NetlinkError as error:
+        raise OSError(error.code, os.strerror(error.code)) from error
 
 
 @contextmanager

@@ -137,9 +137,15 @@ def enter_node_namespaces(name: str, directory: str) -> None:
 
 
 def serve(
-    control: socket.socket, spawn_as: SpawnAs | None = None, faults: FaultHandler | None = None
+    control: socket.socket,
+    spawn_as: SpawnAs | None = None,
+    faults: FaultHandler | None = None,
+    before_spawn: Callable[[list[str]], None] = lambda texts: None,
 ) -> NoReturn:
-    """Handle requests until the harness disconnects, then exit, which kills the whole node."""
+    """Handle requests until the harness disconnects, then exit, which kills the whole node.
+
+    `before_spawn` is called with the arguments and the environment values of each new process.
+    """
     node = _InitProcess(control, spawn_as or _spawn_in_user_namespace, faults)
     wake_read, wake_write = os.pipe()
     os.set_blocking(wake_read, False)
@@ -160,7 +166,10 @@ def serve(
             if not message:
                 node.exit()
             try:
-                result = node.handle_request(json.loads(message), fds)
+                request = json.loads(message)
+                if request["op"] == "spawn":
+                    before_spawn([*request["argv"], *request["env"].values()])
+                result = node.handle_request(request, fds)
             except (RequestRejected, OSError) as error:
                 node.send({"error": str(error)})
             else:

@@ -1,0 +1,166 @@
+"""Gives a node its own /tmp, /var/tmp, /run and /dev/shm, in which the machine's files still appear.
+
+Each of these directories is covered by a tmpfs, so what the node creates there is its own and ends with the
+run. The machine's entries are then put into that tmpfs.
+
+Rules
+-----
+1. A directory is shared, with all that is below it. The store and pytest's `tmp_path` are usually in one.
+2. A file is copied, so that the node can replace a leftover such as a pid file. A file that is too large, or
+   that the user may not read, is mounted read-only.
+3. A socket or a pipe is left out, because it leads to a program outside the run.
+4. An existing file, socket or pipe is shared if `--share` names it, or a process's arguments or environment.
+   It is a symbolic link, which the node can still remove in order to create its own.
+5. Entries that the machine gains during the run appear when the node next starts a process. They never
+   replace what the node has created.
+
+An overlay file system would do most of this. A user namespace cannot mount one over a directory that has
+mounts below it, as /run does.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import stat
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+
+from splitbrain.harness.worlds import linux
+
+MACHINE = ".splitbrain-machine"
+"""The entry of each private directory at which the machine's directory is mounted."""
+
+_COPY_BYTES_MAX = 1 << 20
+_COPIES_BYTES_MAX = 16 << 20
+"""The limit of all copies in one directory of one node."""
+
+
+@cache
+def list_temporary_directories() -> Sequence[str]:
+    """Return those that this machine has. Symbolic links are resolved, and a parent precedes its child."""
+    paths = {os.path.realpath(path) for path in ("/tmp", "/var/tmp", "/run", "/dev/shm")}
+    return sorted(filter(os.path.isdir, paths))
+
+
+def find_named_entries(texts: Iterable[str]) -> set[str]:
+    """Return the entries of the temporary directories that the texts name.
+
+    For example, "--socket=/tmp/a.sock" names /tmp/a.sock, and "cat /var/run/db/pid" names /run/db.
+    """
+    pattern = r"""(?<![\w.}~-])(/tmp|/var/tmp|(?:/var)?/run|/dev/shm)/+([^\s/'"`,;:=&|<>()?]+)"""
+    return {
+        os.path.join(os.path.realpath(directory), name)
+        for text in texts
+        for directory, name in re.findall(pattern, text)
+    }
+
+
+def find_entry(path: str) -> str | None:
+    """Return the temporary directory that is `path`, or its entry that has `path`, or else None."""
+    if os.path.realpath(path) in list_temporary_directories():
+        return os.path.realpath(path)
+    parent, name = os.path.split(os.path.abspath(path))
+    resolved = Path(os.path.realpath(parent), name)
+    for directory in reversed(list_temporary_directories()):
+        if resolved.is_relative_to(directory):
+            return os.path.join(directory, resolved.relative_to(directory).parts[0])
+    return None
+
+
+class TemporaryDirectories:
+    """The private temporary directories of the calling process's mount namespace."""
+
+    def __init__(self, shared: Sequence[str]) -> None:
+        """Mount them. `shared` has results of `find_entry`. Raises OSError."""
+        self._shared = set(shared)
+        self._directories: list[_PrivateDirectory] = []
+        for path in list_temporary_directories():
+            if path not in self._shared:
+                self._directories.append(_PrivateDirectory(path))
+                self._directories[-1].update(self._shared)
+
+    def prepare_process(self, texts: Iterable[str]) -> None:
+        """Apply rules 4 and 5 for a process whose arguments and environment values are `texts`."""
+        named = self._shared | find_named_entries(texts)
+        for directory in self._directories:
+            with suppress(OSError):  # the node has unmounted or hidden the machine's directory
+                directory.update(named)
+
+
+class _PrivateDirectory:
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._machine = os.path.join(path, MACHINE)
+        self._seen: dict[str, int] = {}
+        """The inode of each of the machine's entries when it was last examined."""
+        self._imported: dict[str, tuple[int, int, int]] = {}
+        """The identity that each imported entry had in the node's directory, which shows a later change."""
+        self._copied_bytes = 0
+        # A recursive bind mount of the covered directory would include its cover. So the tmpfs gets that
+        # mount while it is at /proc, a directory that every machine has, and is then moved.
+        mode = stat.S_IMODE(os.stat(path).st_mode)
+        linux.mount("tmpfs", "/proc", "tmpfs", linux.MS_NOSUID | linux.MS_NODEV, f"mode={mode:o}")
+        os.mkdir(f"/proc/{MACHINE}")
+        linux.mount(path, f"/proc/{MACHINE}", None, linux.MS_BIND | linux.MS_REC)
+        linux.mount("/proc", path, None, linux.MS_MOVE)
+
+    def update(self, named: set[str]) -> None:
+        """Import the machine's new and replaced entries, and link those whose paths are in `named`."""
+        with os.scandir(self._machine) as entries:
+            for entry in entries:
+                target = f"{self._path}/{entry.name}"
+                is_link_due = target in named and not entry.is_dir() and not os.path.islink(target)
+                if (self._seen.get(entry.name) != entry.inode() or is_link_due) and entry.name != MACHINE:
+                    self._seen[entry.name] = entry.inode()
+                    with suppress(OSError):  # it has vanished, or is another user's mount
+                        if self._remove_earlier_import(target):
+                            self._import(entry, target, is_named=target in named)
+                            self._imported[target] = _identify(target)
+
+    def _remove_earlier_import(self, target: str) -> bool:
+        """Return whether `target` is free now. It is not if the node has created or changed it."""
+        if not os.path.lexists(target):
+            return True
+        if self._imported.get(target) != _identify(target):
+            return False
+        if os.lstat(target).st_dev != os.lstat(self._path).st_dev:
+            linux.unmount(target)
+        (os.rmdir if stat.S_ISDIR(os.lstat(target).st_mode) else os.unlink)(target)
+        return True
+
+    def _import(self, entry: os.DirEntry[str], target: str, *, is_named: bool) -> None:
+        if entry.is_symlink():
+            os.symlink(os.readlink(entry), target)
+        elif entry.is_dir():
+            os.mkdir(target)
+            linux.mount(entry.path, target, None, linux.MS_BIND | linux.MS_REC)
+        elif is_named:
+            os.symlink(entry.path, target)
+        elif entry.is_file():
+            size = entry.stat().st_size
+            if size <= min(_COPY_BYTES_MAX, _COPIES_BYTES_MAX - self._copied_bytes) and os.access(
+                entry, os.R_OK
+            ):
+                shutil.copy2(entry, target)
+                self._copied_bytes += size
+            else:
+                _mount_read_only(entry.path, target)
+
+
+def _identify(path: str) -> tuple[int, int, int]:
+    """Return a value that differs after the path is replaced, or after a write to a copied file."""
+    found = os.lstat(path)
+    is_copy = stat.S_ISREG(found.st_mode) and found.st_dev == os.lstat(os.path.dirname(path)).st_dev
+    return found.st_dev, found.st_ino, found.st_mtime_ns if is_copy else 0
+
+
+def _mount_read_only(file: str, target: str) -> None:
+    os.mknod(target)
+    linux.mount(file, target, None, linux.MS_BIND)
+    # A user namespace may not clear these flags. statvfs(3) and mount(2) give them the same values.
+    locked = os.statvfs(target).f_flag & (os.ST_NOSUID | os.ST_NODEV | os.ST_NOEXEC)
+    linux.mount("none", target, None, linux.MS_REMOUNT | linux.MS_BIND | linux.MS_RDONLY | locked)

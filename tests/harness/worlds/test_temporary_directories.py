@@ -1,0 +1,193 @@
+"""What a netns node creates in a temporary directory is its own, and the machine's files stay readable."""
+
+import asyncio
+import json
+import os
+import shutil
+import socket
+import sys
+import uuid
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.netns import temporary
+from splitbrain.harness.worlds.netns.cluster import Netns
+from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test
+
+pytestmark = pytest.mark.usefixtures("real_processes")
+
+DIRECTORIES = ["/tmp", "/var/tmp", "/run", "/dev/shm"]
+
+
+@pytest.fixture
+def name():
+    """Provide a prefix for entries of the machine's temporary directories, and remove them afterwards."""
+    prefix = f"splitbrain-test-{uuid.uuid4().hex}"
+    yield prefix
+    for path in [path for directory in DIRECTORIES for path in Path(directory).glob(f"{prefix}*")]:
+        shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+
+
+class Nodes:
+    """Two nodes, which run shell commands."""
+
+    def __init__(self, runner, directory, share):
+        self._runner, self.notes = runner, []
+        world = Netns()
+        world.options["share"], world.tell = share, self.notes.append
+        self.cluster = runner.run(world.open(["n1", "n2"], directory))
+
+    def run(self, node, *argv, user=None):
+        result = self._runner.run(self.cluster.run(node, argv, user=user))
+        return result.stdout.decode() if result.returncode == 0 else None
+
+    def sh(self, node, script, user=None):
+        """Run a script from a file, so that no argument names its paths. Return None if it fails."""
+        self._runner.run(self.cluster.write(node, "script", script.encode()))
+        return self.run(node, "sh", "-e", "script", user=user)
+
+    def start(self, node, *argv):
+        self._runner.run(self.cluster.start(node, argv, {}))
+
+
+@pytest.fixture
+def open_nodes(tmp_path_factory):
+    opened = []
+    with asyncio.Runner() as runner:
+
+        def open_one(share=None):
+            opened.append(Nodes(runner, tmp_path_factory.mktemp("nodes"), share))
+            return opened[-1]
+
+        yield open_one
+        for nodes in opened:
+            runner.run(nodes.cluster.close())
+
+
+def test_nodes_runs_and_the_machine_do_not_see_each_others_new_files(open_nodes, name):
+    nodes, others = open_nodes(), open_nodes()
+    for path in (f"{directory}/{name}" for directory in DIRECTORIES):
+        assert nodes.sh("n1", f"mkdir {path}; echo one >{path}/file") == ""
+        assert nodes.run("n2", "sh", "-c", f"echo two >{path}") == ""
+        assert nodes.sh("n1", f"cat {path}/file") == "one\n" and nodes.sh("n2", f"cat {path}") == "two\n"
+        assert others.sh("n1", f"test ! -e {path}") == "" and not os.path.lexists(path)
+
+
+def test_another_user_of_a_node_sees_the_same_files(open_nodes, name):
+    nodes = open_nodes()
+    assert nodes.sh("n1", f"echo one >/tmp/{name}", user="nobody") == ""
+    assert nodes.sh("n1", f"cat /tmp/{name}") == "one\n"
+
+
+def test_the_machines_files_are_readable_and_stay_unchanged(open_nodes, name):
+    small, large, link = (Path(f"/tmp/{name}-{kind}") for kind in ("small", "large", "link"))
+    small.write_text("#!/bin/sh\necho ran\n")
+    small.chmod(0o755)
+    large.write_bytes(bytes(3 << 20))
+    link.symlink_to(small.name)
+    nodes = open_nodes()
+    assert nodes.sh("n1", f"{link}; wc -c <{large}") == f"ran\n{3 << 20}\n"
+    assert nodes.sh("n1", f"echo new >{small}; cat {small}; rm {small} {link}") == "new\n"
+    assert nodes.sh("n1", f"echo new >{large}") is None
+    assert nodes.sh("n1", f"test ! -e {small}") == "" and nodes.sh("n2", str(link)) == "ran\n"
+    assert "echo ran" in link.read_text() and large.stat().st_size == 3 << 20
+
+
+def test_existing_directories_stay_shared(open_nodes, tmp_path):
+    nodes = open_nodes()
+    nodes.sh("n1", f"echo one >{tmp_path}/file")
+    assert nodes.sh("n2", f"cat {tmp_path}/file") == (tmp_path / "file").read_text() == "one\n"
+
+
+def test_a_later_process_sees_what_the_machine_has_created_or_replaced(open_nodes, name):
+    directory, file, own = (Path(f"/tmp/{name}-{kind}") for kind in ("directory", "file", "own"))
+    directory.mkdir()
+    nodes = open_nodes()
+    nodes.sh("n1", f"echo node >{own}")
+    directory.rmdir()
+    directory.mkdir()
+    for path in (directory / "file", file, own):
+        path.write_text("machine\n")
+    assert nodes.sh("n1", f"cat {directory}/file {file} {own}") == "machine\nmachine\nnode\n"
+
+
+def test_a_socket_of_the_machine_is_reachable_only_if_it_is_named(open_nodes, name):
+    path = f"/tmp/{name}.sock"
+    call = f"{sys.executable} -c 'import socket; socket.socket(socket.AF_UNIX).%s(\"{path}\")'"
+    with socket.socket(socket.AF_UNIX) as server:
+        server.bind(path)
+        server.listen()
+        nodes, sharing = open_nodes(), open_nodes(share=path)
+        assert nodes.sh("n1", call % "connect") is None and nodes.sh("n1", call % "bind") == ""
+        assert nodes.run("n2", "sh", "-c", call % "connect") == sharing.sh("n1", call % "connect") == ""
+        assert sharing.sh("n2", f"rm {path}; {call % 'bind'}") == ""
+        with socket.socket(socket.AF_UNIX) as client:
+            client.connect(path)
+
+
+def test_an_existing_file_that_a_command_names_is_shared(open_nodes, name):
+    (file := Path(f"/tmp/{name}")).touch()
+    nodes = open_nodes()
+    for node in ("n1", "n2"):
+        nodes.run(node, "sh", "-c", f"echo {node} >>{file}")
+    assert file.read_text() == "n1\nn2\n"
+
+
+def test_a_new_path_in_a_nodes_command_is_reported_once(open_nodes, name, tmp_path):
+    nodes = open_nodes()
+    for node in ("n1", "n2"):
+        nodes.start(node, "sh", "-c", "sleep 60", f"--db=/tmp/{name}", str(tmp_path / "new"))
+    assert [note.split()[0] for note in nodes.notes] == [f"/tmp/{name}"]
+
+
+@pytest.mark.parametrize("share", ["/tmp", "/tmp/", "/tmp/{name}", "/tmp/{name}/below"])
+def test_share_names_a_whole_directory_or_a_path_that_does_not_exist_yet(open_nodes, name, share):
+    nodes = open_nodes(share=share.format(name=name))
+    nodes.sh("n1", f"mkdir /tmp/{name} /dev/shm/{name}")
+    assert os.path.isdir(f"/tmp/{name}") and not os.path.exists(f"/dev/shm/{name}")
+    assert any("all of /tmp" in note for note in nodes.notes) == ("name" in share)
+
+
+@pytest.mark.parametrize(
+    ("option", "value", "message"), [("share", "cache", "no such path"), ("egress", "allow", "no route")]
+)
+def test_an_option_that_cannot_have_an_effect_is_refused(option, value, message):
+    world = Netns()
+    world.options[option] = value
+    with pytest.raises(SetupError, match=message):
+        world.list_configured_hosts()
+
+
+def test_paths_are_found_in_options_scripts_and_urls():
+    texts = ["--a=/tmp/a.sock,/var/tmp/b/c", "x >'/tmp/d'", "unix:///tmp/e?f", "/home/tmp/no ./tmp/no /tmp"]
+    assert temporary.find_named_entries(texts) == {"/tmp/a.sock", "/var/tmp/b", "/tmp/d", "/tmp/e"}
+
+
+FAILING = """
+from splitbrain import Verdict
+from splitbrain.workloads.register import Register
+
+class Failing(Register):
+    def checkers(self, test):
+        return [self]
+
+    def check(self, history):
+        return Verdict(checker="mine", valid="invalid", summary="Only a failed run has a scenario.")
+"""
+
+
+def test_a_run_and_its_replay_share_what_the_option_names(tmp_path, name):
+    (log := Path(f"/tmp/{name}")).touch()
+    agent = tmp_path / "agent"
+    agent.write_text(f'#!/bin/sh\necho started >>{log}\nexec {sys.executable} -m splitbrain.impl "$@"\n')
+    agent.chmod(0o755)
+    (tmp_path / "mine.py").write_text(FAILING)
+    options = [f"--agent={agent}", f"--share={log}", "--nodes=1", "--workload=mine:Failing", "--time-limit=1"]
+    stored = get_only_run(run_test(tmp_path, *options))
+    scenario = tmp_path / stored["path"] / "scenario.json"
+    assert json.loads(scenario.read_text())["placement"] == {"share": str(log)}
+    before = log.read_text()
+    run([*SPLITBRAIN, "replay", "--trust", "--world=netns", str(scenario)], tmp_path)
+    assert 0 < len(before) < len(log.read_text())
