@@ -536,6 +536,30 @@ def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:
     )
 
 
+def explain_short_time_limit(spec: Spec, test: Test) -> str | None:
+    """Return a message if no failure within the time limit can last as long as the workload needs."""
+    from splitbrain.checkers.evidence.detection import FailureOutlastsBound
+    from splitbrain.harness.faults.kinds import get_fault_kind
+    from splitbrain.harness.run.evidence import list_requirements
+    from splitbrain.nemesis.long_faults import compute_min_time_limit
+
+    if test.promise is None or not any(get_fault_kind(kind).isolates_nodes for kind in test.nemesis.kinds):
+        return None
+    fault_seconds = test.workload.long_fault_seconds(test.system, test.options)
+    needed = compute_min_time_limit(fault_seconds)
+    may_have_own_long_fault = spec.time_limit > fault_seconds and (
+        not spec.plan.is_pooled or (spec.fault_duration or 0) >= fault_seconds
+    )
+    if spec.time_limit >= needed or may_have_own_long_fault:
+        return None
+    if not any(isinstance(requirement, FailureOutlastsBound) for requirement in list_requirements(test)):
+        return None
+    return (
+        f"{spec.time_limit:g} s are too short to test failure detection; "
+        f"{test.workload.name} needs --time-limit={needed:g} or more"
+    )
+
+
 def explain_missing_promise(test: Test) -> str | None:
     """Return a message if the system makes no promise for the test's workload, or else None."""
     from splitbrain.harness.store.spec import generate_node_names

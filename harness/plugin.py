@@ -254,6 +254,21 @@ def _check_options(options: RunOptions) -> None:
         raise pytest.UsageError(str(error)) from error
 
 
+def _find_undecidable_workloads(options: RunOptions) -> dict[str, str]:
+    """Return the workloads that the user did not name and `--time-limit` cannot decide, with the reasons.
+
+    The result is empty if no other workload would run, because a session of skips looks like a pass.
+    """
+    if options.time_limit is None or options.workload not in (None, "all"):
+        return {}
+    reasons = {}
+    for name in _list_selected_workloads(options):
+        record = resolve.build_test_record(options, name, options.nemesis)
+        if (test := assembly.build_test(record)).promise is not None:
+            reasons[name] = assembly.explain_short_time_limit(record, test)
+    return {} if all(reasons.values()) else {name: why for name, why in reasons.items() if why}
+
+
 def _build_test(options: RunOptions, workload: str, nemesis: str) -> Test:
     return assembly.build_test(resolve.build_test_record(options, workload, nemesis))
 
@@ -269,7 +284,8 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
             splitbrain_promise.run()
 
     The test is skipped, with the reason, if the system makes no promise for the workload. If `--workload`
-    named that workload, the session has already stopped with a usage error.
+    named that workload, the session has already stopped with a usage error. A workload that it did not name
+    is also skipped if `--time-limit` is too short for it.
     """
     config: pytest.Config = request.config
     if _NIGHT in config.stash:
@@ -281,10 +297,13 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> PromiseTestRun | Plann
     test = assembly.build_test(record)
     if test.promise is None:
         pytest.skip(f"skipped: {assembly.explain_missing_promise(test)}")
+    undecidable = _find_undecidable_workloads(read_options(config.option))
+    if workload in undecidable:
+        pytest.skip(f"skipped: {undecidable[workload]}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
         record.skipped[f"world {REAL_WORLD}"] = f"simulated instead: {reason}"
-    if request.node is request.session.items[0]:
+    if request.node is request.session.items[0] and not undecidable:
         _start_background_run(config, request.session.items)
     background = config.stash.get(_BACKGROUND, None) if request.node is request.session.items[-1] else None
     soon = _list_selected_workloads(read_options(config.option))
@@ -397,6 +416,7 @@ def _format_header_lines(config: pytest.Config) -> list[str]:
         ]
     unpromised = {name: assembly.explain_missing_promise(test) for name, test in without_faults.items()}
     skipped = {name: why for name, why in unpromised.items() if why is not None}
+    skipped.update(_find_undecidable_workloads(options))
     skipped.update(first.nemesis.skipped)
     return lines + [f"splitbrain: skipping {name}: {why}" for name, why in skipped.items()]
 

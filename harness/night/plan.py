@@ -225,7 +225,12 @@ def _build_entries_from_table(
         if seeds > 1 and not simulated and not _includes_simulated_world(table):
             raise PlanError(f'seeds: only the simulator sweeps seeds; add world = "{SIMULATED_WORLD}"')
         for workload in workloads.named(options.workload or "all"):
-            yield build_entry(options, workload, seed, seeds if simulated else 1)
+            entry = build_entry(options, workload, seed, seeds if simulated else 1)
+            if options.workload in (None, "all") and options.time_limit and entry.state != "skipped":
+                record = resolve.build_test_record(replace(options, seed=seed), workload, options.nemesis)
+                if why_not := assembly.explain_short_time_limit(record, assembly.build_test(record)):
+                    entry.state, entry.reason = "skipped", why_not
+            yield entry
 
 
 def _list_hunts(tables: Any, override_arguments: Sequence[str], directory: Path) -> list[PlannedHunt]:
@@ -295,7 +300,11 @@ def _list_survey_entries(override_arguments: Sequence[str], seed: int) -> Iterat
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
         if set(override_arguments) <= set(words):
             options = parse_run_options(words)
-            entry = build_entry(options, options.workload or "", seed)
+            if missing := registry.create_world(REAL_WORLD).find_setup_problem():
+                entry = _describe_entry(options, options.workload or "", seed)
+                entry.state, entry.reason = "skipped", missing.partition("\n")[0]
+            else:
+                entry = build_entry(options, options.workload or "", seed)
             entry.known = known
             yield entry
 
@@ -326,21 +335,8 @@ def build_entry(options: RunOptions | Options, workload: str, seed: int, seeds: 
     the nemesis.
     """
     options = replace(read_options(options), seed=seed)
-    nemesis = options.nemesis
-    entry = EntryRecord(
-        system=options.system,
-        world=options.world,
-        workload=workload,
-        nemesis=read_plan_text(nemesis),
-        options=[
-            word
-            for word in list_non_default_arguments(options, "plan")
-            if not word.startswith(_FIELD_PREFIXES)
-        ],
-        seed=seed,
-        seeds=seeds,
-    )
-    record = resolve.build_test_record(options, workload, nemesis)
+    entry = _describe_entry(options, workload, seed, seeds)
+    record = resolve.build_test_record(options, workload, options.nemesis)
     try:
         why_not = assembly.explain_missing_promise(assembly.build_test(record))
     except NemesisError as error:
@@ -349,6 +345,22 @@ def build_entry(options: RunOptions | Options, workload: str, seed: int, seeds: 
     if why_not is not None:
         entry.state, entry.reason = "skipped", why_not
     return entry
+
+
+def _describe_entry(options: RunOptions, workload: str, seed: int, seeds: int = 1) -> EntryRecord:
+    return EntryRecord(
+        system=options.system,
+        world=options.world,
+        workload=workload,
+        nemesis=read_plan_text(options.nemesis),
+        options=[
+            word
+            for word in list_non_default_arguments(options, "plan")
+            if not word.startswith(_FIELD_PREFIXES)
+        ],
+        seed=seed,
+        seeds=seeds,
+    )
 
 
 _FIELD_PREFIXES = tuple(f"--{name}=" for name in _KEYS)

@@ -225,6 +225,36 @@ def test_what_is_not_promised_and_not_asked_for_by_name_is_skipped_aloud(tmp_pat
         assert f"{len(names)} skipped" in done.stdout and not results.exists()
 
 
+SHORT = ("--world=sim", "--system=proconsul", "--nodes=3", "--time-limit=4", "--seed=1", "--rate=20")
+
+
+def test_a_default_workload_that_the_time_limit_cannot_decide_is_skipped(tmp_path: Path) -> None:
+    done = run(*SHORT, "--nemesis=partition", store=tmp_path / "results")
+    assert "2 passed, 1 skipped" in done.stdout and not list(tmp_path.glob("results/gossip*"))
+    needed = re.search(r"skipping gossip: .* gossip needs (--time-limit=\d+) or more", done.stdout)[1]
+    assert (
+        "1 passed" in run(*SHORT, "--nemesis=partition", needed, "-kgossip", store=tmp_path / "long").stdout
+    )
+
+
+def test_a_named_workload_stays_unknown_if_the_time_limit_is_too_short(tmp_path: Path) -> None:
+    done = run(*SHORT, "--nemesis=partition", "--workload=gossip", store=tmp_path / "results", expect=1)
+    assert "gossip-partition: unknown" in done.stdout
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        ["--nemesis=none"],
+        ["--nemesis=clock"],
+        ["--nemesis=kill:one", "--time-limit=30", "--interval=28", "--fault-duration=25"],
+        ["--nemesis=kill:one[start=1 duration=25]", "--time-limit=30"],
+    ],
+)
+def test_a_short_time_limit_skips_nothing_that_it_can_decide(tmp_path: Path, options: list[str]) -> None:
+    assert "skipping" not in run(*SHORT, *options, "--collect-only", store=tmp_path / "results").stdout
+
+
 def test_ctrl_c_heals_judges_and_writes_the_report(tmp_path: Path) -> None:
     results = tmp_path / "results"
     process = begin("--workload=set", "--nemesis=partition", "--time-limit=60", store=results)

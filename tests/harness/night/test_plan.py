@@ -9,9 +9,10 @@ import pytest
 from splitbrain import workloads
 from splitbrain.harness import registry
 from splitbrain.harness.night import order, plan
-from splitbrain.harness.options import NIGHTLY
+from splitbrain.harness.options import NIGHTLY, resolve
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
+from splitbrain.harness.worlds.netns import cluster as netns
 
 
 def read(tmp_path: Path, text: str, *given: str) -> plan.Plan:
@@ -58,6 +59,23 @@ def test_the_built_in_plan_is_everything_and_options_hold_for_all_of_it() -> Non
 def test_the_built_in_plan_has_every_row_of_the_survey() -> None:
     rows = [(entry.system, entry.known) for entry in plan.read(None, [], seed=7).entries if entry.known]
     assert rows == list(registry.iter_known_results(()))
+
+
+def test_a_machine_without_real_processes_skips_the_survey(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(netns, "_detect_features", lambda: netns._SupportedFeatures("no libnftables"))
+    monkeypatch.setattr(resolve, "_find_missing_netns_dependency", lambda: "no libnftables")
+    entries = plan.read(None, [], seed=7).entries
+    assert {(entry.state, entry.reason) for entry in entries if entry.known} == {
+        ("skipped", "no libnftables")
+    }
+    assert {entry.world for entry in entries if entry.state == "planned"} == {"sim"}
+
+
+def test_a_short_time_limit_skips_only_the_workloads_that_were_not_named(tmp_path: Path) -> None:
+    table = '[[runs]]\nworld = "sim"\nnemesis = "partition"\ntime-limit = 10\n'
+    reasons = {entry.workload: entry.reason for entry in read(tmp_path, table).entries}
+    assert "gossip needs --time-limit=" in reasons["gossip"] and not reasons["register"]
+    assert [entry.state for entry in read(tmp_path, table + 'workload = "gossip"').entries] == ["planned"]
 
 
 def test_options_select_rows_and_only_the_known_weakness_is_excused(tmp_path: Path) -> None:
