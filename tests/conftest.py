@@ -100,6 +100,17 @@ def pytest_runtest_makereport(item):
     return report
 
 
+def pytest_terminal_summary(terminalreporter):
+    if line := privileges.summarize_missing_real_processes(terminalreporter.stats.get("skipped", ())):
+        terminalreporter.write_line(line, yellow=True)
+
+
+@pytest.fixture(scope="session")
+def real_processes():
+    """Skip the test unless this machine can run the netns world."""
+    privileges.require_real_processes()
+
+
 @pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_runtest_teardown(item, nextitem):
     """Collect the garbage of tests that may leave files open, or its ResourceWarning fails a later test."""

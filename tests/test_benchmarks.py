@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.worlds.netns.cluster import Netns
+from tests.support.privileges import require_real_processes
 
 ROOT = Path(__file__).parents[1]
 
@@ -48,9 +48,8 @@ NEED_NETNS = ("failover", "partition", "links", "soak", "watched_calls")
 @pytest.mark.parametrize("name", BENCHMARKS)
 @pytest.mark.nightly(keep=5)
 def test_a_benchmark_runs(name: str, tmp_path: Path) -> None:
-    missing = Netns().find_setup_problem() if name in NEED_NETNS else None
-    if missing is not None:
-        pytest.skip(missing)
+    if name in NEED_NETNS:
+        require_real_processes()
     if name == "hostile" and find_spec("atheris") is None:
         pytest.skip("Atheris has no wheel for this platform")
     command, shows = BENCHMARKS[name]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import re
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -98,18 +97,23 @@ SHELL_BANS = {
 }
 """What only the real ports, and the command line that makes them, may call: and what to call instead."""
 SHELL = ("impl/server/", "impl/http/", "impl/state/", "impl/storage/")
+DIRECTORIES = [
+    "benchmarks",
+    "checkers",
+    "docs",
+    "harness",
+    "impl",
+    "nemesis",
+    "splitbrain",
+    "tests",
+    "workloads",
+]
 
 
 def python_files(folder: str = "") -> list[Path]:
-    listed = subprocess.run(
-        ["git", "ls-files", "--cached", "--others", "--exclude-standard", "*.py"],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    names = [name for name in listed.stdout.splitlines() if name.startswith(folder)]
-    return [ROOT / name for name in names if (ROOT / name).is_file()]
+    # A ZIP of the sources has no git index. The symbolic links in splitbrain/ are not followed.
+    files = [*ROOT.glob("*.py"), *(path for name in DIRECTORIES for path in (ROOT / name).rglob("*.py"))]
+    return sorted(path for path in files if name_of(path).startswith(folder))
 
 
 def name_of(path: Path) -> str:

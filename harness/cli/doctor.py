@@ -10,7 +10,7 @@ from typing import Any
 
 from splitbrain.harness import registry
 from splitbrain.harness.assembly import probe_world_capabilities
-from splitbrain.harness.cli._output import print_line
+from splitbrain.harness.cli._output import print_line, print_lines
 from splitbrain.harness.cli.machine_output import add_json_option
 from splitbrain.harness.store.spec import generate_node_names
 from splitbrain.harness.systems import Options
@@ -37,7 +37,7 @@ def _run_doctor_command(options: argparse.Namespace) -> int:
     worlds = options.document["worlds"] = {}
     for name, problem, faults in _examine_worlds():
         worlds[name] = {"problem": problem, "faults": faults}
-        print_line(f"world {name}: " + ("works" if problem is None else f"missing: {problem}"))
+        print_lines(f"world {name}: " + ("works" if problem is None else f"missing: {problem}"))
         _print_availability("faults", faults)
     systems = options.document["systems"] = _examine_systems()
     print_line("systems, for the netns world:")
@@ -112,4 +112,4 @@ def _print_availability(heading: str, problems: Mapping[str, str | None]) -> Non
     """Print the names without a problem on one line, and the others grouped by their problem."""
     for problem in sorted(dict.fromkeys(problems.values()), key=bool):
         names = ", ".join(name for name, why in problems.items() if why == problem)
-        print_line(f"  {heading}: {names}" if problem is None else f"  no {names}: {problem}")
+        print_lines(f"  {heading}: {names}" if problem is None else f"  no {names}: {problem}")

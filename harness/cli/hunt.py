@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli import machine_output, night
-from splitbrain.harness.cli._output import INTERRUPTED, CommandError, print_error, print_line
+from splitbrain.harness.cli._output import INTERRUPTED, CommandError, print_error, print_line, print_lines
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.plan import PlanError
@@ -82,7 +82,7 @@ def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[NightRecordWr
     run, missing = resolve.fill_in_world(read_options(options))
     budget = plan.parse_duration(run.budget or plan.HUNT_BUDGET)
     if missing is not None:
-        print_line(f"The hunt uses the simulator: {missing}")
+        print_lines(f"The hunt uses the simulator: {missing}")
     space = build_trial_space(plan.list_trial_arguments(run), is_local=options.on is None)
     planned = session.create_hunt_record(space, budget, resolve.choose_seed(run), options.trials)
     return record.create_night(root, planned), space

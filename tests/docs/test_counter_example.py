@@ -26,7 +26,6 @@ from splitbrain.harness.scenarios.scenario import (
 )
 from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.simulation.sweep import SweepPlan
-from splitbrain.harness.worlds.netns.cluster import Netns
 
 EXAMPLE = Path(__file__).parents[2] / "docs" / "examples" / "counter"
 TUTORIAL = EXAMPLE.parents[1] / "tutorials" / "simulation.md"
@@ -35,8 +34,6 @@ FILES = ("counter.py", "counter_mended.py", "counter_system.py")
 RACY, MENDED = "counter_system:ReplicatedCounter", "counter_system:MendedCounter"
 WORKLOAD = "counter_system:Counting"
 SEEDS = range(3)
-
-NO_NETNS = Netns().find_setup_problem()
 
 
 class Step(NamedTuple):
@@ -188,7 +185,7 @@ def test_it_shrinks_to_two_additions_which_fail_wherever_they_are_run_again(
     assert simulate(on_system(small, MENDED)).failure is None
 
 
-@pytest.mark.skipif(NO_NETNS is not None, reason=str(NO_NETNS))
+@pytest.mark.usefixtures("real_processes")
 def test_real_processes_have_the_race_too_and_the_mended_ones_do_not(tmp_path: Path) -> None:
     clients = range(6)
     together = [Invocation(at / 10, client, "add", None, 1) for at in range(10) for client in clients]

@@ -10,11 +10,9 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.worlds.netns.cluster import Netns
 
 ROOT = Path(__file__).parents[2]
-NO_NETNS = Netns().find_setup_problem()
-REAL = [pytest.mark.nightly, pytest.mark.skipif(NO_NETNS is not None, reason=str(NO_NETNS))]
+REAL = [pytest.mark.nightly, pytest.mark.usefixtures("real_processes")]
 
 
 def read_page(name):
@@ -68,7 +66,7 @@ def test_the_model_of_etcd_ends_as_the_page_says(serializable, outcome, tmp_path
 
 
 @pytest.mark.nightly
-@pytest.mark.skipif(NO_NETNS is not None, reason=str(NO_NETNS))
+@pytest.mark.usefixtures("real_processes")
 def test_the_bug_of_the_challenges_is_found_shrunk_and_replayed(tmp_path):
     (tmp_path / "docs").symlink_to(ROOT / "docs")
     test, shrink, replay = list_commands("tutorials/challenges.md")

@@ -8,6 +8,7 @@ from splitbrain import Indeterminate, Options
 from splitbrain.harness.systems.kafka import Kafka
 from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support.commands import get_only_run, run_test
+from tests.support.privileges import require_real_processes
 
 pytestmark = [pytest.mark.nightly, pytest.mark.alone]
 
@@ -18,7 +19,8 @@ OPTIONS = Options(
 
 @pytest.fixture(autouse=True)
 def require_kafka():
-    if why := Kafka().find_setup_problem(OPTIONS) or Netns().find_setup_problem():
+    require_real_processes()
+    if why := Kafka().find_setup_problem(OPTIONS):
         pytest.skip(why)
 
 

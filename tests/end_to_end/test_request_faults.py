@@ -7,9 +7,9 @@ import pytest
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.store import calls, places
-from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support import visit_counter
 from tests.support.commands import SPLITBRAIN, get_only_run, require_programs, run, run_test
+from tests.support.privileges import require_real_processes
 from tests.support.shop import copy_shop
 
 LOST = "the response to INCRBY from api to redis was lost"
@@ -19,8 +19,7 @@ LOST = "the response to INCRBY from api to redis was lost"
 def _application(tmp_path):
     pytest.importorskip("redis", minversion="6")
     require_programs("redis-server")
-    if why := Netns().find_setup_problem():
-        pytest.skip(why)
+    require_real_processes()
     (tmp_path / "app.toml").write_text(visit_counter.SYSTEM)
 
 

@@ -20,6 +20,7 @@ from splitbrain.harness.report import embedded_run
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, check_trust, encode, suggest_trust_flag
 from splitbrain.harness.store import night, software_versions
 from splitbrain.harness.suite.run import explain_failure
+from tests.support.commands import require_programs
 
 STORED = Path(__file__).parent / "execution" / "stored"
 FORMATS = ["register-ba1630d", "replay-d0c180e", "replay-format-2"]
@@ -226,6 +227,8 @@ def test_a_name_that_is_no_adapter_is_neither_imported_nor_called(name, ran, cap
 
 
 def test_a_repository_in_the_current_directory_runs_no_command(ran):
+    require_programs("git")
+
     def git(*words):
         identity = ["-c", "user.name=a", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false"]
         subprocess.run(["git", *identity, *words], check=True, capture_output=True)

@@ -13,13 +13,13 @@ from splitbrain.harness.worlds.conformance import ProbeClient
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis.clock import ClockNemesis
 from tests.nemesis.probe_system import ProbeSystem
+from tests.support.privileges import require_real_processes
 
 NODES = ("n1", "n2", "n3")
 
 
 def test_clocks_stay_a_minute_apart_across_restarts_and_heals(tmp_path):
-    if why := Netns().find_setup_problem():
-        pytest.skip(why)
+    require_real_processes()
 
     async def read_minutes_ahead(probes):
         return sorted([round(((await probes.ask(node, "clocks"))[1] - time.time()) / 60) for node in NODES])

@@ -20,6 +20,7 @@ from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import FaultTiming, NemesisError, build_package
 from tests.support.commands import get_only_run, require_programs, run_test
+from tests.support.privileges import require_real_processes
 
 PLAN = """
 [[faults]]
@@ -45,7 +46,8 @@ def build_for_world(names, capabilities=frozenset(CAPABILITIES), seed=1):
 
 
 def run_with_holds(directory, system, nemesis, seconds=3):
-    if why := Netns().find_setup_problem() or Netns().explain_missing_capabilities().get(GOROUTINE_HOLD):
+    require_real_processes()
+    if why := Netns().explain_missing_capabilities().get(GOROUTINE_HOLD):
         pytest.skip(why)
     require_programs(*{system} & {"etcd"})
     options = [f"--system={system}", f"--nemesis={nemesis}", f"--time-limit={seconds}"]

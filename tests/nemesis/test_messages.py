@@ -42,6 +42,7 @@ def run_on_probes(directory, scenario):
     asyncio.run(main())
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_paused_node_gets_its_messages_in_another_order_and_other_faults_stay(tmp_path):
     async def scenario(probes, inject, verifier):
         pause, network = PauseNemesis(), NetworkNemesis()
@@ -64,6 +65,7 @@ def test_a_paused_node_gets_its_messages_in_another_order_and_other_faults_stay(
     run_on_probes(tmp_path, scenario)
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_hold_is_verified_and_healed(tmp_path):
     async def scenario(probes, inject, verifier):
         network = NetworkNemesis()
@@ -77,6 +79,7 @@ def test_a_hold_is_verified_and_healed(tmp_path):
     run_on_probes(tmp_path, scenario)
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_nodes_whose_messages_will_be_held_avoid_bbr_and_the_host_is_unchanged(tmp_path):
     setting = Path("/proc/sys/net/ipv4/tcp_congestion_control")
 
@@ -102,6 +105,7 @@ def test_a_world_without_holds_says_so(name):
         )
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_pause_leaves_out_a_node_that_ends_first(tmp_path, monkeypatch):
     async def scenario(probes, inject, verifier):
         pause = probes.cluster.pause

@@ -7,6 +7,8 @@ from itertools import groupby
 from pathlib import Path
 from random import Random
 
+import pytest
+
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory.adapter import Memory
@@ -17,6 +19,7 @@ from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis.network import NetworkNemesis
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_links_that_flap_are_cut_and_whole_by_turns_until_they_are_healed(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = await Netns().open(NODES, tmp_path)

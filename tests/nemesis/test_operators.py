@@ -175,6 +175,7 @@ class Saying(Memory):
         await cluster.start(node, options.agent or ["sh", "-c", "echo old; exec sleep 1000"], {})
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_real_node_runs_another_program_until_it_goes_back(tmp_path: Path) -> None:
     async def work(cluster: Cluster, environment: Environment) -> None:
         async def says(text: str) -> None:

@@ -75,6 +75,7 @@ def at_write(action, nodes=("n1",), **more):
     return {"nodes": [*nodes], "call": "write", "file": "kept", "ordinal": 1, "action": action, **more}
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_hold_that_outlives_its_pause_stays_in_the_timeline(tmp_path):
     async def scenario(run):
         await run.inject("start-pause", "held-one")
@@ -88,6 +89,7 @@ def test_a_hold_that_outlives_its_pause_stays_in_the_timeline(tmp_path):
     run_on_probes(tmp_path, "pause:held-one,kill", scenario)
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_run_verifies_the_hold_of_a_pause(tmp_path):
     async def scenario(run):
         run.probes.cluster.shape = lambda links: asyncio.sleep(0)

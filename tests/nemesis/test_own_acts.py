@@ -18,7 +18,7 @@ from splitbrain.nemesis import FaultTiming, moments, partition, targets
 from splitbrain.nemesis.clock import ClockNemesis
 from splitbrain.nemesis.sequences import schedule_fault_sequence
 from tests.nemesis.probe_system import ProbeSystem
-from tests.support.privileges import require_fuse
+from tests.support.privileges import require_fuse, require_real_processes
 
 NODES = ("n1", "n2", "n3")
 
@@ -26,8 +26,7 @@ NODES = ("n1", "n2", "n3")
 def on_real_nodes(directory, work, needed=frozenset()):
     async def main():
         world = Netns()
-        if why := world.find_setup_problem():
-            pytest.skip(why)
+        require_real_processes()
         world.needed = needed
         cluster = await world.open(NODES, directory)
         try:

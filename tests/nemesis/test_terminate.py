@@ -23,6 +23,7 @@ request = "POST /ids/s3cr3t/{{name}}?token=secret"
 """
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_rolling_deployment_signals_one_node_at_a_time_and_kills_after_the_grace_period(tmp_path):
     (tmp_path / "ids.toml").write_text(SYSTEM)
     options = ("--nemesis=terminate:rolling", "--interval=0.2", "--time-limit=5", "--rate=30")

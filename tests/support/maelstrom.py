@@ -9,10 +9,9 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.scenarios.scenario import Scenario
-from splitbrain.harness.worlds.netns.cluster import Netns
 
 STRICT = Path(__file__).parents[1] / "harness" / "systems" / "programs" / "strict.py"
-real = pytest.mark.skipif(Netns().find_setup_problem() is not None, reason=str(Netns().find_setup_problem()))
+real = pytest.mark.usefixtures("real_processes")
 
 
 def scenario(workload: str, program: Path, *arguments: str, **fields: Any) -> Scenario:

@@ -3,8 +3,10 @@ import subprocess
 
 import pytest
 
+from splitbrain.harness import cli
 from splitbrain.harness.cli import main
 from splitbrain.harness.options import WrongOption, get_option_value, parse_options
+from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support.commands import SPLITBRAIN, run
 
 
@@ -63,6 +65,13 @@ def test_doctor_names_what_is_missing_and_the_remedy(tmp_path, monkeypatch):
     assert found["worlds"]["sim"]["faults"]["syscall"] is not None
     assert found["systems"]["proconsul"] is None
     assert "world docker: missing: no Docker engine answers" in done.stderr
+
+
+def test_doctor_prints_a_problem_of_several_lines_as_lines(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/socket")
+    monkeypatch.setattr(Netns, "find_setup_problem", lambda self: "no libnftables\nWorlds that remain: sim")
+    assert cli.main(["doctor"]) == 0
+    assert "world netns: missing: no libnftables\nWorlds that remain: sim\n" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

@@ -13,16 +13,15 @@ from splitbrain.harness.index.hunt import read_plan
 from splitbrain.harness.scenarios.fault_script import rename_nodes
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.systems.kafka import Kafka
-from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support import visit_counter
+from tests.support.privileges import require_real_processes
 
 PLACES = [f"request:{name} from api to redis" for name in ("SET", "DEL", "LPUSH", "GET")]
 
 
 def hunt(root, reached, *options):
     """Yield the trials of a hunt, in each of which a new failure shows."""
-    if why := Netns().find_setup_problem():
-        pytest.skip(why)
+    require_real_processes()
     (root / "app.toml").write_text(visit_counter.SYSTEM)
     space = build_trial_space([f"--system={root}/app.toml", "--world=netns", *options], is_local=False)
     record = create_hunt_record(space, 3600, 1, None)
@@ -59,8 +58,7 @@ def test_the_users_faults_are_kept(tmp_path, option):
 
 
 def test_delays_outlast_the_declared_timeout_of_a_client_library(tmp_path):
-    if why := Netns().find_setup_problem():
-        pytest.skip(why)
+    require_real_processes()
 
     def draw_first_trial(*options):
         space = build_trial_space(["--world=netns", *options], is_local=False)
@@ -87,8 +85,7 @@ def test_requests_that_the_application_no_longer_sends_get_no_more_faults(tmp_pa
 
 
 def test_a_client_librarys_requests_leave_half_of_the_first_trials_to_other_faults(tmp_path):
-    if why := Netns().find_setup_problem():
-        pytest.skip(why)
+    require_real_processes()
     space = build_trial_space(["--world=netns", "--system=kafka"], is_local=False)
     record = create_hunt_record(space, 3600, 1, None)
     trials = islice(draw_trials(space, record, PlaceSearch(space, record, tmp_path, pytest.fail)), 4)

@@ -3,8 +3,8 @@
 import pytest
 
 from splitbrain.harness.store import read_results
-from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support.commands import SPLITBRAIN, run
+from tests.support.privileges import require_real_processes
 
 OWN = """
 from splitbrain import Nemesis
@@ -49,8 +49,7 @@ def test_a_node_that_the_heal_leaves_stopped_is_a_failed_injection(tmp_path):
 
 @pytest.mark.parametrize(("offset", "outcome"), [(3600, "unknown"), (-3600, "no liveness")])
 def test_only_a_heal_that_sets_a_clock_back_excuses_a_late_recovery(tmp_path, offset, outcome):
-    if why := Netns().find_setup_problem():
-        pytest.skip(why)
+    require_real_processes()
     results = run_with(tmp_path, "--system=own:NeverSettles", "--nemesis=clock:jump", offset=offset)
     assert results.outcome == outcome, results.summary
     assert any(one.code == "clock-set-back" for one in results.problems) == (offset > 0)

@@ -163,7 +163,7 @@ def test_a_run_that_names_a_command_needs_trust(
 
 
 @pytest.mark.nightly
-@pytest.mark.skipif(Netns().find_setup_problem() is not None, reason=str(Netns().find_setup_problem()))
+@pytest.mark.usefixtures("real_processes")
 def test_a_planted_bug_on_real_processes_shrinks_to_a_few_faults_and_returns(tmp_path: Path) -> None:
     def run(*words: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run([*COMMAND, *words], cwd=tmp_path, capture_output=True, text=True, check=False)

@@ -8,6 +8,7 @@ from splitbrain.harness import options, registry
 from splitbrain.harness.options import resolve
 from splitbrain.harness.simulation.topologies import list_topologies
 from splitbrain.harness.systems import declared
+from splitbrain.harness.systems.declared import get_search_space
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.worlds import DEFAULT_PACKAGES
 
@@ -48,11 +49,11 @@ def test_every_built_in_system_accepts_its_defaults(name):
         return spec.build_system_options(spec.nodes)
 
     assert system.promises(build_options()).keys() & (system.default_workloads or workloads.DEFAULT)
-    # A missing program is a problem at every size.
-    problem = system.find_setup_problem(build_options())
-    assert problem is None or all(
-        system.find_setup_problem(build_options(f"--nodes={n}")) == problem for n in (3, 6)
-    )
+    # A missing program is a problem at every size that a hunt draws. A wrong default is not.
+    problem, sizes = system.find_setup_problem(build_options()), get_search_space(system).nodes
+    if problem is not None:
+        assert {system.find_setup_problem(build_options(f"--nodes={n}")) for n in sizes} == {problem}
+        pytest.skip(problem)
 
 
 def test_a_default_does_not_hide_the_attribute_of_a_later_base_class():

@@ -11,6 +11,7 @@ from splitbrain.harness.systems.etcd.gateway import GatewayConnection, LeaseExpi
 from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.netns.cluster import Netns
+from tests.support.privileges import require_real_processes
 
 
 @pytest.mark.skipif(not shutil.which("etcd"), reason="etcd is not installed")
@@ -19,8 +20,7 @@ from splitbrain.harness.worlds.netns.cluster import Netns
     [(True, LeaseExpired, "lease"), (False, SetupError, "enable-grpc-gateway")],
 )
 def test_a_missing_gateway_is_not_an_expired_lease(tmp_path, has_gateway, error, text):
-    if why := Netns().find_setup_problem():
-        pytest.skip(why)
+    require_real_processes()
 
     async def main():
         cluster = await Netns().open(("n1",), tmp_path)

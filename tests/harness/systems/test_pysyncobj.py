@@ -63,6 +63,7 @@ def test_promises_end_with_the_loss_of_what_was_not_stored(settings, after):
     assert {one.after for promise in promises for one in promise.unless} == {after}
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_lone_node_serves_each_request_and_restarts_from_its_dump(tmp_path):
     from splitbrain.harness.systems.pysyncobj.node import HTTP_PORT
 

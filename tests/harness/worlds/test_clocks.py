@@ -36,6 +36,7 @@ def on_cluster(directory: Path, body: Callable[[NetnsCluster], Coroutine[Any, An
     asyncio.run(main())
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_whatever_begins_while_a_clock_is_off_has_the_nodes_time(tmp_path: Path) -> None:
     async def body(cluster: NetnsCluster) -> None:
         async def off(node: str, *argv: str, user: str | None = None) -> list[int]:
@@ -55,6 +56,7 @@ def test_whatever_begins_while_a_clock_is_off_has_the_nodes_time(tmp_path: Path)
     on_cluster(tmp_path, body)
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_script_that_runs_already_has_it_too_also_after_a_pause(tmp_path: Path) -> None:
     async def body(cluster: NetnsCluster) -> None:
         async def says(hours: int) -> None:
@@ -95,6 +97,7 @@ threading.Thread(target=all_waits).start() if sys.argv[1] == "thread" else all_w
 
 
 @pytest.mark.parametrize("who", ["process", "thread"])
+@pytest.mark.usefixtures("real_processes")
 def test_a_wait_until_a_time_of_day_ends_by_the_nodes_clock(who: str, tmp_path: Path) -> None:
     """The first wait begins before the jump, and the others after it."""
 
@@ -121,6 +124,7 @@ def _hours_off(log: Path) -> int | None:
     return round((float(told[-1]) - time.time()) / 3600) if told else None
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_process_that_cannot_be_changed_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def body(cluster: NetnsCluster) -> None:
         with pytest.raises(InjectionError, match="make a node's monotonic clock and timers run fast or slow"):

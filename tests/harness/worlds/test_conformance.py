@@ -102,6 +102,7 @@ def forgets_data_at_a_start(cluster: NetnsCluster) -> None:
         (forgets_data_at_a_start, "data_survives_a_kill"),
     ],
 )
+@pytest.mark.usefixtures("real_processes")
 def test_a_world_that_lies_is_caught(
     break_it: Callable[[NetnsCluster], None],
     check_that_finds_it: str,
@@ -120,6 +121,7 @@ def test_a_world_that_lies_is_caught(
         asyncio.run(check(Broken(), tmp_path))
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_world_is_only_asked_for_what_it_says_it_can_do_and_must_refuse_the_rest(tmp_path: Path) -> None:
     class WithoutCuts(Netns):
         capabilities = Netns.capabilities - {"cut"}

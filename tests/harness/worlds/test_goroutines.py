@@ -19,6 +19,7 @@ from splitbrain.harness.worlds.goroutines.program import UnsupportedProgram, par
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.skew import ClusterTimeScale
 from tests.support.commands import require_programs
+from tests.support.privileges import require_real_processes
 
 pytestmark = pytest.mark.nightly
 
@@ -49,7 +50,8 @@ def program(tmp_path_factory):
 
 def run_traced(directory, body):
     world = Netns()
-    if why := world.find_setup_problem() or world.explain_missing_capabilities().get(GOROUTINE_HOLD):
+    require_real_processes()
+    if why := world.explain_missing_capabilities().get(GOROUTINE_HOLD):
         pytest.skip(why)
     world.needed = frozenset({GOROUTINE_HOLD})
 

@@ -8,6 +8,7 @@ import pytest
 from splitbrain.harness import limits, registry
 from splitbrain.harness.report import run_files
 from splitbrain.harness.worlds import node_logs
+from tests.support.privileges import require_real_processes
 
 LIMIT = 1 << 16
 FLOOD = """
@@ -49,8 +50,8 @@ def test_a_log_keeps_its_start_and_its_end(tmp_path):
 @pytest.mark.parametrize("name", ["sim", "netns"])
 def test_a_flood_is_cut_while_the_node_runs(name, tmp_path):
     world = registry.create_world(name)
-    if missing := world.find_setup_problem():
-        pytest.skip(missing)
+    if name == "netns":
+        require_real_processes()
     (tmp_path / "flood.py").write_text(FLOOD)
     (tmp_path / "nodes").mkdir()
 

@@ -16,12 +16,12 @@ from splitbrain.harness.worlds.netns.cluster import Netns, _list_children
 from splitbrain.nemesis.request import RequestNemesis
 from tests.harness.worlds.request_cases import CASES, GET, ONE, RESET, SILENCE, Pair
 from tests.harness.worlds.socket_peer import PORT
+from tests.support.privileges import require_real_processes
 
 
 @pytest.fixture(scope="module", params=["n1", None], ids=["node", "library"])
 def run_on_pair(request, tmp_path_factory):
-    if why := Netns().find_setup_problem():
-        pytest.skip(why)
+    require_real_processes()
     with asyncio.Runner() as runner:
         runner.run((pair := Pair()).open(Netns(), tmp_path_factory.mktemp("nodes"), request.param))
         yield lambda case: runner.run(case(pair))
@@ -73,8 +73,7 @@ def test_delays_reach_a_rare_request_that_always_follows_a_poll(tmp_path, monkey
                         await nemesis.invoke(environment, Operation("stop-request"))
         return delayed
 
-    if why := Netns().find_setup_problem():
-        pytest.skip(why)
+    require_real_processes()
     monkeypatch.setattr("splitbrain.nemesis.request._RECENT_SECONDS", 3600)
     with asyncio.Runner() as runner:
         runner.run((pair := Pair()).open(Netns(), tmp_path, None))

@@ -313,6 +313,7 @@ def project(tmp_path):
     return tmp_path
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_run_finds_each_bug_and_is_rechecked_without_its_file(project):
     found = get_only_run(run_test(project, *KILLS))
     assert set(found["symptoms"]) == SYMPTOMS, found["summary"]

@@ -82,6 +82,7 @@ def test_a_failed_setup_shows_its_place_and_output(tmp_path):
     assert "s.toml: service.a.setup: exit status 3: a at 198.18.0.1" in found["summary"]
 
 
+@pytest.mark.usefixtures("real_processes")
 def test_a_worker_that_dies_at_its_start_is_blamed_instead_of_the_check(tmp_path):
     (tmp_path / "s.toml").write_text(f"""
         port = 8000
