@@ -5,7 +5,8 @@ Verifies
     - that some partition dropped a packet of the system, if there was no other fault and the world counts;
     - that the moment which faults waited for occurred at least once;
     - that some client was served during some fault, if the faults left a majority of the servers connected
-      for long enough. The unlike services of an application have no majority.
+      for long enough. The unlike services of an application have no majority. A request to a host that is
+      no node, such as a proxy, counts for the majority.
     Otherwise the verdict is `unknown`: the run is evidence neither for nor against the system. The summary
     also reports if no fault aimed at the leader caused a failover, the partitions that dropped nothing, and
     the services that were spared.
@@ -33,6 +34,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.operator_actions import describe_unperformed_actions
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
     DROPPED,
@@ -143,9 +145,14 @@ class FaultEffectiveness:
             not served
             and (unserved := self._find_unavailable_majority(history, clients, effective)) is not None
         ):
+            advice = " Raise --concurrency, so that each node has a client." * (
+                unserved.kind == "majority-unasked"
+            )
+            if self._list_proxies(clients):
+                advice = " If the nodes are unlike services, name those that get requests in `requests_to`."
             return self._build_inadequate_test_verdict(
                 "No operation succeeded during the faults, although a majority of the servers was connected: "
-                "the system was not tested under faults.",
+                f"the system was not tested under faults.{advice}",
                 details,
                 unserved,
             )
@@ -167,7 +174,14 @@ class FaultEffectiveness:
             listed = ", ".join(f"{kind} ({count:,})" for kind, count in acting.items())
             details[TESTED] = f"Faults that took effect: {listed}."
         failover = None if cut_short else self._describe_missing_failover(effective)
-        notes = [failover, _describe_unverified_faults(effective)]
+        notes = [failover, _describe_unverified_faults(effective), describe_unperformed_actions(done)]
+        if not (begun or cut_short):
+            notes.append("No operation began during a fault.")
+        elif not (served or cut_short or self.requests_to) and len(self.servers) > 2:
+            notes.append(
+                "No operation succeeded during the faults, and none of them left a majority connected for "
+                f"the {self.seconds:g} s that a failover may take."
+            )
         if idle:
             cuts = sum(fault.kind_definition.cuts for fault in effective)
             which = "The partition" if cuts == 1 else f"{len(idle):,} of {cuts:,} partitions"
@@ -249,8 +263,11 @@ class FaultEffectiveness:
             node for at, nodes in down.items() if fault.begin_ns <= at < fault.end_ns for node in nodes
         }
         sides = []
-        for name, nodes in self._group_nodes_by_fault_effect(fault, down.get(fault.begin_ns, frozenset())):
-            count = clients.count_in_interval(fault.begin_ns, fault.end_ns, nodes)
+        groups = [*self._group_nodes_by_fault_effect(fault, down.get(fault.begin_ns, frozenset()))]
+        proxied = next((name for name, _ in groups if name == "spared"), groups[0][0])
+        for name, nodes in groups:
+            hosts = [*nodes, *self._list_proxies(clients)] if name == proxied else nodes
+            count = clients.count_in_interval(fault.begin_ns, fault.end_ns, hosts)
             side = {"side": name, "nodes": list(nodes), "begun": count.begun, "ok": count.ok}
             if count.first_ok_ns is not None:
                 side["first ok"] = round((count.first_ok_ns - fault.begin_ns) / 1e9, 3)
@@ -319,6 +336,10 @@ class FaultEffectiveness:
             found.append((" ".join(whole), nodes))
         return sorted(found)
 
+    def _list_proxies(self, clients: _OperationsByInvocationTime) -> list[str]:
+        """Return the hosts that got requests for the nodes. No fault separates them from any node."""
+        return [host for host in clients.hosts if host not in self.nodes] if self.nodes else []
+
     def _is_majority(self, nodes: frozenset[str]) -> bool:
         return not self.requests_to and 2 * sum(node in nodes for node in self.servers) > len(self.servers)
 
@@ -329,10 +350,11 @@ class FaultEffectiveness:
     ) -> Evidence | None:
         """Return evidence that a majority of the servers served no request during a fault, or None.
 
-        A majority counts only if its servers could all reach each other, and clients sent requests to them.
+        A majority counts only if its servers could all reach each other, and clients sent requests meanwhile.
         Call this method only if no operation succeeded during the faults.
         """
         others = [fault for fault in effective if not fault.kind_definition.isolates_nodes]
+        unasked = None
         for condition in list_cluster_fault_states(history):
             seconds = (condition.end_ns - condition.begin_ns) / 1e9
             if condition.is_fault_free or seconds < _DURATION_SHARE_MIN * self.seconds:
@@ -340,19 +362,23 @@ class FaultEffectiveness:
             if any(one.begin_ns < condition.end_ns and condition.begin_ns < one.end_ns for one in others):
                 continue
             for group in condition.find_connected_components(self.nodes):
-                tried = clients.count_in_interval(condition.begin_ns, condition.end_ns, sorted(group))
-                is_unserved = tried.begun and not tried.ok
-                if self._is_majority(group) and _is_fully_connected(group, condition) and is_unserved:
-                    together = " ".join(node for node in self.nodes if node in group)
-                    return Evidence(
-                        kind="majority-unserved",
-                        summary=(
-                            f"From {condition.begin_ns / 1e9:.1f} s on {together} were together for "
-                            f"{seconds:.1f} s, and none of the {tried.begun:,} operations that their "
-                            "clients began succeeded meanwhile."
-                        ),
+                if not (self._is_majority(group) and _is_fully_connected(group, condition)):
+                    continue
+                hosts = [*group, *self._list_proxies(clients)]
+                tried = clients.count_in_interval(condition.begin_ns, condition.end_ns, hosts)
+                together = " ".join(node for node in self.nodes if node in group)
+                when = (
+                    f"From {condition.begin_ns / 1e9:.1f} s on {together} were together for {seconds:.1f} s"
+                )
+                if tried.begun and not tried.ok:
+                    what = (
+                        f"none of the {tried.begun:,} operations that their clients began succeeded meanwhile"
                     )
-        return None
+                    return Evidence(kind="majority-unserved", summary=f"{when}, and {what}.")
+                if self.asked and clients.count_in_interval(condition.begin_ns, condition.end_ns).begun:
+                    what = "all requests went to other nodes"
+                    unasked = unasked or Evidence(kind="majority-unasked", summary=f"{when}, but {what}.")
+        return unasked
 
 
 def _get_recorded(fault: Fault, name: str) -> Any:
@@ -410,6 +436,8 @@ def _explain_ineffective_faults(done: Sequence[Fault]) -> str:
             " No packet of the system met the network fault: check its links and its protocol. If the nodes "
             "talk through a Service that masquerades its clients, use a headless Service."
         )
+    if unperformed := describe_unperformed_actions(done):
+        why += f" {unperformed}"
     if any("lacked" in value for value in values):
         why += (
             " No node ran into the limit. A program with a garbage collector asks for more memory only while "
@@ -528,6 +556,8 @@ class _OperationsByInvocationTime:
         self.first_ok_ns = int(answered.min()) if len(answered) else None
         """The time of the first success in the history."""
         self._node = history.node[operations.invoke]
+        self.hosts = [history.nodes[code] for code in np.unique(self._node).tolist() if history.nodes[code]]
+        """The hosts that got requests."""
         self._codes = {node: code for code, node in enumerate(history.nodes)}
 
     def count_in_interval(

@@ -316,7 +316,8 @@ def summarize_fault(fault: Mapping[str, Any]) -> str:
     nodes were the leader.
     """
     sides = ", ".join(
-        f"{side['side']} ({format_nodes(side['nodes'])}) {side['ok']:,} of {side['begun']:,} ok"
+        f"{side['side']} ({format_nodes(side['nodes'])}) "
+        + (f"{side['ok']:,} of {side['begun']:,} ok" if side["begun"] else "no requests")
         + (f" ({format_nodes(side['down'])} down meanwhile)" if "down" in side else "")
         for side in fault["sides"]
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
+from splitbrain.harness import limits
 from splitbrain.harness.systems import await_nodes
 from splitbrain.harness.systems.described.file import Description, Service
 from splitbrain.harness.systems.described.templates import fill_placeholders
@@ -37,13 +38,21 @@ def assign_roles(
         project = read_project(source, {}, selected) if compose else read_manifests(source)
         services = {name: tuple(project.list_replicas(name)) for name in project.services}
         has_one_image = project.has_one_image(name for name, hosts in services.items() if {*hosts} & {*nodes})
+    try:
+        limits.NODES.check(
+            sum(map(len, services.values())), f"{description.file}: the replicas of all services"
+        )
+    except limits.LimitExceeded as error:
+        raise SetupError(str(error)) from error
     known = {host: (host,) for hosts in (nodes, *services.values()) for host in hosts} | services
     for name in filter(None, (*description.requests_to, description.via)):
         if not known.get(name):
             running = ", ".join(one for one, hosts in known.items() if hosts)
             raise SetupError(f"{description.file}: requests cannot go to {name!r}; there are {running}")
     requested = tuple(dict.fromkeys(host for name in description.requests_to for host in known[name]))
-    is_application = bool(requested or description.via or description.services)
+    is_application = description.is_application or (
+        len(nodes) == 1 and bool(requested or description.services)
+    )
     # The nodes of a replicated store remain equal behind a proxy.
     is_proxied_store = (
         has_one_image and len(nodes) > 1 and not (description.invariant or {*nodes} & {*requested})
