@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shlex
 import shutil
+import sys
+from functools import cache
 
 from splitbrain.harness import limits, registry
 from splitbrain.harness.assembly import list_workload_names
@@ -25,6 +27,7 @@ from splitbrain.harness.options import limits as run_limits
 from splitbrain.harness.store.spec import BaseSpec
 from splitbrain.harness.systems import get_unknown_bug_error, get_unknown_setting_error, is_setting
 from splitbrain.harness.systems.declared import get_ports
+from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds import ConfigurableWorld, SetupError
 from splitbrain.harness.worlds.endpoints import parse_endpoints
 
@@ -187,6 +190,8 @@ def _check_system_file(options: RunOptions) -> None:
 
     if (description := resolve.read_system_file(options)) is None:
         return
+    for warning in description.warnings:
+        _print_warning(warning)
     file, known = description.file, list_workload_names()
     for name in description.promises.keys() - set(known):
         raise WrongOption(f"{file}: promises: no workload {name!r}; there are {', '.join(known)}")
@@ -216,6 +221,12 @@ def _check_system_file(options: RunOptions) -> None:
                 raise WrongOption(
                     f"{file}: settings.{name}: it would have no effect; use ${{{name}}} in {compose}"
                 )
+
+
+@cache
+def _print_warning(text: str) -> None:
+    """Print a warning once. A command may validate its options for each of its runs."""
+    sys.stderr.write(f"warning: {make_printable(text)}\n")
 
 
 def _check_bug_option(options: RunOptions) -> None:

@@ -88,6 +88,8 @@ _SHELL_OPERATOR = re.compile(r"\|[|&]?|&&?|;|<+|[0-9&]?>>?(?:&[0-9]|[\w{}-]*[./]
 _UNUSUAL_SPACE = re.compile(r"[^\S\x00-\x7f]|[\u200b\u2060\ufeff]")
 _CODE_OPTION = re.compile(r"-[A-Za-z]*[ce]")
 """An option whose argument is usually a command itself, as in `sh -c` and `psql -Atc`."""
+_COMMANDS_OF_FIRST_FORMAT = ("command", "client")
+"""The keys in which release 0.2.0 passed a shell's operator on. A program may take or ignore that word."""
 _OK_STATUSES = (200, 201, 204)
 _ONLY_FOR: Mapping[str, Sequence[str]] = {
     "missing": ("read", "delete", "scan", "read_counter_value", "dequeue"),
@@ -238,6 +240,10 @@ class Description:
     grace_seconds: float = 10.0
     invariant: Invariant | None = None
     credentials: Credentials = field(default_factory=Credentials)
+    is_application: bool = False
+    """Whether the nodes may be unlike services. A proxy in `via` alone does not make them so."""
+    warnings: Sequence[str] = ()
+    """The likely mistakes that do not keep the file from running."""
 
 
 def read_description(file: str) -> Description:
@@ -262,6 +268,7 @@ class _Reader:
         self._credentials = credentials
         self._file = file
         self._directory = os.path.dirname(file)
+        self._warnings: list[str] = []
 
     def read(self, content: dict[str, Any]) -> Description:
         top = self._convert(content, _File, "")
@@ -316,6 +323,7 @@ class _Reader:
             hunt=self._convert(top.hunt, HuntTable, "hunt."),
             options=self._list_options(top),
             logs=self._read_log_patterns(top.logs) if top.logs else None,
+            is_application=bool(top.requests_to or (invariant and (shared.via or services))),
         )
         self._check_settings(top)
         limits.NODES.check(description.nodes, f"{self._file}: nodes")
@@ -324,10 +332,13 @@ class _Reader:
             raise self._fail(
                 "port", "HTTP requests need the port on which the nodes listen, as in port = 8080"
             )
-        return description
+        return replace(description, warnings=[*dict.fromkeys(self._warnings)])
 
     def _fail(self, key: str, why: str) -> InvalidSystemFile:
         return InvalidSystemFile(f"{self._file}: {key}: {why}")
+
+    def _warn(self, key: str, why: str) -> None:
+        self._warnings.append(f"{self._file}: {key}: {why}")
 
     def _check_keys(self, keys: Iterable[str], known: Sequence[str], prefix: str) -> None:
         for key in keys:
@@ -434,7 +445,11 @@ class _Reader:
         return self._split_command(top.command, "command", is_local=top.image is None)
 
     def _read_services(self, top: _File) -> dict[str, Service]:
-        services = {name: self._read_service(top, name) for name in top.service}
+        services, replicas = {}, 0
+        for name in top.service:
+            services[name] = self._read_service(top, name)
+            replicas += len(services[name].hosts)
+            limits.NODES.check(replicas, f"{self._file}: the replicas of all services up to service.{name}")
         for name, service in services.items():
             for other in services.keys() & {*service.hosts} - {name}:
                 raise self._fail(f"service.{other}", f"a replica of {name} has this name; rename it")
@@ -484,6 +499,10 @@ class _Reader:
         def fill(match: re.Match[str]) -> str:
             if not (match[1] or match[2] in of_nodes or match[3] == "|literal"):
                 return match[0]
+            if not (match[1] or match[2] in values or match[3] == "|literal"):
+                remedy = f"there are {', '.join(values)}; for the text itself, write {{{match[2]}|literal}}"
+                self._warn("client", f"{match[0]} is no placeholder here, and stays as it is; {remedy}")
+                return match[0]
             self._check_placeholders(match[0], list(values), "client")
             return fill_placeholders(match[0], values)
 
@@ -506,9 +525,10 @@ class _Reader:
                     key, f"it has a {name}, which does not separate words; retype it, or quote it"
                 )
         for word in filter(_SHELL_OPERATOR.fullmatch, _QUOTED.sub("_", text).split()):
-            raise self._fail(
-                key, f"it runs without a shell, so {word} would be an argument; use sh -c '...', or quote it"
-            )
+            why = f"it runs without a shell, so {word} would be an argument; use sh -c '...', or quote it"
+            if key not in _COMMANDS_OF_FIRST_FORMAT:
+                raise self._fail(key, why)
+            self._warn(key, why.replace("would be", "is"))
         here = os.path.abspath(self._directory)
         located = [
             self._locate_program(word, is_first=not number) if is_local else word

@@ -1,3 +1,4 @@
+import shlex
 import subprocess
 
 import pytest
@@ -74,10 +75,13 @@ def check(*words):
         ("[hunt]\nnodes = [3, 5000]", "hunt.nodes: the number of nodes exceeds"),
         pytest.param("#" * (2 << 20), "the system file exceeds the limit of 1 MB", id="large"),
         ('command = "x {nodes}"\n[settings]\nnodes = [7]', "settings.nodes: {nodes} is a built-in"),
-        ('command = "x > out.log"', "without a shell, so > would be an argument"),
-        ('command = "x 2>/dev/null"', "without a shell"),
-        ('client = "make && ./x"', "client: it runs without a shell"),
-        ('client = "x {addresses}"', "client: no placeholder {addresses}"),
+        ('service.a.command = "x > out.log"', "without a shell, so > would be an argument"),
+        ('service.a = { command = "x", setup = "x 2>/dev/null" }', "without a shell"),
+        (
+            'requests_to = "a"\nservices = ["a"]\nservice.a.command = "x"\n'
+            'service.b = { command = "x", replicas = 1000 }',
+            "the replicas of all services up to service.b: the number of nodes exceeds the limit of 1,000",
+        ),
         ('command = "x ${HOME}"', "write {HOME|literal}"),
         ('command = "x {env:A:b}"', "{env:NAME:-default}"),
         ('[promises.set]\nunless = "rain"', "promises.set.unless: invalid enum value"),
@@ -106,6 +110,24 @@ def test_a_mistake_gets_one_line_with_its_key(write, text, message):
 def test_a_file_that_does_not_fit_the_run_is_refused(write, text, words, message):
     with pytest.raises(WrongOption, match=message):
         check(f"--system={write(text)}", *words)
+
+
+@pytest.mark.parametrize(
+    ("key", "text", "warning"),
+    [
+        ("command", "x {MODE} 2>&1", "it runs without a shell, so 2>&1 is an argument"),
+        ("command", "x {MODE} --separator | -v", "it runs without a shell, so | is an argument"),
+        ("client", "make && ./x", "it runs without a shell"),
+        ("client", "x --url=http://{address}/{data}", "{data} is no placeholder here"),
+        ("client", "x {port}", "{port} is no placeholder here"),
+        ("client", "sh -c 'x ${MODE}'", "{MODE} is no placeholder here"),
+    ],
+)
+def test_a_command_that_ran_in_0_2_0_keeps_its_words_and_gets_a_warning(write, key, text, warning):
+    description = read_description(write(f'{key} = "{text}"\nsettings.MODE = 1'))
+    assert (description.command or shlex.split(description.options["client"])) == shlex.split(text)
+    [found] = description.warnings
+    assert found.startswith(f"s.toml: {key}: {warning}")
 
 
 def test_paths_start_at_the_file_and_options_override_it(write, tmp_path):
