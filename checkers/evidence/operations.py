@@ -6,9 +6,11 @@ Rules
 2. Many operations also fail on a healthy node. So a kind has stopped working only if its failures in a row
    are too many for chance, given how often it succeeded before.
 3. A workload may stop generating a kind, such as its set-up. That is reported, and costs the pass only if
-   the workload requires the kind. The same goes for one that the system began to refuse far from any fault.
+   the workload requires the kind. But some kind must succeed after the last heal.
 4. If several nodes performed a required kind before the faults, it must work again on each node. If only one
    did, that may have been a primary, which rightly refuses once it is deposed.
+5. A workload that declares no requirements may be older than the codes, and raise a plain `Refused` for an
+   item that is sold out. Such refusals are only reported. Timeouts and other codes still count.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from typing import NamedTuple
 
 from splitbrain.checkers.evidence.requirement import (
     DRAWS_MAX,
+    RUN_LONGER,
     Collector,
     Finding,
     ObservedRun,
@@ -62,6 +65,9 @@ class OperationsRecover(Requirement):
     """How long operations may still fail after the recovery, such as until an abandoned lock expires."""
     on_every_node: bool = True
     """Whether the required kinds must work again on each node. False if clients compete, as for a lock."""
+    may_be_sold_out: bool = False
+    """Whether a `Refused` without a code may come from a healthy system, and so is only reported. The harness
+    sets this for a workload that has no requirements."""
 
     def create_collector(self, progress: Progress) -> Collector:
         return _SuccessCollector(_Classifier(self, progress.baseline), progress)
@@ -76,10 +82,11 @@ class OperationsRecover(Requirement):
         for began_ns, op in run.iter_completed():
             for subject in classifier.list_subjects(op):
                 subjects[subject].record(op, began_ns, run.heal_ns, bound_ns)
-        recovered, untried, failed = [], [], set()
+        recovered, untried, failed, lacks = [], [], set(), set()
         for (kind, node), attempts in sorted(subjects.items()):
             if kind not in failed and (lack := self._find_lack(run, _Subject(kind, node), attempts)):
                 failed.add(kind)
+                lacks.add(lack.status)
                 yield lack
             elif not node and attempts.has_recovered:
                 recovered.append(kind)
@@ -87,6 +94,9 @@ class OperationsRecover(Requirement):
                 untried.append(kind)
         if recovered := [kind for kind in recovered if kind not in failed]:
             yield Finding("tested", "recovery", f"Succeeded{run.after_heal}: {_format_kinds(recovered)}.")
+        elif not (untried or lacks - {"untested"}):
+            sentence = f"No operation took effect{run.after_heal}. {RUN_LONGER}"
+            yield Finding("missing", "recovery", sentence, needs_recovery=True)
         if untried:
             sentence = f"Too few attempts after the last heal to test recovery: {_format_kinds(untried)}."
             yield Finding("untested" if recovered else "missing", "recovery", sentence, needs_recovery=True)
@@ -113,12 +123,19 @@ class OperationsRecover(Requirement):
             f"{(last.time - attempts.failing_since_ns) / 1e9:.1f} s{run.after_heal} "
             f"(bound {run.recovery_seconds + self.grace_seconds:g} s); the last: {last.error}."
         )
-        if not is_required and last.error_code == ErrorCode.REFUSED:
-            if run.was_undisturbed(attempts.last_success_ns, attempts.next_failure_ns):
-                return Finding("untested", "recovery", f"{sentence} That began far from any fault.")
+        if not is_required and attempts.is_plainly_refused():
+            if self.may_be_sold_out:
+                why = (
+                    "A `Refused` without a code may come from a healthy system, so the recovery of "
+                    f"{kind} was not tested: override `list_requirements` to require it."
+                )
+                return Finding("untested", "recovery", f"{sentence} {why}")
             sentence += (
                 " If a healthy system may refuse so, give that `Refused` the code `ErrorCode.CONFLICT`."
             )
+            if run.was_undisturbed(attempts.last_success_ns, attempts.next_failure_ns):
+                sentence += " That began far from any fault, so it is no failure to recover."
+                return Finding("missing", "recovery", sentence, needs_recovery=True, example=last)
         if attempts.has_stopped_working():
             return Finding("unrecovered", "not-recovered", sentence, needs_recovery=True, example=last)
         advice = " That is too few attempts to blame the system: raise --rate." if attempts.successes else ""
@@ -201,6 +218,11 @@ class _Attempts:
         # Timeouts and missing connections need no statistics: a healthy node does not cause them.
         is_down = self.failures[-1].error_code in (ErrorCode.TIMEOUT, ErrorCode.NO_CONNECTION)
         return is_down or self._is_improbable(len(self.failures))
+
+    def is_plainly_refused(self) -> bool:
+        """Return whether most of the failures that count were a `Refused` without a code."""
+        counted = self.failures[-self.late :]  # all of them, if none was late
+        return 2 * sum(op.error_code == ErrorCode.REFUSED for op in counted) > len(counted)
 
     def _is_improbable(self, failures: int) -> bool:
         return failures >= LATE_FAILURES_MIN and (1 - self.success_rate) ** failures < PROBABILITY_MAX

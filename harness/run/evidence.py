@@ -20,7 +20,7 @@ def list_requirements(test: Test) -> list[Requirement]:
     declared = [*method(test)] if callable(method) else []
     if any(isinstance(requirement, OperationsRecover) for requirement in declared):
         return declared
-    return [OperationsRecover(), *(declared or [NothingDeclared()])]
+    return [OperationsRecover(may_be_sold_out=not declared), *(declared or [NothingDeclared()])]
 
 
 def extend_baseline(baseline: list[Op], event: Op) -> bool:

@@ -76,8 +76,30 @@ def test_a_node_must_accept_writes_again_unless_it_was_the_only_one(first_on_n2,
 
 
 def test_refusals_that_began_before_any_fault_are_no_failure_to_recover():
-    results = judge(OperationsRecover(), build(*WORKED, *refuse(9, 200)))
-    assert results.outcome == "valid" and results.untested
+    assert judge(OperationsRecover(), build(*WORKED, *refuse(9, 200))).outcome == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("calls", "outcome"),
+    [
+        pytest.param(refuse(9, 200), "valid", id="before the fault"),
+        pytest.param(refuse(20, 60), "valid", id="from the heal on"),
+        pytest.param([*refuse(20, 60), *refuse(27, 1, ErrorCode.TIMEOUT)], "valid", id="one timeout"),
+        pytest.param([*refuse(20, 60, ErrorCode.TIMEOUT), *refuse(27, 1)], "no liveness", id="one refusal"),
+        pytest.param(refuse(20, 60, ErrorCode.NO_CONNECTION), "no liveness", id="no connection"),
+        pytest.param(refuse(20, 60, "disk-full"), "no liveness", id="own code"),
+    ],
+)
+def test_without_requirements_only_a_refusal_without_a_code_is_a_note(calls, outcome):
+    results = judge(OperationsRecover(may_be_sold_out=True), build(*WORKED, *calls))
+    assert (results.outcome, "list_requirements" in str(results.untested)) == (outcome, outcome == "valid")
+
+
+@pytest.mark.parametrize(
+    "calls", [[], refuse(20, 60, ErrorCode.CONFLICT), [call(1, "write"), *refuse(20, 60)]]
+)
+def test_recovery_needs_some_success(calls):
+    assert judge(OperationsRecover(may_be_sold_out=True), build(*calls)).outcome == "unknown"
 
 
 def test_a_run_of_an_earlier_release_keeps_its_verdict():
