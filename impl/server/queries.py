@@ -96,12 +96,13 @@ class QueryExecutor:
         """Confirm that this server is still the leader before a read (Consul: rpc.go, consistentRead).
 
         A "consistent" read always asks a quorum. A "default" read does so only if there is no valid lease. A
-        "stale" read needs no confirmation.
+        "stale" read needs no confirmation, but a lone server applies its log first: no other has the data.
         """
+        core = self._driver.core
         match options.consistency:
-            case "stale":
+            case "stale" if core.configuration.voters != (core.id,):
                 pass
-            case "default":
+            case "stale" | "default":
                 if not self._driver.has_lease():
                     await self._driver.wait_for_read_barrier()  # this leader is new, or may be partitioned
             case "consistent":
