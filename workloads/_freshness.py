@@ -4,13 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from splitbrain.harness.systems.support.settings import is_lone_server
 from splitbrain.harness.test import Test
 
 
 def must_reads_be_fresh(test: Test) -> bool:
     """Return whether every read in this test must reflect all writes that were acknowledged before the read
     began."""
-    return test.requires_fresh_reads and test.options.reads != "stale"
+    return test.requires_fresh_reads and not may_read_from_stale_replica(test)
+
+
+def may_read_from_stale_replica(test: Test) -> bool:
+    """Return whether `--reads=stale` excuses old results. It does not if one server promises fresh ones."""
+    model = (test.promise and test.promise.model) or ""
+    return test.options.reads == "stale" and not (
+        is_lone_server(test.options) and model.startswith("linearizable")
+    )
 
 
 def must_server_reads_be_monotonic(test: Test) -> bool:

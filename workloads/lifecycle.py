@@ -3,12 +3,17 @@
 Clients contend for two objects at a time, while the others rest and must keep their state through faults.
 Each object gets only some of the effects, because a purge that timed out explains any later loss. Half of the
 runs use only some of the requests, because a frequent bug in one would hide those in the others.
+
+A later change must not repair a loss unseen. So an object is read when its turn begins, and before a change
+of all of it. Where reads may be stale, such a read proves nothing yet: an object that lacks an item is then
+left unchanged until it is complete again, at the latest for the final reads.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from random import Random
 from typing import Any
@@ -20,7 +25,7 @@ from splitbrain.checkers.lifecycle import ObjectLifecycle
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.lifecycle import CONFIG, ITEMS, SEQUENCE, ManagingObjects, RequestTable
 from splitbrain.harness.systems.support.settings import CONVERGENCE_SECONDS
@@ -32,6 +37,9 @@ OBJECTS = 12
 OPERATIONS_PER_TURN = 60
 _WEIGHTS = {"put": 12, "read": 5, "create": 1, "update": 2, "touch": 2}
 _REMOVAL_WEIGHTS = {"remove": 4, "purge": 1, "clear": 1, "trim": 1, "delete": 1}
+_WHOLE_OBJECT = ("create", "clear", "delete")
+_SUSPECTS_MAX = OBJECTS // 3
+"""How many objects may be left unchanged at a time. The others keep the load up."""
 
 
 class Lifecycle(Workload):
@@ -43,7 +51,11 @@ class Lifecycle(Workload):
     has_rare_functions = True
 
     def generator(self, test: Test) -> Source:
-        return _generate_operations(_get_requests(test), test.make_random_generator(self.name))
+        watch = _LossWatch()
+        operations = _generate_operations(
+            _get_requests(test), test.make_random_generator(self.name), watch.suspects
+        )
+        return operations if test.requires_fresh_reads else gen.on_update(watch.update, operations)
 
     def final_generator(self, test: Test) -> Source:
         names = _list_objects(_get_requests(test))
@@ -98,7 +110,9 @@ def _list_objects(table: RequestTable) -> dict[str, str]:
     return {f"{kind}-{number}": kind for number, kind in numbered}
 
 
-def _generate_operations(table: RequestTable, random: Random) -> Iterator[Operation]:
+def _generate_operations(
+    table: RequestTable, random: Random, suspects: Container[str]
+) -> Iterator[Operation]:
     values = itertools.count(1)
     names = sorted({name for own in table.values() for name in itertools.chain(*own.values())})
     chosen = set(random.sample(names, random.choice((len(names), len(names) // 3))))
@@ -107,12 +121,15 @@ def _generate_operations(table: RequestTable, random: Random) -> Iterator[Operat
         for kind, own in table.items()
     }
     objects = [
-        _generate_for_object(name, table[kind], values, random) for name, kind in _list_objects(table).items()
+        (name, _generate_for_object(name, table[kind], values, random))
+        for name, kind in _list_objects(table).items()
     ]
     random.shuffle(objects)
     for pair in itertools.pairwise(itertools.cycle(objects)):
+        yield Operation("read", key=pair[1][0])
         for _ in range(OPERATIONS_PER_TURN):
-            yield next(random.choice(pair))
+            name, operations = random.choice(pair)
+            yield Operation("read", key=name) if name in suspects else next(operations)
 
 
 def _generate_for_object(
@@ -135,6 +152,56 @@ def _generate_for_object(
             yield Operation(f, change, name)
         is_recreated = f == "delete" and random.random() < 3 / 4
         f = first if is_recreated else random.choices(effects, [weights[one] for one in effects])[0]
+        if f in _WHOLE_OBJECT and not is_recreated:
+            yield Operation("read", key=name)
+
+
+class _LossWatch:
+    """Finds the objects whose latest read lacked an item that no removal can have taken."""
+
+    def __init__(self) -> None:
+        self.suspects: set[str] = set()
+        self._present: dict[str, set[str]] = defaultdict(set)
+        """For each object, the items that it must have."""
+        self._removals: Counter[str] = Counter()
+        """For each object, how many removals may yet take effect."""
+        self._pending: dict[int | str, tuple[str, set[str]]] = {}
+        """For each process, its object, and the items that its read must show or that its write adds."""
+
+    def update(self, source: Generator, context: Context, event: Op) -> Source:
+        if event.type == "invoke":
+            self._begin(str(event.key), event)
+        elif event.process in self._pending:
+            self._complete(*self._pending.pop(event.process), event)
+        return source.update(context, event)
+
+    def _begin(self, name: str, op: Op) -> None:
+        items = set()
+        if op.f == "read":
+            items = set(self._present[name])
+        elif op.f in _REMOVAL_WEIGHTS:
+            self._removals[name] += 1
+            scope = (
+                {CONFIG, *ITEMS}
+                if op.f == "delete"
+                else {one for one in ITEMS if one.startswith(op.value["item"])}
+            )
+            for other, expected in ((name, self._present[name]), *self._pending.values()):
+                if other == name:
+                    expected.difference_update(scope)
+        elif op.f != "touch" and not self._removals[name]:
+            items = {op.value["item"]}
+        self._pending[op.process] = name, items
+
+    def _complete(self, name: str, items: set[str], op: Op) -> None:
+        if op.f in _REMOVAL_WEIGHTS:
+            self._removals[name] -= op.type != "info"
+        elif op.type == "ok" and op.f != "read":
+            self._present[name] |= items
+        elif op.type == "ok" and items <= op.value.keys():
+            self.suspects.discard(name)
+        elif op.type == "ok" and len(self.suspects) < _SUSPECTS_MAX:
+            self.suspects.add(name)
 
 
 class LifecycleClient:

@@ -33,6 +33,7 @@ from splitbrain.harness.systems.clients import NOT_SENT, RangeOperations, Refuse
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
+from splitbrain.workloads._freshness import may_read_from_stale_replica
 from splitbrain.workloads._settled import read_after_staleness_bound
 
 ROOT = "rev/"
@@ -128,7 +129,7 @@ class Revisions(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "linearizable"
-        is_fresh = model.startswith("linearizable") and test.options.reads != "stale"
+        is_fresh = model.startswith("linearizable") and not may_read_from_stale_replica(test)
         return RevisionsChecker(is_fresh, dense=model.endswith(",dense")), *build_common_checkers(test)
 
 

@@ -34,6 +34,7 @@ from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import (
     CONVERGENCE_SECONDS,
     find_in_any_version,
+    is_lone_server,
 )
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
@@ -157,7 +158,8 @@ class Etcd(System):
     def promises(self, options: Options) -> Mapping[str, Promise]:
         keys, transactions = "Linearizable, reads included", "Strict serializable"
         model, single = "strict-serializable", "linearizable"
-        if options.reads == "stale":
+        may_be_stale = options.reads == "stale" and not is_lone_server(options)
+        if may_be_stale:
             keys = (
                 "Writes are linearizable; any member answers serializable reads from its own state, which "
                 "may be stale"
@@ -166,7 +168,7 @@ class Etcd(System):
                 "Serializable: any member answers serializable reads from its own state, at one revision"
             )
             model, single = "serializable", "consistent-prefix"
-        lag = CONVERGENCE_SECONDS if options.reads == "stale" else None
+        lag = CONVERGENCE_SECONDS if may_be_stale else None
         promised = {
             "register": Promise(keys, GUARANTEES, single),
             "set": Promise(keys, GUARANTEES, single, lag),

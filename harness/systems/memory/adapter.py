@@ -25,6 +25,7 @@ from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.systems.clients import KV, Refused
+from splitbrain.harness.systems.support.settings import is_lone_server
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.memory import MemoryCluster
 
@@ -72,7 +73,7 @@ class Memory(System):
         source = "harness/systems/memory/adapter.py"
         keys = Promise("Linearizable: one table behind it all", source)
         transactions = Promise("Strict serializable: one table behind it all", source, "strict-serializable")
-        if options.reads == "stale":
+        if options.reads == "stale" and not is_lone_server(options):
             keys = Promise(
                 "Linearizable writes; reads of a cut-off node may be stale", source, "consistent-prefix"
             )

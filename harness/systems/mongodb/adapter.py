@@ -29,6 +29,7 @@ from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import (
     CONVERGENCE_SECONDS,
     list_options_before_and_after_upgrade,
+    require_fresh_reads_of_lone_server,
 )
 from splitbrain.harness.systems.unsettled import Unsettled
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -101,6 +102,8 @@ class MongoDB(System):
         promised |= dict.fromkeys(("append", "wr", "bank", "long-fork"), SNAPSHOT)
         promised["inserts"] = replace(SNAPSHOT, sentence="Transactions that create documents are isolated")
         is_majority = get_setting(options, "write_concern") == "majority"
+        if is_majority:  # any other write may be acknowledged before a majority read can see it
+            promised = require_fresh_reads_of_lone_server(promised, options)
         unless = () if mongodb_settings.is_journaled(options) else (UNJOURNALED,)
         return {
             name: replace(one, given=one.given and is_majority, unless=unless)

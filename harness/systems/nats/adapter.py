@@ -23,6 +23,7 @@ from splitbrain.harness.systems.nats.client import connect
 from splitbrain.harness.systems.nats.objects import REQUESTS
 from splitbrain.harness.systems.promises import add_scheduling_margin
 from splitbrain.harness.systems.support.queries import use_client
+from splitbrain.harness.systems.support.settings import require_fresh_reads_of_lone_server
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster, SetupError
 
@@ -107,7 +108,7 @@ class Nats(System):
         queue = "An acknowledged message has been persisted, and is delivered at least once"
         stream = "An acknowledged message has been persisted, once and in one global order"
         changes = "Acknowledged changes of streams, consumers and messages persist; reads may be stale"
-        return {
+        promises = {
             "lifecycle": Promise(changes, STORAGE, "consistent-prefix", unless=unless),
             "queue": Promise(queue, STORAGE, "at-least-once", unless=unless),
             "register": Promise(keys, STORAGE, "consistent-prefix", unless=unless),
@@ -115,6 +116,7 @@ class Nats(System):
                 stream, STORAGE, unless=recent, given=nats_settings.is_log_stream_durable(options)
             ),
         }
+        return require_fresh_reads_of_lone_server(promises, options)
 
     def find_setup_problem(self, options: Options) -> str | None:
         return (

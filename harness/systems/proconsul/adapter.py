@@ -51,6 +51,7 @@ from splitbrain.harness.systems.support import raft_logs
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse, request_once
 from splitbrain.harness.systems.support.keys import decode_base64_value
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
+from splitbrain.harness.systems.support.settings import require_fresh_reads_of_lone_server
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
 from splitbrain.harness.worlds import Cluster
 
@@ -124,6 +125,9 @@ class Proconsul(System):
         promises = consul_promises.build_proconsul_promises(
             options, self._get_gossip_bounds_if_known(options), timing.LEASE * multiplier + timing.SLACK
         )
+        if self._runs_proconsul(options) and not (options.agent or options.upgrade_to):
+            # Consul, like earlier releases, answers a stale read while it still applies its log.
+            promises = require_fresh_reads_of_lone_server(promises, options)
         return promises | {name: Promise(text, consul_promises.MANUAL) for name, text in own.items()}
 
     def _runs_proconsul(self, options: Options) -> bool:

@@ -5,16 +5,43 @@ from __future__ import annotations
 import re
 import subprocess
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import cache
 from typing import TypeVar
 
-from splitbrain.harness.systems import Options
+from splitbrain.harness.systems import Options, Promise
 
 _Found = TypeVar("_Found")
 
 CONVERGENCE_SECONDS = 5.0
 """How long a replica may lag once the system has settled and writes have stopped. This is the harness's
 allowance for systems that document eventual consistency without a bound."""
+
+
+def is_lone_server(options: Options) -> bool:
+    """Return whether the system has one server. An adopted node may have peers that the run does not know."""
+    return options.servers == 1 and not options.adopted
+
+
+def require_fresh_reads_of_lone_server(
+    promises: Mapping[str, Promise], options: Options
+) -> dict[str, Promise]:
+    """Return the promises without their allowance for stale reads, if there is no replica that could lag.
+
+    This suits a server that applies a write before it acknowledges it, and its log before it serves.
+    """
+    fresh = {
+        name: replace(
+            one,
+            sentence=f"{one.sentence}. One server has no stale replica",
+            # A counter's default bounds are already fresh, and need no search.
+            model=None if name == "counter" else "linearizable",
+            staleness=None,
+        )
+        for name, one in promises.items()
+        if is_lone_server(options) and one.model == "consistent-prefix"
+    }
+    return {**promises, **fresh}
 
 
 def list_options_before_and_after_upgrade(options: Options) -> Sequence[Options]:

@@ -21,6 +21,7 @@ from splitbrain.harness.systems.promises import add_scheduling_margin
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.settings import (
     find_in_any_version,
+    require_fresh_reads_of_lone_server,
 )
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
@@ -103,7 +104,7 @@ class ZooKeeper(System):
         lock = "A holder may lose the lock without knowing it; transaction ids are fencing tokens"
         multi = "A multi is one linearizable write, so transactions that check their reads are as well"
         unless = (UNSYNCED,) if find_in_any_version(options, _is_fsync_disabled) else ()
-        return {
+        promises = {
             "register": Promise(
                 register,
                 INTERNALS,
@@ -116,6 +117,7 @@ class ZooKeeper(System):
             "lifecycle": Promise("An update persists until it is overwritten", INTERNALS, unless=unless),
             "append": Promise(multi, INTERNALS, unless=unless),
         }
+        return require_fresh_reads_of_lone_server(promises, options)
 
     def find_setup_problem(self, options: Options) -> str | None:
         programs = {} if options.agent else {"java": "default-jre-headless", SCRIPT: "zookeeper"}

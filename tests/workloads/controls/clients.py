@@ -3,11 +3,11 @@
 import asyncio
 from functools import partial
 
-from splitbrain import Refused, VersionedValue
-from tests.workloads.controls.store import now
+from splitbrain import ErrorCode, Refused, VersionedValue
+from tests.workloads.controls.store import PROXY, now
 
 MISSING = VersionedValue(None, 0)
-REQUESTS = {"map": {f: [f] for f in ("put", "update", "remove", "purge", "delete")}}
+REQUESTS = {"map": {f: [f] for f in ("create", "put", "update", "remove", "purge", "delete")}}
 
 
 def bump(table, key="#index") -> int:
@@ -29,9 +29,19 @@ class BaseClient:
     def __init__(self, store, options, node):
         self.store, self.options, self.node = store, options, node
         self.has = store.has
-        self.begin_read = partial(store.begin_read, node)
-        self.begin_write = partial(store.begin_write, node)
         self.is_closed = False
+
+    def begin_read(self, needs_majority=True):
+        return self.store.begin_read(self._route(), needs_majority)
+
+    def begin_write(self):
+        return self.store.begin_write(self._route())
+
+    def _route(self):
+        cluster = self.store.cluster
+        if self.node != PROXY:
+            return self.node
+        return self.store.random.choice([*filter(cluster.is_in_majority, cluster.nodes)] or cluster.nodes)
 
     async def close(self):
         self.is_closed = True
@@ -355,14 +365,22 @@ class ObjectClient(BaseClient):
     async def change_object(self, name, kind, request, item, value):
         table = await self.begin_write()
         items = table.get(name, {})
-        if request in ("put", "update"):
+        if request == "create":
+            self.store.hidden.discard(name)
+            table[name] = {item: value} | items
+            if item in items:
+                raise Refused("it exists", code=ErrorCode.CONFLICT)
+        elif name in self.store.hidden or not items:
+            raise Refused("no such object", code=ErrorCode.CONFLICT)
+        elif request in ("put", "update"):
             table[name] = items | {item: value}
         elif not self.has("no-removal"):
             table[name] = {key: one for key, one in items.items() if not key.startswith(item)}
         return bump(table)
 
     async def read_object(self, name, kind):
-        return (await self.begin_read()).get(name, {})
+        items = (await self.begin_read()).get(name, {})
+        return {} if name in self.store.hidden else items
 
 
 class ApplicationClient(BaseClient):

@@ -56,6 +56,13 @@ _EXCUSES = (
         note="list_requirements",
     ),
     Excuse(
+        "Plain",
+        "h-refuse",
+        "valid",
+        "Without requirements or a code, a refusal looks like an item that is sold out, and the run says so.",
+        note="the recovery of store was not tested",
+    ),
+    Excuse(
         "watch watch:consistent-prefix revisions revisions:consistent-prefix",
         "one-client",
         "unknown",

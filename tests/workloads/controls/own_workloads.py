@@ -1,8 +1,8 @@
-"""Workloads as users write them. They say nothing about the evidence that a pass needs."""
+"""Workloads as users write them. Most say nothing about the evidence that a pass needs."""
 
 from itertools import count
 
-from splitbrain import ModelWorkload, Operation, StateMachine, Verdict, Workload, rule
+from splitbrain import ModelWorkload, Observed, Operation, Refused, StateMachine, Verdict, Workload, rule
 
 
 class Plain(Workload):
@@ -24,6 +24,25 @@ class Plain(Workload):
 
     def checkers(self, test):
         return [NothingInvented()]
+
+
+class Declaring(Plain):
+    """A workload with a requirement, whose client is therefore expected to use codes."""
+
+    def list_requirements(self, test):
+        return [Observed("a value was fetched", lambda op: op.f == "fetch" and op.value is not None)]
+
+
+class Seats(Plain):
+    """A workload for release 0.2.0, which had no codes. Its seats are sold out during the first fault."""
+
+    def generator(self, test):
+        for number in count():
+            yield Operation("store", number, f"seat{number % round(test.rate * test.time_limit / 5)}")
+            yield Operation("fetch", None, "seat0")
+
+    async def open(self, test, cluster, node):
+        return SeatClient(await test.open_system_client(cluster, node, "read", "cas"))
 
 
 class NothingInvented:
@@ -74,3 +93,10 @@ class CellClient:
         if operation.f == "store":
             return await self.store(operation.key, operation.value)
         return await self.fetch(operation.key)
+
+
+class SeatClient(CellClient):
+    async def store(self, prefix, value):
+        if not await self._client.cas(prefix, None, value):
+            raise Refused("found another value")
+        return value

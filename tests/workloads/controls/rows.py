@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 from tests.workloads.controls import proconsul
 from tests.workloads.controls.defects import AWKWARD, DATA_DEFECTS, OF_READS, OF_WRITES, OUTAGES
+from tests.workloads.controls.store import PROXY
 
 
 @dataclass(frozen=True)
@@ -48,6 +49,8 @@ GROUPS = {"client": "groups"}
 SLOW_DETECTION = {"detect": "10"}
 """A bound that is longer than the usual faults."""
 DATACENTERS = {"datacenters": 3, "servers": 1, "nodes": ["n11", "n21", "n31"]}
+ONE_SERVER = {"nodes": ["n1"], "servers": 1, "nemesis": "kill", "time_limit": 16.0}
+PROXIED = {"via": PROXY}
 STATELESS = f"{OF_WRITES} islands f-stuck"
 OWN = "tests.workloads.controls.own_workloads"
 
@@ -112,6 +115,17 @@ ROWS = (
     *(Row(name, daily="h-refuse no-removal") for name in ("stack", "priority-queue", "mutable-set")),
     Row("lifecycle", daily="h-refuse no-removal"),
     Row("lifecycle", STALE, daily="f-drop lag", nightly="no-removal"),
+    Row("lifecycle", STALE, BOUNDED, daily="recreate lag", spec={"rate": 200.0}),
+    # A store behind a proxy
+    *(
+        Row(name, "", PROXIED, daily="all-or-none h-refuse", without="mute", spec={"time_limit": 14.0})
+        for name in ("register", "set")
+    ),
+    # A single server, of a system whose replicas may lag
+    *(
+        Row(name, STALE, {"servers": "1"}, daily="vanish wipe", without="islands kills", spec=ONE_SERVER)
+        for name in ("register", "set", "counter", "session", "lifecycle")
+    ),
     # Applications
     Row("invariant", daily="wipe h-refuse f-noread twice backlog one-client", nightly="late-twice endless"),
     Row("invariant", "", {"expect": "at-least-once"}, daily="f-drop", nightly="backlog endless lag"),
@@ -158,7 +172,9 @@ ROWS = (
     ),
     Row("mutex", "", NOT_GIVEN, daily="w-refuse", nightly="grant-all", without=OF_READS),
     # Users' workloads
-    Row(f"{OWN}:Plain", daily="w-refuse h-refuse", nightly="lag"),
+    Row(f"{OWN}:Plain", daily="w-refuse h-refuse h-hang h-coded", nightly="lag"),
+    Row(f"{OWN}:Declaring", daily="h-refuse drop", without="islands f-drop f-stuck wipe"),
+    Row(f"{OWN}:Seats", daily="w-refuse h-hang h-coded", without=" ".join([*DATA_DEFECTS, "h-refuse"])),
     Row(f"{OWN}:Modelled", daily="w-refuse h-refuse drop"),
     # Consul's API
     *(

@@ -1,10 +1,12 @@
 """Performs one cell of the matrix: a whole run with faults, recovery and all checkers, in virtual time."""
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.harness.assembly import build_test, find_workload, new_test_record
 from splitbrain.harness.scenarios.running import _run_and_check, simulate_seed
 from splitbrain.harness.store.spec import Spec
+from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.sim.loop import disable_automatic_gc
 from tests.workloads.controls import proconsul
 from tests.workloads.controls.defects import AWKWARD
@@ -41,5 +43,7 @@ def run_cell(row, column, seed=1):
     record = new_test_record(
         Spec(system=f"{Broken.__module__}:Broken", world="memory", extra=extra, **fields)
     )
+    if "via" in extra:
+        record = replace(record, roles=Roles(requests_to=(extra["via"],)))
     with disable_automatic_gc():
         return _run_and_check(build_test(record), record, VirtualTime())

@@ -1,12 +1,15 @@
 """The data of the in-memory system, and the defects that apply to every workload."""
 
 import asyncio
+import math
 from collections import deque
 from random import Random
 
 from splitbrain import Refused
 
 LAG_SECONDS = 1.0
+PROXY = "proxy"
+"""A host that is no node, and passes each request to some node of the majority."""
 
 
 def now():
@@ -25,6 +28,8 @@ class Store:
         self._before_writes = deque()  # (time, table), for lagging nodes
         self._at_first_fault = None
         self._has_healed = False
+        self._healed_at = -math.inf
+        self.hidden = set()
         self._probed = set()
         self._task = asyncio.create_task(self._watch_faults())
 
@@ -47,6 +52,8 @@ class Store:
     async def begin_write(self, node):
         """Wait until the node serves a write, and return the table that the write changes."""
         await self._admit(node, True, hangs=["w-hang", "h-hang"], refusals=["w-refuse", "h-refuse"])
+        if self.has("h-coded"):
+            raise Refused("no space left", code="disk-full")
         table = self._tables[node]
         if self.has("lag"):
             self._before_writes.append((now(), dict(table)))
@@ -59,7 +66,8 @@ class Store:
             self._before_writes.popleft()
         if self._before_writes and node != self.cluster.nodes[0]:
             return self._before_writes[0][1]
-        return {} if self.has("empty") else self._tables[node]
+        is_gone = self.has("empty") or (self.has("vanish") and now() < self._healed_at + 1)
+        return {} if is_gone else self._tables[node]
 
     async def _admit(self, node, needs_majority, hangs, refusals):
         cluster = self.cluster
@@ -74,7 +82,7 @@ class Store:
             self._probed.add(node)
         elif self.has(*hangs) or (self.has("mute") and node == cluster.nodes[-1]):
             await asyncio.Event().wait()
-        elif self.has(*refusals):
+        elif self.has(*refusals) or (self.has("all-or-none") and not self._is_healthy()):
             raise Refused("internal error")
 
     def _is_healthy(self):
@@ -89,3 +97,10 @@ class Store:
         self._has_healed = True
         if self.has("wipe"):
             self._shared.clear()
+        elif self.has("recreate"):
+            self.hidden = set(self._shared)
+        while self.has("vanish"):
+            self._healed_at = now()
+            for is_healthy in (True, False):
+                while self._is_healthy() == is_healthy:
+                    await self.cluster.changed.wait()

@@ -4,12 +4,13 @@ from splitbrain import Promise, System
 from splitbrain.harness.systems import MembershipBounds
 from splitbrain.harness.systems.described.invariant import Check, Invariant
 from splitbrain.harness.systems.described.request import Request
+from splitbrain.harness.systems.support.settings import require_fresh_reads_of_lone_server
 from splitbrain.harness.worlds.memory import Memory, MemoryCluster
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.workloads import get_workload_class_paths
 from tests.workloads.controls.clients import REQUESTS, ApplicationClient, Client
 from tests.workloads.controls.groups import GroupClient
-from tests.workloads.controls.store import Store
+from tests.workloads.controls.store import PROXY, Store
 
 ORDER = Request("order", "POST", "/{id}", "", {}, [], None, [], None)
 
@@ -25,6 +26,9 @@ class VirtualTime(Memory):
 
 
 class ClusterWithDistances(MemoryCluster):
+    def is_process_running(self, node):
+        return node == PROXY or super().is_process_running(node)
+
     async def shape(self, shapes):
         """Accept the latencies between datacenters. The nodes exchange no packets to delay."""
 
@@ -33,7 +37,7 @@ class Broken(System):
     """A system whose settings choose its promise and its column of the matrix."""
 
     name = "broken"
-    settings = ("column", "model", "staleness", "given", "detect", "expect", "client")
+    settings = ("column", "model", "staleness", "given", "detect", "expect", "client", "via", "servers")
     datacenters_max = 3
     lifecycle_requests = REQUESTS
 
@@ -45,7 +49,8 @@ class Broken(System):
             staleness=float(extra["staleness"]) if "staleness" in extra else None,
             given=extra.get("given") != "no",
         )
-        return dict.fromkeys(get_workload_class_paths(), promise)
+        promises = dict.fromkeys(get_workload_class_paths(), promise)
+        return require_fresh_reads_of_lone_server(promises, options) if "servers" in extra else promises
 
     def get_max_recovery_seconds(self, options):
         return 3.0
