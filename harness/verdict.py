@@ -25,7 +25,7 @@ because the same node repeatedly served a control request while the failed one w
 EXCUSED_BY = "excused by"
 """The key in `Verdict.details` that lists the kinds of problem, such as "crash", after which the violations
 prove nothing."""
-LIVENESS_EXCUSES = ("crowded", "speed", "client", "clock", "tracer")
+LIVENESS_EXCUSES = ("crowded", "speed", "client", "clock", "tracer", "probe")
 """The kinds of problem that excuse every verdict on liveness (`harness.run.lateness`)."""
 
 TESTED = "tested"

@@ -53,6 +53,7 @@ _BY_PROBLEM: Mapping[str, Outcome] = {
     "client": "unknown",
     "clock": "unknown",
     "tracer": "unknown",
+    "probe": "unknown",
     "interrupted": "valid",
 }
 
@@ -69,7 +70,7 @@ WEIGHT: Sequence[Outcome] = (
 """The outcomes, the most severe first."""
 
 
-_EXCUSED = ("crash", "recovery", "no-success")
+_EXCUSED = ("crash", "recovery", "no-success", "probe")
 """The problems that are ignored under faults that no system has to survive."""
 
 

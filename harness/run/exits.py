@@ -56,10 +56,6 @@ class CrashTracker:
             elif not exit_.expected:  # it came before the subscription
                 self._offsets.pop(exit_.node, None)
                 self.record_exit(cluster, exit_, None)
-        if restarts := Counter(one.node for one in cluster.exits if one.was_unhealthy):
-            listed = ", ".join(f"{node} ({count})" for node, count in sorted(restarts.items()))
-            message = f"Failed probes restarted {listed}, so recovery without a restart was not tested."
-            problems.add("untested", message, code="restarted")
         # A node that exits in the same way after each restart counts as one crash.
         groups: dict[tuple[str, str, str], list[_Crash]] = {}
         for crash in self._crashes:

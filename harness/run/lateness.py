@@ -38,6 +38,7 @@ _EXCUSE_REASONS = {
     "client": "the client program had broken",
     "clock": "the heal had set a clock back",
     "tracer": "the tracer may have crashed a node",
+    "probe": "a health probe had restarted a node",
 }
 
 PRECAUTIONS = ("speed", "clock")
@@ -210,7 +211,7 @@ def _list_excusing_problem_kinds(verdict: Verdict) -> Sequence[str]:
     if "crash" in excuses:
         excuses = [*excuses, "tracer"]
     return (
-        [*excuses, "speed", "client", "clock", "tracer"]
+        [*excuses, "speed", "client", "clock", "tracer", "probe"]
         if "crowded" in excuses or verdict.outcome == "liveness"
         else excuses
     )

@@ -53,6 +53,7 @@ from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.phases import PhaseRunner
+from splitbrain.harness.run.probe_restarts import report_probe_restarts
 from splitbrain.harness.run.problems import Problem as Problem
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
@@ -246,11 +247,23 @@ class _TestRunner:
             self._begin_phase("close")
             if cluster is not None:
                 self.exits.report_crashes(cluster, self.problems)
+                self._report_probe_restarts(cluster, recorder)
                 self._write_protocol_trace(cluster, recorder)
                 try:
                     await cluster.close()
                 except SetupError as error:  # the user has to know that something was left behind
                     self.problems.add("setup", str(error))
+
+    def _report_probe_restarts(self, cluster: Cluster, recorder: Recorder) -> None:
+        if self.phases is not None and any(one.was_unhealthy for one in cluster.exits):
+            report_probe_restarts(
+                cluster.exits,
+                self.phases.injector.build_history(),
+                asyncio.get_running_loop().time() - recorder.now() / 1e9,
+                self.test.system.get_max_recovery_seconds(self.test.options),
+                self.problems,
+                was_saturated=self.crowding is not None and self.crowding.was_saturated(),
+            )
 
     async def _write_calls(self, cluster: Cluster, recorder: Recorder) -> None:
         if REQUEST_FAULTS in cluster.capabilities and isinstance(cluster, CallWatchingCluster):

@@ -27,6 +27,7 @@ ProblemKind = Literal[
     "client",
     "clock",
     "tracer",
+    "probe",
     "logged",
     "untested",
 ]
@@ -55,6 +56,7 @@ class Problem:
         client       the clients' process broke or froze, which excuses every missed time bound
         clock        the heal set a clock back, which excuses a missed time bound
         tracer       Go's runtime failed after a goroutine was held, which excuses every missed time bound
+        probe        a health probe restarted a node before its time was up, which excuses a missed time bound
         logged       a node logged an error and survived; it becomes one of `Results.log_findings`
         untested     a limit of what the run shows; it becomes one of `Results.untested`
         interrupted  the user pressed Ctrl-C; the history so far is checked

@@ -8,9 +8,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.history import History
-from splitbrain.harness.run.aftermath import report_nodes_left_stopped
-from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.systems.log_patterns import LogPatterns
@@ -159,15 +156,3 @@ def test_a_real_run_shows_its_finding_everywhere(tmp_path, table, outcome):
     again = run([*SPLITBRAIN, "check", "--json", found["report"]], tmp_path)
     assert line in again.stderr
     assert json.loads(again.stdout)["runs"][0]["outcome"] == outcome
-
-
-def test_restarts_by_a_probe_are_counted_and_fail_no_run(tmp_path):
-    exits = [Exit("n1", "killed by SIGTERM", expected=True, was_unhealthy=True)] * 2
-    cluster = SimpleNamespace(
-        nodes=["n1"], exits=exits, get_log_path=tmp_path.joinpath, is_process_running=lambda node: False
-    )
-    report_nodes_left_stopped(cluster, problems := Problems())
-    CrashTracker().report_crashes(cluster, problems)
-    results = check_history_and_decide_outcome(History([]), [], [*problems])
-    assert results.problems == []
-    assert "Failed probes restarted n1 (2)" in results.untested[0]
