@@ -88,11 +88,12 @@ SCENARIO_SIZE = Limit("scenario", "the scenario", 256 << 20, "bytes", adjustable
 SCENARIO_TIME = Limit("time", "the time", 1_000_000_000, "seconds")
 """The sum of several such times still fits into 64 bits as nanoseconds."""
 LOG = Limit("log", "the log", 100 << 20, "bytes", adjustable=True)
+OVERRUN = Limit("overrun", "a worker's time beyond the expected", 120, "seconds", adjustable=True)
 
 ALL = (
     *(NESTING, NUMBER, LINE, UNPACKED),
     *(NODES, SIMULATED_NODES, CLIENTS, SCHEDULE),
-    *(PLAN_SIZE, PLAN_COMBINATIONS, SCENARIO_SIZE, SCENARIO_TIME, LOG),
+    *(PLAN_SIZE, PLAN_COMBINATIONS, SCENARIO_SIZE, SCENARIO_TIME, LOG, OVERRUN),
 )
 
 ORDINARY_COMPRESSION = 40

@@ -42,6 +42,7 @@ from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.test import Test, get_online_checkers
+from splitbrain.harness.workers.expectation import raise_if_abandoned
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld, SetupError, World
 
 _INTERPRETER_SECONDS = 15.0
@@ -157,6 +158,7 @@ def execute_run_once(
                 record, test, world, directory, terminal, stop_on_violation, crowding
             )
             extra_seconds = _INTERPRETER_SECONDS if warm_up is not None and warm_up.is_running() else 0.0
+        raise_if_abandoned()  # the stall would be blamed on the system
         with show_compilation_progress(record.name, terminal), extend_interpreter_budget(extra_seconds):
             history = History.read(directory / "history.jsonl", keep=not is_trial)
             if is_trial:

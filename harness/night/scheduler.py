@@ -13,6 +13,7 @@ Rules
    workers die too, and `harness.store.night.read` reports them as interrupted.
 5. No entry starts without enough free disk space for its files.
 6. A hunt's entries are drawn one at a time, whenever no planned entry fits in the remaining time.
+7. If the pool gives up a worker that has stalled, its run is `unknown`, and the night goes on.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from pathlib import Path
 from typing import TextIO
 
 from splitbrain.harness import index, store
-from splitbrain.harness.night import plan
+from splitbrain.harness.night import plan, stalls
 from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import IN_MEMORY, SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
@@ -43,7 +44,7 @@ from splitbrain.harness.store.night import (
     NightRecordWriter,
 )
 from splitbrain.harness.workers.interrupts import defer_ctrl_c
-from splitbrain.harness.workers.pool import Worker, WorkerPool
+from splitbrain.harness.workers.pool import Stall, Worker, WorkerPool
 
 _OVERHEAD_SECONDS = 20.0
 """The estimated time of a run besides its main phase: set-up, recovery and checking."""
@@ -97,6 +98,8 @@ class Scheduler:
             for number, entry in enumerate(self.record.entries)
             if entry.state not in ("done", "skipped")
         }
+        self._earlier_runs = {number: len(self.record.entries[number].runs) for number in self._demands}
+        """How many runs each entry had before the night was resumed."""
         self._workers: dict[int, Worker[EntryRecord]] = {}
         """The running workers, by the number of their entry."""
         self._selector = selectors.DefaultSelector()
@@ -202,7 +205,7 @@ class Scheduler:
             except OSError as error:
                 entry.state = "planned"
                 raise store.make_unwritable_error(output, error) from error
-            except KeyboardInterrupt:
+            except BaseException:
                 if number not in self._workers:
                     entry.state = "planned"
                 raise
@@ -309,10 +312,22 @@ class Scheduler:
             self._selector.unregister(worker.stdout)
             del self._workers[number]
             entry, death = self.record.entries[number], worker.wait_for_exit()
-            if entry.state == "running":
-                entry.state, entry.reason = "interrupted", death or "its process ended too early"
+            if entry.state == "running" and isinstance(death, Stall) and not is_stopping:
+                self._record_stall(number, str(death))
+            elif entry.state == "running":
+                entry.state, entry.reason = "interrupted", str(death or "its process ended too early")
                 entry.reason_code = STOPPED if is_stopping else entry.reason_code
             yield number, None
+
+    def _record_stall(self, number: int, reason: str) -> None:
+        entry, is_trial = self.record.entries[number], self.record.hunt is not None
+        entry.state = "interrupted"  # which it stays if the store is full
+        stalls.record_stall(
+            entry, reason, self._root, earlier_runs=self._earlier_runs.get(number, 0), is_trial=is_trial
+        )
+        if entry.trial_runs and not entry.judged_seconds:
+            entry.judged_seconds = round(self._compute_spent_seconds(), 1)
+        self._on_change(number)
 
     def _stop_workers(self) -> None:
         """End all workers gracefully, and record their last updates. A second Ctrl-C ends the wait."""

@@ -1,12 +1,14 @@
 """The program of a worker process, whose standard input is a socket to the pool.
 
-The pool sends pickled jobs, one at a time. The worker sends each update and waits for `CONFIRM`, and sends
-None when the job has ended, or `RETIRE` if it must get no further job. If the socket closes during a job, the
-pool's owner is dead. The worker then kills itself, which also ends its cluster.
+The pool sends the file of the worker's `expectation`, and then pickled jobs, one at a time. The worker sends
+each update and waits for `CONFIRM`, and sends None when the job has ended, or `RETIRE` if it must get no
+further job. If the socket closes during a job, the pool's owner is dead. The worker then kills itself, which
+also ends its cluster.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import pickle
 import signal
@@ -20,6 +22,7 @@ from multiprocessing.connection import Connection
 from queue import SimpleQueue
 from typing import IO, Any
 
+from splitbrain.harness.workers import expectation
 from splitbrain.harness.workers.import_path import build_worker_environment, restore_user_pythonpath
 
 CONFIRM, INTERRUPT = "confirm", "interrupt"
@@ -45,7 +48,11 @@ def serve_jobs() -> None:
     """Run the pool's jobs until it closes the socket."""
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a script's background job ignores it
     restore_user_pythonpath()
-    pool = Connection(os.dup(0))
+    with socket.socket(fileno=os.dup(0)) as channel:
+        for descriptor in socket.recv_fds(channel, 1, 1)[1]:
+            expectation.attach(descriptor)
+            os.close(descriptor)
+        pool = Connection(channel.detach())
     with open(os.devnull) as nothing:  # a program that inherited the socket would hide this one's death
         os.dup2(nothing.fileno(), 0)
     jobs: SimpleQueue[tuple[dict[str, Any], bytes, str | None] | None] = SimpleQueue()
@@ -68,8 +75,12 @@ def serve_jobs() -> None:
             os.kill(os.getpid(), signal.SIGKILL)
         jobs.put(None)
 
+    def send(message: object) -> None:
+        expectation.expect(math.inf, "while it waited for its pool")  # whose owner may be busy
+        pool.send(message)
+
     def send_update(update: object) -> None:
-        pool.send(update)
+        send(update)
         confirmations.get()
 
     try:
@@ -81,7 +92,7 @@ def serve_jobs() -> None:
             job = pickle.loads(pickled)
             job.run(send_update)
             is_busy.clear()
-            pool.send(None if job.is_process_reusable() else RETIRE)
+            send(None if job.is_process_reusable() else RETIRE)
     except KeyboardInterrupt:  # dies as Python would, but without a traceback
         signal.signal(signal.SIGINT, signal.SIG_DFL)
         signal.raise_signal(signal.SIGINT)

@@ -16,6 +16,8 @@ ORDINARY_SECONDS = 900.0
 """The expectation for work that has timeouts of its own, and does not announce its length."""
 
 _LAYOUT = struct.Struct("qd?64p")
+_BYTES = _LAYOUT.size + 1
+"""The last byte says whether the pool has given the worker up."""
 
 
 class Expectation(NamedTuple):
@@ -31,21 +33,27 @@ class SharedExpectation:
     """The latest `Expectation` of one worker process. Both the worker and its pool write it."""
 
     def __init__(self, descriptor: int) -> None:
-        self._memory = mmap.mmap(descriptor, _LAYOUT.size)
+        self._memory = mmap.mmap(descriptor, _BYTES)
 
     def write(self, seconds: float, activity: str, *, is_cleaning_up: bool = False) -> None:
-        self._memory[:] = _LAYOUT.pack(time.monotonic_ns(), seconds, is_cleaning_up, activity.encode())
+        self._memory[:-1] = _LAYOUT.pack(time.monotonic_ns(), seconds, is_cleaning_up, activity.encode())
 
     def read(self) -> Expectation:
-        stamp, seconds, is_cleaning_up, activity = _LAYOUT.unpack(self._memory[:])
+        stamp, seconds, is_cleaning_up, activity = _LAYOUT.unpack(self._memory[:-1])
         return Expectation(stamp, seconds, is_cleaning_up, activity.decode(errors="replace"))
+
+    def abandon(self) -> None:
+        self._memory[-1] = 1
+
+    def is_abandoned(self) -> bool:
+        return bool(self._memory[-1])
 
 
 def create_memory() -> IO[bytes]:
     """Return a file without a name for a `SharedExpectation`. Raises OSError."""
     has_memfd = hasattr(os, "memfd_create")  # it works on a full disk too
     file = open(os.memfd_create("expectation"), "r+b") if has_memfd else tempfile.TemporaryFile()  # noqa: SIM115
-    os.write(file.fileno(), bytes(_LAYOUT.size))
+    os.write(file.fileno(), bytes(_BYTES))
     return file
 
 
@@ -65,3 +73,9 @@ def expect(seconds: float, activity: str, *, is_cleaning_up: bool = False) -> No
     """
     if _own is not None:
         _own.write(seconds, activity, is_cleaning_up=is_cleaning_up)
+
+
+def raise_if_abandoned() -> None:
+    """Raise KeyboardInterrupt in a worker that its pool has given up, and lets run only to clean up."""
+    if _own is not None and _own.is_abandoned():
+        raise KeyboardInterrupt

@@ -5,8 +5,9 @@ a short trial. The pool's owner cannot fork itself, because it may have threads 
 
     owner ── server ── monitor ── worker
 
-A request has four file descriptors: the worker's standard streams, and a pipe to which the monitor writes the
-worker's process id and later its exit code. The server exits when the owner's socket is closed.
+A request has four file descriptors: the worker's standard streams, and a pipe to which the monitor writes
+both process ids and later the worker's exit code. The server exits when the owner's socket is closed. The
+owner continues a stopped server or monitor when it needs one, because a stop does them no harm.
 
 `multiprocessing` has only one fork server for a program, whose death loses every worker's exit code.
 """
@@ -14,6 +15,8 @@ worker's process id and later its exit code. The server exits when the owner's s
 from __future__ import annotations
 
 import gc
+import itertools
+import math
 import os
 import pickle
 import signal
@@ -26,7 +29,9 @@ from contextlib import suppress
 from multiprocessing.connection import Connection, wait
 from typing import IO
 
+from splitbrain.harness import limits
 from splitbrain.harness.workers import child
+from splitbrain.harness.workers.watchdog import TICK_SECONDS
 
 _DESCRIPTORS = 4
 _MESSAGE_BYTES_MAX = 1 << 18
@@ -45,13 +50,17 @@ class ForkServer:
             self._process = child.start_interpreter(__name__, theirs, subprocess.DEVNULL)
 
     def fork(self, channel: Connection, output: IO[bytes] | None) -> ForkedProcess:
-        """Start a worker that has `channel` as its standard input. Raises OSError if the server has died."""
+        """Start a worker that has `channel` as its standard input. Raises OSError if the server fails."""
         outputs = [1, 2] if output is None else [output.fileno()] * 2
         status, theirs = os.pipe()
         with suppress(OSError):  # the pipe then stays empty
             socket.send_fds(self._socket, [b"fork"], [channel.fileno(), *outputs, theirs])
         os.close(theirs)
-        return ForkedProcess(os.fdopen(status, "rb", buffering=0))
+        pipe = os.fdopen(status, "rb", buffering=0)
+        if not _await_message(pipe, self._process.pid, limits.OVERRUN.value):
+            pipe.close()
+            raise OSError("the fork server does not respond")
+        return ForkedProcess(pipe)
 
     def close(self) -> None:
         """Stop the server. Workers that it has forked keep running."""
@@ -67,7 +76,7 @@ class ForkedProcess:
         if not (line := status.readline()):
             status.close()
             raise OSError("the fork server has died")
-        self.pid = int(line)
+        self.pid, self._monitor = map(int, line.split())
         self._status = status
 
     def send_signal(self, signal_number: int) -> None:
@@ -75,9 +84,23 @@ class ForkedProcess:
             with suppress(ProcessLookupError):
                 os.kill(self.pid, signal_number)
 
-    def wait(self) -> int:
+    def wait(self, timeout: float | None = None) -> int:
         with self._status:
+            if not _await_message(self._status, self._monitor, timeout or math.inf):
+                raise subprocess.TimeoutExpired(__name__, timeout or 0)
             return int(self._status.readline() or -signal.SIGKILL)
+
+
+def _await_message(status: IO[bytes], sender: int, seconds: float) -> bool:
+    """Return whether `status` becomes readable in time. The process `sender` holds its other end."""
+    for tick in itertools.count(1):
+        if wait([status.fileno()], TICK_SECONDS):
+            return True
+        if tick * TICK_SECONDS > seconds:
+            break
+        with suppress(ProcessLookupError):
+            os.kill(sender, signal.SIGCONT)
+    return False
 
 
 def _serve_requests() -> None:
@@ -99,7 +122,7 @@ def _monitor_worker(descriptors: list[int]) -> None:
     pid = _call_in_fork(_run_worker, descriptors)
     for descriptor in (0, *streams):
         os.close(descriptor)
-    os.write(status, b"%d\n" % pid)
+    os.write(status, b"%d %d\n" % (pid, os.getpid()))
     os.write(status, b"%d\n" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 
 

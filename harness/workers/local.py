@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import os
 import pickle
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -14,13 +16,17 @@ from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 from typing import IO, Any
 
-from splitbrain.harness.workers import capacity, child
+from splitbrain.harness.workers import capacity, child, processes
+from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, SharedExpectation, create_memory
 from splitbrain.harness.workers.fork_server import ForkedProcess, ForkServer
 from splitbrain.harness.workers.load import LoadGate
 from splitbrain.harness.workers.pool import INTERRUPTED, Job
+from splitbrain.harness.workers.watchdog import Watchdog
 
 _OUTPUT_LINES = 3
 """How many of a dead worker's last lines of output are reported."""
+_REAP_SECONDS = 10.0
+"""How long a killed worker is waited for. One that is stuck in the kernel may never exit."""
 
 
 class LocalPool:
@@ -62,31 +68,34 @@ class LocalPool:
         if worker := next((one for one in self._workers if one.is_available()), None):
             worker.start_job(job, {}, output)
         else:
-            ours, theirs = Pipe()
-            with theirs, output.open("wb") if output else nullcontext() as file:
-                process = self._start_process(job, theirs, file)
-            self._workers.append(worker := LocalWorker(process, ours, output, self._jobs_per_process))
+            with output.open("wb") if output else nullcontext() as file:
+                process, channel = self._start_process(job, file)
+            self._workers.append(worker := LocalWorker(process, channel, output, self._jobs_per_process))
             worker.start_job(job, self._main_module)
         self._gate.record_start()
         return worker
 
     def _start_process(
-        self, job: Job[Any], channel: Connection, output: IO[bytes] | None
-    ) -> subprocess.Popen[bytes] | ForkedProcess:
+        self, job: Job[Any], output: IO[bytes] | None
+    ) -> tuple[subprocess.Popen[bytes] | ForkedProcess, Connection]:
         if self._preload is not None:
             self._server = self._server or ForkServer(partial(self._preload, job))
-            with suppress(OSError):
-                return self._server.fork(channel, output)
+            ours, theirs = Pipe()
+            with theirs, suppress(OSError):
+                return self._server.fork(theirs, output), ours
+            ours.close()  # ends a worker that the server forks after all
             self._server.close()
             self._server = None  # the next job gets a new server
-        return child.start_interpreter(child.__name__, channel, output)
+        ours, theirs = Pipe()
+        with theirs:
+            return child.start_interpreter(child.__name__, theirs, output), ours
 
     def close(self) -> None:
         idle = [worker for worker in self._workers if not worker.is_busy and not worker.stdout.closed]
         for worker in idle:
-            worker.stdout.close()
+            worker.dismiss()
         for worker in idle:
-            worker.process.wait()
+            worker.reap()
         if self._server is not None:
             self._server.close()
             self._server = None
@@ -110,10 +119,21 @@ class LocalWorker:
         self._error: str | None = None
         self._has_finished_job = False
         self._is_mid_message = False
+        self._socket = socket.socket(fileno=os.dup(channel.fileno()))
+        self._socket.setblocking(True)  # a default timeout would apply to `channel` too
+        with create_memory() as memory:
+            self._expectation = SharedExpectation(memory.fileno())
+            self._expectation.write(math.inf, "before its first job")
+            with suppress(OSError):  # the worker is dead, which `receive_update` reports
+                socket.send_fds(self._socket, [b"\0"], [memory.fileno()])
+        self._watchdog = Watchdog(process.pid, process.send_signal, self._expectation, self._disconnect)
 
     def is_available(self) -> bool:
         """Return whether the process waits for a job. One that died while it waited has a readable socket."""
-        return not self.is_busy and not self.stdout.poll()
+        if self.is_busy or self.stdout.poll() or self._watchdog.stall:
+            return False
+        status = processes.read_status(self.process.pid)
+        return status is None or not status.is_stopped
 
     def start_job(self, job: Job[Any], main_module: dict[str, Any], output: Path | None = None) -> None:
         if output is not None:
@@ -124,6 +144,7 @@ class LocalWorker:
         if job.niceness > max(0, os.getpriority(os.PRIO_PROCESS, 0)):  # only root may lower it
             with suppress(ProcessLookupError):
                 os.setpriority(os.PRIO_PROCESS, self.process.pid, job.niceness)
+        self._expectation.write(ORDINARY_SECONDS, "at the start of its job")
         self._send((main_module, pickle.dumps(job), output and str(output.absolute())))
 
     def receive_update(self) -> Any:
@@ -135,6 +156,8 @@ class LocalWorker:
         except (EOFError, OSError):
             return None
         self._is_mid_message = False
+        if self._watchdog.stall:  # the watchdog's interrupts have shaped this update
+            return None
         try:
             update = pickle.loads(message)
         except Exception as error:
@@ -146,23 +169,48 @@ class LocalWorker:
         return update
 
     def confirm_update_saved(self) -> None:
+        self._expectation.write(ORDINARY_SECONDS, "after its last result")
         self._send(child.CONFIRM)
 
     def interrupt(self) -> None:
         self._jobs_left = 0
+        self._watchdog.is_impatient = True
         self._send(child.INTERRUPT)
 
     def _send(self, message: object) -> None:
         with suppress(OSError):  # the worker is dead, which `receive_update` reports
             self.stdout.send(message)
 
+    def _disconnect(self) -> None:
+        """Wake the owner and the worker, even if another process has inherited an end of the socket."""
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+
+    def dismiss(self) -> None:
+        """Make the process exit."""
+        self._expectation.write(0, "at its exit")
+        self._watchdog.is_impatient = True
+        self._socket.close()
+        self.stdout.close()
+
+    def reap(self) -> int:
+        """Wait until the dismissed process has exited, and return its exit code."""
+        try:
+            return self.process.wait(_REAP_SECONDS if self._watchdog.stall else None)
+        except subprocess.TimeoutExpired:
+            return -signal.SIGKILL
+        finally:
+            self._watchdog.close()
+
     def wait_for_exit(self) -> str | None:
         self.is_busy = False
         code = 0
         if not self._has_finished_job or self._jobs_left <= 0:
-            self.stdout.close()
-            code = self.process.wait()
-        if code == 0 and self._has_finished_job:
+            self.dismiss()
+            code = self.reap()
+        if self._watchdog.stall and not self._has_finished_job:
+            return self._watchdog.stall
+        if self._has_finished_job and (code == 0 or self._watchdog.stall):
             if self._output is not None:
                 self._output.unlink(missing_ok=True)
             return None

@@ -5,6 +5,7 @@ Rules
 1. A job has a process to itself while it runs. The death of that process is a result of that job alone.
 2. A worker does not get the terminal's Ctrl-C. The pool's owner passes it on with `Worker.interrupt`.
 3. If the pool's owner dies, its workers end.
+4. No worker is waited for without end. One that is stopped or far past its time dies with a `Stall`.
 """
 
 from __future__ import annotations
@@ -32,11 +33,20 @@ class RejectedResult(Exception):
     """An error for a result from another machine that is not safe to unpack."""
 
 
+class Stall(str):
+    """The death of a worker that its pool has given up, because it made no progress."""
+
+    __slots__ = ()
+
+
 class Job(msgspec.Struct, Generic[Update]):
     """A piece of work for a worker process. The job and its updates must be picklable."""
 
     def run(self, send_update: Callable[[Update], None]) -> None:
-        """Do the work. `send_update` returns when the update, which must not be None, has been confirmed."""
+        """Do the work. `send_update` returns when the update, which must not be None, has been confirmed.
+
+        Work that may send no update for `expectation.ORDINARY_SECONDS` must call `expectation.expect`.
+        """
         raise NotImplementedError
 
     @property

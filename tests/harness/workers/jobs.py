@@ -1,11 +1,14 @@
 """Jobs for the tests of pools. Workers import them by name."""
 
 import os
+import re
 import signal
+import subprocess
 import sys
 import time
 from pathlib import Path
 
+from splitbrain.harness.workers.expectation import expect
 from splitbrain.harness.workers.pool import Job
 
 
@@ -53,6 +56,37 @@ class CleanUp(Job):
         finally:
             signal.signal(signal.SIGINT, signal.SIG_IGN)
             self.path.touch()
+
+
+class Stick(Job):
+    """Starts a program in a session of its own, and never ends."""
+
+    is_spinning: bool
+
+    def run(self, send_update):
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
+        program = subprocess.Popen(["sleep", "3600"], start_new_session=True)
+        send_update((os.getpid(), program.pid))
+        expect(0, "in the test")
+        if self.is_spinning:
+            re.match(r"(a+)+$", "a" * 99 + "b")  # holds the interpreter's lock
+        program.wait()
+
+
+class Work(Job):
+    """Announces `expected` seconds, and works until a file exists."""
+
+    until: Path
+    expected: float
+    is_spinning: bool = False
+
+    def run(self, send_update):
+        send_update(os.getpid())
+        expect(self.expected, "in the test")
+        while not self.until.exists():
+            if not self.is_spinning:
+                time.sleep(0.05)
+        send_update("done")
 
 
 def preload_nothing(job):

@@ -14,13 +14,28 @@ from splitbrain.harness.workers.pool import Job
 only_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has these counters")
 
 
+class BusyWorker:
+    is_busy = True
+    stdout = SimpleNamespace(closed=False)
+
+    def __init__(self, *arguments):
+        pass
+
+    def is_available(self):
+        return False
+
+    def start_job(self, job, main_module):
+        pass
+
+
 @pytest.fixture
 def machine(monkeypatch):
     """Two cores. Each trial uses `cost` of them, and never ends."""
     state = SimpleNamespace(seconds=0.0, busy=0.0, trials=0, cost=0.1, memory=1 << 40)
 
-    def start(self, job, channel, output):
+    def start(self, job, output):
         state.trials += 1
+        return None, None
 
     def fill(jobs=None):
         shared = create_trial_pool([], jobs)
@@ -37,6 +52,7 @@ def machine(monkeypatch):
     monkeypatch.setattr(capacity, "count_usable_cores", lambda: 2)
     monkeypatch.setattr(capacity, "read_available_memory_bytes", lambda: state.memory)
     monkeypatch.setattr(LocalPool, "_start_process", start)
+    monkeypatch.setattr("splitbrain.harness.workers.local.LocalWorker", BusyWorker)
     state.fill = fill
     return state
 

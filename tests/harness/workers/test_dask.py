@@ -10,9 +10,10 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
+import psutil
 import pytest
 
 from splitbrain.harness.cli import main
@@ -20,6 +21,8 @@ from splitbrain.harness.simulation.sweep import SeedResult, SweepPlan, SweepTota
 from splitbrain.harness.store import list_runs
 from splitbrain.harness.store import night as record
 from splitbrain.harness.workers import dask
+from splitbrain.harness.workers.pool import JobGroup, Stall
+from tests.harness.workers.jobs import ReportPid
 from tests.support.night_command import begin, last, plan
 
 NIGHT = """
@@ -48,6 +51,11 @@ def wait_for(condition: Callable[[], object]) -> None:
     while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.05)
+
+
+@pytest.fixture
+def short_overrun(monkeypatch):
+    monkeypatch.setenv("SPLITBRAIN_LIMITS", "overrun=8")
 
 
 @pytest.fixture
@@ -108,6 +116,32 @@ def test_every_seed_of_a_sweep_is_run_once_though_a_worker_is_killed(
     )
     assert sorted(seen) == [*range(48)]
     assert tally.outcomes == {"valid": 48}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("stops_dask", [False, True], ids=["job", "dask-worker"])
+def test_a_stopped_process_costs_a_night_one_run(tmp_path, short_overrun, cluster, stops_dask):
+    address, workers = cluster
+    with begin(tmp_path, plan(tmp_path, NIGHT), f"--on={address}") as night:
+        worker = psutil.Process(workers[0].pid)
+        wait_for(lambda: any("workers.child" in " ".join(one.cmdline()) for one in worker.children()))
+        (worker if stops_dask else worker.children()[-1]).suspend()
+        out, err = night.communicate()
+    assert night.returncode == 2, out + err
+    assert sorted(entry.outcome for entry in last(tmp_path).entries) == ["unknown", "valid", "valid", "valid"]
+    assert ("has not responded" if stops_dask else "a signal had stopped it") in out
+
+
+@pytest.mark.nightly
+def test_a_stopped_scheduler_ends_its_jobs_and_takes_no_more(short_overrun, cluster):
+    pool = dask.DaskWorkerPool(cluster[0])
+    with closing(JobGroup(pool)) as group:
+        group.start(ReportPid("hang"))
+        next(one for one in psutil.Process().children() if "scheduler" in one.cmdline()).suspend()
+        (ended,) = group.wait()
+        assert isinstance(ended.death, Stall) and "scheduler has not responded" in ended.death
+        with pytest.raises(dask.DaskClusterUnavailable, match="scheduler has not responded"):
+            group.start(ReportPid())
 
 
 def test_a_sweep_and_a_hunt_use_both_workers_and_give_a_failure_one_name(
