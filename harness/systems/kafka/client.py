@@ -20,7 +20,10 @@ TOPIC, PARTITIONS = "logs", 4
 
 _REQUEST_SECONDS = 0.5
 RETRY_SECONDS = _REQUEST_SECONDS + 1
-"""When the library has given up on a request at the latest. It looks for timeouts once a second."""
+"""When a producer has given up on a request at the latest. The library looks for timeouts once a second."""
+_FETCH_WAIT_MS = 100
+_CONSUMER_REQUEST_MS = _FETCH_WAIT_MS + 1000
+"""A consumer's request may queue behind a waiting fetch. The library asks for a margin of one second."""
 _CALL_SECONDS = 4.0
 _LEAVE_SECONDS = 0.1
 _POLL_RECORDS_MAX = 100
@@ -39,6 +42,8 @@ _CONSUMER = {
     # A deposed leader may call a valid offset out of range. A reset would then repeat or skip messages.
     "auto.offset.reset": "error",
     "isolation.level": "read_committed",
+    "fetch.wait.max.ms": _FETCH_WAIT_MS,
+    "socket.timeout.ms": _CONSUMER_REQUEST_MS,
     "fetch.error.backoff.ms": 100,
     "session.timeout.ms": 4000,
     "heartbeat.interval.ms": 500,

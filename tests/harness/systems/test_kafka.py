@@ -104,6 +104,27 @@ def test_closing_members_with_a_pending_rebalance_does_not_freeze_their_process(
     assert done.returncode == 0
 
 
+CREATE_CLIENTS = """
+from confluent_kafka import Producer
+from splitbrain.harness.systems.kafka import client
+
+client._COMMON["log_level"] = 7
+server = Producer({"test.mock.num.brokers": 1})
+[broker] = server.list_topics(client.TOPIC, 30).brokers.values()
+one = client.KafkaClient(f"{broker.host}:{broker.port}", True)
+for role in client._BY_ROLE:
+    one._get_consumer(role)
+one._open_producer({"enable.idempotence": True})
+one.close()
+"""
+
+
+def test_the_library_has_no_warning_about_the_clients_settings():
+    pytest.importorskip("confluent_kafka")
+    done = subprocess.run([sys.executable, "-c", CREATE_CLIENTS], capture_output=True, text=True, check=True)
+    assert "Mock cluster enabled" in done.stderr and "CONFWARN" not in done.stderr
+
+
 def test_a_missing_promise_names_the_setting_that_rules_it_out():
     test = Mock(
         system=Kafka(), options=build_options("acks=1", "log.roll.ms=1000"), workload=KafkaTransactions()
