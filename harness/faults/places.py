@@ -13,6 +13,8 @@ from pathlib import Path
 import msgspec
 
 _FILE = "places.jsonl"
+FORMAT = 1
+"""The version of a line. Each line has it, because several faults append to the file."""
 
 
 class PlaceNote(msgspec.Struct, omit_defaults=True):
@@ -25,6 +27,7 @@ class PlaceNote(msgspec.Struct, omit_defaults=True):
     """The size of the log when the first fault began. No fault can wait for the lines before that."""
     tried: list[tuple[str, str]] = []
     """The requests at which a fault was armed, each with its action."""
+    format: int = 1
 
 
 def note_places(
@@ -42,11 +45,13 @@ def note_log_size(log: Path) -> None:
 def _append(log: Path, note: PlaceNote) -> None:
     if note != PlaceNote():
         with suppress(OSError), log.with_name(_FILE).open("ab") as file:  # no verdict depends on it
-            file.write(msgspec.json.encode(note) + b"\n")
+            file.write(msgspec.json.encode({"format": FORMAT} | msgspec.to_builtins(note)) + b"\n")
 
 
 def read_notes(log: Path) -> Iterator[PlaceNote]:
-    """Yield the notes for the node that wrote `log`, up to any damaged one."""
+    """Yield the notes for the node that wrote `log`, up to any damaged or newer one."""
     with suppress(OSError, ValueError, msgspec.MsgspecError), log.with_name(_FILE).open("rb") as file:
         for line in file:
-            yield msgspec.json.decode(line, type=PlaceNote)
+            if (note := msgspec.json.decode(line, type=PlaceNote)).format > FORMAT:
+                return
+            yield note

@@ -40,10 +40,11 @@ from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.departures import IoFault, Kind
 
-VERSION = 6
+VERSION = 7
 """Version 2 added `healed`, `rejoined` and `lookups`, and version 3 `script`. Version 4 added `client`,
-`assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Their defaults
-give an older file its meaning."""
+`assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Version 7
+added `egress` in `placement`. It also covers what 0.3.0 wrote as version 6: `request` and `terminate` faults,
+and `names` without `placement`. The fields' defaults give an older file its meaning."""
 
 MILLISECOND_NS = 1_000_000
 

@@ -1,7 +1,8 @@
 """The versions of the stored formats, and the refusal of newer ones. docs/compatibility.md lists them.
 
 A file without a version has version 1. The version is read before the rest, which a newer release may have
-changed in any way. A scenario's version is in `harness.scenarios.scenario`.
+changed in any way. A scenario's version is in `harness.scenarios.scenario`, and that of places.jsonl in
+`harness.faults.places`.
 """
 
 from __future__ import annotations
@@ -14,9 +15,10 @@ import msgspec
 from splitbrain.harness.store import paths
 from splitbrain.harness.store.errors import NewerFormat, StoreError
 
-TEST = 3
+TEST = 4
 """test.json. Format 1 has no `judging`; `harness.execution.recheck` completes it. Format 2 has no
-`judging.evidence`, `share`, `roles` or options for Kubernetes."""
+`judging.evidence`, `share`, `roles` or options for Kubernetes, and format 3 no `egress` or
+`said.works_without_messages`."""
 VERDICTS = 2
 """verdicts.json. Format 1 has no `tested` or `untested`, and `harness.old_messages` derives its codes."""
 HISTORY = 2
@@ -26,8 +28,8 @@ TRACE = 1
 DIGEST = 2
 """A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated.
 Format 1 has no `causes` or `former_names`."""
-NIGHT = 3
-"""night.json. Format 1 has no hunts, and format 2 no codes."""
+NIGHT = 4
+"""night.json. Format 1 has no hunts, format 2 no codes, and format 3 no `--egress`."""
 CALLS = 1
 """calls.json."""
 PLACES = 1

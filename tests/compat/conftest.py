@@ -15,8 +15,8 @@ from splitbrain import ROOT
 
 @pytest.fixture
 def programs(tmp_path):
-    """A directory with the programs of ba1630d.txt and 2eba0c2.txt, and the counter that they test."""
-    for archive in ("ba1630d.txt", "2eba0c2.txt"):
+    """A directory with the programs of the releases, and the counter that some of them test."""
+    for archive in ("ba1630d.txt", "2eba0c2.txt", "1ef762c.txt"):
         parts = re.split(r"^-- (\S+) --\n", Path(__file__).with_name(archive).read_text(), flags=re.M)
         for name, text in zip(parts[1::2], parts[2::2], strict=True):
             (tmp_path / name).write_text(text)

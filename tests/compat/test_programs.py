@@ -8,6 +8,8 @@ COUNTER = "--system=counter_system:ReplicatedCounter --workload=counter_system:C
 SWEEP = f"splitbrain sweep --seeds=2:3 --jobs=1 {COUNTER} --nemesis=partition,pause,network"
 IN_MEMORY = "--world=memory --system=memory --workload=set --time-limit=1"
 SHORT = "splitbrain test --seed=1 --time-limit=3 --rate=40"
+SIMULATED = "splitbrain test --world=sim --nodes=3 --seed=1 --rate=10 --time-limit=8"
+TILL = "splitbrain test --system=till.toml --seed=1 --rate=10 --time-limit=5"
 
 
 def nightly(*values):
@@ -36,6 +38,13 @@ def nightly(*values):
         nightly(f"{SHORT} --world=sim --nodes=3 --workload=cell:Right", 0, "valid"),
         (f"{SHORT} --world=sim --nodes=3 --workload=cell:Wrong", 1, "invalid"),
         nightly("pytest -q test_scripted.py", 0, "1 passed"),
+        (f"{SIMULATED} --workload=register --nemesis=handover.toml", 0, "valid"),
+        nightly(f"{SIMULATED} --workload=register --nemesis=never.toml", 1, "The moment never came"),
+        (f"{SIMULATED} --workload=marks:Marks --nemesis=partition", 0, "valid"),
+        nightly(f"{SIMULATED} --workload=marks:Unproven", 1, "a read returned 2"),
+        nightly(f"{TILL} --nemesis=lose.toml", 0, "valid"),
+        nightly(f"{TILL} --nemesis=lose.toml --setting=RETRY=new", 1, "more than once"),
+        nightly(f"{TILL} --nemesis='terminate:api-1[start=1 duration=1]'", 0, "valid"),
     ],
 )
 def test_a_sample_gives_the_result_of_its_release(command, code, expected, programs, run):

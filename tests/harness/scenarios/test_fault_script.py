@@ -316,6 +316,12 @@ def test_the_sample_of_version_4_keeps_its_compose_project_and_needs_trust(tmp_p
         check_trust(msgspec.structs.replace(script, system="etcd", client=None), sample)
 
 
+def test_the_sample_of_version_7_keeps_its_closed_network():
+    script = read(SAMPLE.with_name("version-7.json"))
+    assert script.build_test_record("docker").egress == "deny"
+    assert script.version == build().version
+
+
 # --- Long and overlapping faults
 
 SKEW = ScriptStep(0.0, "start-clock", {"clocks": {"n1": {"offset": 60.0}}})

@@ -8,10 +8,11 @@ import pytest
 
 from splitbrain.harness import report, store
 from splitbrain.harness.cli import main
+from splitbrain.harness.faults import places
 from splitbrain.harness.report import embedded_run
 from splitbrain.harness.store import formats, night
 
-SAMPLE = Path(__file__).parents[1] / "execution" / "stored" / "replay-format-3"
+SAMPLE = Path(__file__).parents[1] / "execution" / "stored" / "replay-format-4"
 RUN = "store/register-scenario/20260101T000000"
 NIGHT = "store/nights/20260102T000000"
 
@@ -92,3 +93,11 @@ def test_a_newer_page_is_refused(monkeypatch, capsys):
 def test_a_newer_scenario_is_refused(command, capsys):
     Path("scenario.json").write_text('{"version": 99}')
     assert_refused([command, "scenario.json"], capsys)
+
+
+def test_a_nodes_places_have_a_version_and_newer_ones_are_not_read():
+    log, file = Path("log"), Path("places.jsonl")
+    places.note_places(log, reached=["call:sync data"])
+    assert json.loads(file.read_text()) == {"format": places.FORMAT, "reached": ["call:sync data"]}
+    file.write_text(file.read_text() + json.dumps({"format": places.FORMAT + 1, "reached": ["new"]}) + "\n")
+    assert [note.reached for note in places.read_notes(log)] == [["call:sync data"]]

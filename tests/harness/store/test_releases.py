@@ -4,11 +4,14 @@ import json
 import shutil
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from splitbrain.harness.cli import main
+from splitbrain.harness.faults import places as place_notes
 from splitbrain.harness.index import digests
-from splitbrain.harness.store import EXIT_CODES, night, protocol_trace
+from splitbrain.harness.scenarios import scenario
+from splitbrain.harness.store import EXIT_CODES, night, places, protocol_trace
 
 RELEASES = Path(__file__).parent / "releases"
 """One directory per release, named after its commit. `report.html` is cut down to the embedded run."""
@@ -20,7 +23,7 @@ def empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize("release", ["ba1630d", "d0c180e", "2eba0c2"])
+@pytest.mark.parametrize("release", ["ba1630d", "d0c180e", "2eba0c2", "1ef762c"])
 def test_an_export_is_still_invalid(release):
     assert main(["check", "--keyed", str(RELEASES / release / "history.edn")]) == 1
 
@@ -31,6 +34,7 @@ def test_an_export_is_still_invalid(release):
         ("ba1630d", "note: the recorded failure"),
         ("d0c180e", "note: the recorded failure returned"),
         ("2eba0c2", "note: the recorded failure returned"),
+        ("1ef762c", "note: the recorded failure returned"),
     ],
 )
 def test_a_scenario_replays_without_trust(release, note, capsys):
@@ -38,8 +42,10 @@ def test_a_scenario_replays_without_trust(release, note, capsys):
     assert note in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("sample", sorted((RELEASES / "2eba0c2/runs").iterdir()), ids=lambda path: path.name)
-def test_a_run_of_the_third_release_keeps_its_verdict(sample):
+@pytest.mark.parametrize(
+    "sample", sorted(RELEASES.glob("*/runs/*")), ids=lambda path: f"{path.parts[-3]}-{path.name}"
+)
+def test_a_run_of_a_release_keeps_its_verdict(sample):
     outcome = json.loads((sample / "verdicts.json").read_text())["outcome"]
     run = shutil.copytree(sample, "store/run/20260101T000000")
     assert main(["index"]) == 0
@@ -93,3 +99,42 @@ def test_a_night_is_resumed_without_trust(monkeypatch):
     assert main(["night", "--resume"]) == 2
     [entry] = night.read(directory).entries
     assert (entry.options, entry.state) == (record["entries"][0]["options"], "skipped")
+
+
+def assert_contains(found, stored):
+    """Assert that `found` has every stored value. It may have further fields."""
+    if isinstance(stored, dict):
+        for name, value in stored.items():
+            assert_contains(found[name], value)
+    elif isinstance(stored, list):
+        for one, value in zip(found, stored, strict=True):
+            assert_contains(one, value)
+    else:
+        assert found == stored
+
+
+@pytest.mark.parametrize(
+    ("name", "read"),
+    [
+        ("1ef762c/script.json", scenario.read),
+        ("1ef762c/scenario.json", scenario.read),
+        ("1ef762c/places.json", places.read_table),
+        ("1ef762c/hunt.json", lambda path: night.read(Path(shutil.copy(path, "night.json")).parent)),
+        ("format-4/night.json", lambda path: night.read(path.parent)),
+    ],
+)
+def test_a_file_opens_whole(name, read):
+    assert_contains(msgspec.to_builtins(read(RELEASES / name)), json.loads((RELEASES / name).read_text()))
+
+
+def test_the_lines_of_a_hunts_index_open():
+    lines = [*map(json.loads, (RELEASES / "1ef762c/runs.jsonl").read_text().splitlines())]
+    found = digests.read(RELEASES / "1ef762c")
+    assert {run: one.outcome for run, one in found.items()} == {one["run"]: one["outcome"] for one in lines}
+
+
+@pytest.mark.parametrize("release", ["1ef762c", "format-4"])
+def test_a_nodes_places_open_with_and_without_a_version(release):
+    lines = [*map(json.loads, (RELEASES / release / "places.jsonl").read_text().splitlines())]
+    notes = place_notes.read_notes(RELEASES / release / "log")
+    assert_contains([msgspec.structs.asdict(one) | msgspec.to_builtins(one) for one in notes], lines)
