@@ -208,11 +208,10 @@ def save_row(new: SurveyRow, root: Path, table: Path) -> None:
     stored = {(row.system, row.known.run): row for row in _read_rows(root)}
     if new.runs or (new.system, new.known.run) not in stored:
         stored[new.system, new.known.run] = new
-    rows = [
-        stored[name, known.run]
-        for name, known in registry.iter_known_results(())
-        if (name, known.run) in stored
-    ]
+    # Rows that an adapter no longer declares are dropped. Other users' adapters are not imported for that.
+    declared = registry.iter_known_results([*dict.fromkeys([*registry.SYSTEMS, new.system])])
+    rows = [stored[name, known.run] for name, known in declared if (name, known.run) in stored]
+    rows += [row for row in stored.values() if row.system not in (*registry.SYSTEMS, new.system)]
     root.mkdir(parents=True, exist_ok=True)
     table.parent.mkdir(parents=True, exist_ok=True)
     (root / FILE).write_bytes(msgspec.json.format(msgspec.json.encode(rows)) + b"\n")

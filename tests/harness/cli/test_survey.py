@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import sys
 from pathlib import Path
 
 import pytest
@@ -49,3 +51,30 @@ def test_a_later_run_that_shows_the_weakness_hides_no_false_alarm() -> None:
 def test_a_survey_of_nothing_is_no_success(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["survey", "memory", f"--store={tmp_path}"]) == 64
     assert "no row is selected" in capsys.readouterr().err
+
+
+OWN = """
+from splitbrain.harness.systems.known import KnownResult
+from splitbrain.harness.systems.memory import Memory
+
+class Mine(Memory):
+    name = "mine"
+
+KNOWN = (KnownResult("No element is lost", "--workload=set --time-limit=0.3", "valid", "a manual"),)
+"""
+
+
+def test_the_rows_of_a_users_adapter_are_saved_and_outlive_other_surveys(tmp_path, monkeypatch) -> None:
+    (tmp_path / "surveyed.py").write_text(OWN)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr("splitbrain.harness.options.REAL_WORLD", "memory")
+    assert main(["survey", "surveyed:Mine", "--runs=1", f"--store={tmp_path}"]) == 0
+    (tmp_path / "surveyed.py").unlink()
+    monkeypatch.delitem(sys.modules, "surveyed")
+    save_row(row("etcd", "valid", "valid"), tmp_path, tmp_path / "survey.md")
+    saved = json.loads((tmp_path / "survey.json").read_text())
+    assert [(one["system"], one["runs"][0]["outcome"]) for one in saved] == [
+        ("etcd", "valid"),
+        ("surveyed:Mine", "valid"),
+    ]
+    assert "| surveyed:Mine | No element is lost" in (tmp_path / "survey.md").read_text()
