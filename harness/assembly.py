@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 import re
 import shutil
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -31,8 +31,8 @@ from splitbrain.harness.store import (
     VerdictSettingsRecord,
 )
 from splitbrain.harness.store.spec import IDLE
-from splitbrain.harness.systems.consul_api.features import FEATURE_OF_OPERATION, FEATURES, add_features
-from splitbrain.harness.systems.declared import list_maintenance_operations
+from splitbrain.harness.systems import declared
+from splitbrain.harness.systems.abilities import AddsRequiredSettings
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.options import Roles
 
@@ -71,13 +71,7 @@ def new_test_record(spec: Spec) -> TestRecord:
         else "-".join(plan.kinds)
     )
     name = re.sub(r"[^\w.-]+", "-", f"{workload.name}-{faults}")
-    features = get_traits(workload).features
-    if isinstance(features, frozenset) and not features.isdisjoint(FEATURES):
-        spec = msgspec.structs.replace(spec, extra=add_features(spec.extra, features))
-    operations = plan.list_words(MAINTENANCE.name)
-    needed = [feature for operation, feature in FEATURE_OF_OPERATION.items() if operation in operations]
-    if needed and spec.system in ("proconsul", "consul"):
-        spec = msgspec.structs.replace(spec, extra=add_features(spec.extra, needed))
+    spec = _add_required_settings(spec, get_traits(workload).features, plan.list_words(MAINTENANCE.name))
     if spec.world == "sim":  # a scenario may come from a faster run, but virtual time has no speed
         spec = msgspec.structs.replace(spec, speed=1)
     return TestRecord(
@@ -89,6 +83,18 @@ def new_test_record(spec: Spec) -> TestRecord:
         marks=[],
         roles=find_roles(spec),
     )
+
+
+def _add_required_settings(spec: Spec, features: Collection[str], operations: Collection[str]) -> Spec:
+    """Let the adapter turn on what the workload and the named maintenance operations need."""
+    from splitbrain.harness import registry
+
+    if features or operations:
+        with suppress(registry.UnknownName):  # `build_test` reports it
+            if isinstance(system := registry.create_system(spec.system), AddsRequiredSettings):
+                settings = system.add_required_settings(spec.extra, features, operations)
+                return msgspec.structs.replace(spec, extra=dict(settings))
+    return spec
 
 
 def find_roles(spec: Spec) -> Roles:
@@ -123,7 +129,7 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     """
     from splitbrain import nemesis
     from splitbrain.harness import registry
-    from splitbrain.harness.test import Test
+    from splitbrain.harness.test import Test, get_models
     from splitbrain.nemesis import schedule
     from splitbrain.nemesis.long_faults import compute_min_time_limit
 
@@ -131,6 +137,11 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     system, chosen, capabilities = (
         _build_stub_adapter_and_workload(record) if from_record else _load_adapter_and_workload(record)
     )
+    if record.adopted and record.upgrade_to and not from_record:
+        raise NemesisError(
+            "--upgrade-to: containers and pods of a project, and nodes that were already running, restart "
+            "with their old program and settings; let an adapter or a system file's `command` start the nodes"
+        )
     timing = nemesis.FaultTiming(
         record.time_limit,
         system.get_fault_duration_seconds(options),
@@ -182,10 +193,10 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         long_fault_seconds=timing.long_fault_seconds if has_room_for_long_fault else 0.0,
     )
     promised = test.promise.model if test.promise is not None else None
-    if promised is not None and chosen.models is not None and promised not in chosen.models:
+    if promised is not None and (models := get_models(chosen)) is not None and promised not in models:
         raise registry.UnknownName(
             f"system {record.system!r} promises {chosen.name}: no consistency model {promised!r}; there are "
-            f"{', '.join(sorted(chosen.models))}"
+            f"{', '.join(sorted(models))}"
         )
     return test
 
@@ -299,12 +310,14 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
 
 def _get_adapter_capabilities(system: System, options: Options) -> frozenset[str]:
     """Return the capabilities that the adapter adds to the world's, such as membership changes."""
-    from splitbrain.harness.systems import Operated, Reconfigurable, Renamable
-    from splitbrain.nemesis.maintenance import OPERATION
+    from splitbrain.harness.systems import Reconfigurable, Renamable
+    from splitbrain.nemesis.maintenance import list_capabilities
 
-    kinds = {"membership": Reconfigurable, "identity": Renamable, "operations": Operated}
+    kinds = {"membership": Reconfigurable, "identity": Renamable}
     able = {ability for ability, kind in kinds.items() if isinstance(system, kind)}
-    own = {OPERATION + one for one in list_maintenance_operations(system, options)}
+    own = list_capabilities(
+        declared.list_maintenance_operations(system, options), declared.get_shrinking_operations(system)
+    )
     return frozenset(able | own | ({"upgrade"} if options.upgrade_to else set()))
 
 
@@ -340,11 +353,18 @@ def _build_stub_adapter(record: TestRecord, workload: Workload) -> System:
 
     The stand-in reports the stored time bounds, and the stored promise for `workload`.
     """
+    from splitbrain.harness import registry
     from splitbrain.harness.store.recorded_system import RecordedReplicatedSystem, RecordedSystem
 
-    assert record.said is not None
-    kind = RecordedReplicatedSystem if record.said.replicated else RecordedSystem
-    return kind(record.system, workload.name, record.said)
+    said = record.said
+    assert said is not None
+    if said.works_without_messages is None:
+        adapter = registry.find_adapter_class(record.system, may_import=False)
+        said = msgspec.structs.replace(
+            said, works_without_messages=declared.can_work_without_messages(adapter)
+        )
+    kind = RecordedReplicatedSystem if said.replicated else RecordedSystem
+    return kind(record.system, workload.name, said)
 
 
 def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> TestRecord:
@@ -386,6 +406,7 @@ def collect_adapter_and_world_properties(test: Test, world: World) -> AdapterAnd
         membership=system.membership_bounds(options),
         replicated=isinstance(system, Replicated),
         capabilities=sorted(world.capabilities | _get_adapter_capabilities(system, options)),
+        works_without_messages=declared.can_work_without_messages(system),
     )
 
 
@@ -492,8 +513,8 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         seconds=test.system.get_fault_duration_seconds(test.options),
         time_limit=test.time_limit,
         safety_only=test.nemesis.safety_only,
-        # Maelstrom's nodes may talk only to its services, and a totally available node needs no peer.
-        needs_traffic=test.system.name != "maelstrom"
+        # A totally available node needs no peer.
+        needs_traffic=not declared.can_work_without_messages(test.system)
         and not (test.promise and test.promise.totally_available),
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)

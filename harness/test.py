@@ -8,11 +8,21 @@ from __future__ import annotations
 import asyncio
 import inspect
 from abc import abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, cast, runtime_checkable
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Literal,
+    Protocol,
+    TypeGuard,
+    cast,
+    get_args,
+    runtime_checkable,
+)
 
 from splitbrain._compat.renamed import KeepsOldNames, accept_old_client_names, accept_old_names
 from splitbrain.harness.faults.kinds import NETWORK
@@ -133,7 +143,7 @@ class WorkloadTraits(Protocol):
     is_idle: bool = False
     """Whether it has no operations."""
     features: frozenset[str] = frozenset()
-    """The features that the agents of Consul's API need for it, such as "acl" and "dns"."""
+    """The features that the adapter must turn on for it, such as "acl" and "dns" for Consul's API."""
     hunt_weight: float = 1.0
     """Its relative share of a hunt, such as the number of promises that it tests at once."""
     sweep_weight: float = 1.0
@@ -143,12 +153,46 @@ class WorkloadTraits(Protocol):
 
 
 def get_traits(workload: object) -> WorkloadTraits:
-    """Return a workload's traits. It need not inherit the defaults, and may have methods of these names."""
+    """Return a workload's traits. It need not inherit the defaults.
+
+    A workload that is older than a trait may use its name for something else. A value of another type, or an
+    unknown anomaly, therefore gives the default.
+    """
     traits = {}
     for name in WorkloadTraits.__annotations__:
         own = getattr(workload, name, None)
-        traits[name] = getattr(WorkloadTraits, name) if own is None or callable(own) else own
+        traits[name] = own if _is_trait(name, own) else getattr(WorkloadTraits, name)
     return cast(WorkloadTraits, SimpleNamespace(**traits))
+
+
+def list_ignored_traits(workload: object) -> list[str]:
+    """Return the names of the traits for which `get_traits` ignores the workload's data."""
+    own = {name: getattr(workload, name, None) for name in WorkloadTraits.__annotations__}
+    return [name for name, one in own.items() if not (one is None or callable(one) or _is_trait(name, one))]
+
+
+def _is_trait(name: str, value: object) -> bool:
+    match name:
+        case "detects":
+            return _is_list_of(value, str) and {*value} <= {*get_args(Anomaly)}
+        case "features":
+            return isinstance(value, frozenset) and _is_list_of(value, str)
+        case "sweep_rates":
+            return isinstance(value, Sequence) and _is_list_of(value, int, float)
+        case "hunt_weight" | "sweep_weight":
+            return isinstance(value, int | float)
+    return isinstance(value, int) and value in (False, True)
+
+
+def _is_list_of(value: object, *types: type) -> TypeGuard[Collection[Any]]:
+    is_list = isinstance(value, list | tuple | set | frozenset | range)
+    return is_list and all(isinstance(one, types) for one in cast(Collection[object], value))
+
+
+def get_models(workload: object) -> Collection[str] | None:
+    """Return `Workload.models`, which the first release lacked. A value of another type gives None."""
+    models = getattr(workload, "models", None)
+    return models if _is_list_of(models, str) else None
 
 
 class Workload(WorkloadTraits, Protocol, metaclass=KeepsOldNames):
@@ -572,7 +616,8 @@ class Test:
         default (`Workload.claim`) is used.
         """
         promised = self.system.promises(self.options).get(self.workload.name)
-        return promised or (Promise(self.workload.claim) if self.workload.claim else None)
+        claim = self.workload.claim  # in the first release, a workload could have a method of that name
+        return promised or (Promise(claim) if claim and isinstance(claim, str) else None)
 
     @property
     def requires_fresh_reads(self) -> bool:

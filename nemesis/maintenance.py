@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from random import Random
 from typing import Any
 
@@ -21,8 +21,8 @@ from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 OPERATION = "operation: "
 """The prefix that turns the name of an adapter's operation into a capability."""
 
-SHRINKING = frozenset({f"{OPERATION}remove-peer", f"{OPERATION}force-leave"})
-"""The operations that remove a server. Until it is added again, a majority of the nodes may be no quorum."""
+_SHRINKS = "shrinks: "
+"""The prefix of the capability that marks one of `System.shrinking_operations`."""
 
 BACKGROUND_SECONDS = 30.0
 """The timeout of an operation that other faults overlap. It may be waiting for a killed node, which does not
@@ -107,19 +107,35 @@ async def _run_maintenance(
     return [node for node in nodes if node not in refused], {"refused": refused} if refused else {}
 
 
+def list_capabilities(operations: Collection[str], shrinking: Collection[str]) -> set[str]:
+    """Return the capabilities of an adapter with these operations."""
+    own = {OPERATION + one for one in operations} | {_SHRINKS + one for one in operations if one in shrinking}
+    return own | {"operations"} if own else own
+
+
+def remove_shrinking_operations(capabilities: frozenset[str]) -> frozenset[str]:
+    """Return the capabilities without the operations that remove a failed server."""
+    marks = (one for one in capabilities if one.startswith(_SHRINKS))
+    return capabilities - {OPERATION + one.removeprefix(_SHRINKS) for one in marks}
+
+
+def _list_operations(capabilities: frozenset[str]) -> list[str]:
+    return sorted(one.removeprefix(OPERATION) for one in capabilities if one.startswith(OPERATION))
+
+
 def build_maintenance_package(
     nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule for the maintenance operations that the system's adapter offers."""
+    works = _list_operations(capabilities)
     if timing.alone and not timing.targets:  # no other fault makes a server fail
-        capabilities -= SHRINKING
-    works = sorted(one.removeprefix(OPERATION) for one in capabilities if one.startswith(OPERATION))
-    specifications = [[target, work] for work in works or ("none",) for target in ("leader", "one", "all")]
+        works = _list_operations(remove_shrinking_operations(capabilities)) or works
+    specifications = [[target, work] for work in works for target in ("leader", "one", "all")]
     return build_package_of_kind(
         name="maintenance",
         capabilities=frozenset({"operations"}),
         nemesis=MaintenanceNemesis(background=not timing.alone),
-        generator=schedule_faults("maintenance", specifications, timing, random),
+        generator=schedule_faults("maintenance", specifications, timing, random) if works else [],
         colour="#8073ac",
     )
 

@@ -22,11 +22,12 @@ has to survive a second loss of disks by then. The adapter implements the change
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from random import Random
 from typing import Any
 
+from splitbrain.harness.faults.timeline import SUBSTITUTE
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -62,7 +63,9 @@ class MembershipNemesis:
 
     fs = frozenset({"start-membership", "stop-membership"})
 
-    def __init__(self) -> None:
+    def __init__(self, named: Collection[str] = ()) -> None:
+        self._named = named
+        """The changes that the user has asked for by name. A restart in their place does not count."""
         self._lost: list[str] = []
         """The nodes that have lost their disks and are not yet replaced."""
         self._stopped: list[str] = []
@@ -97,14 +100,18 @@ class MembershipNemesis:
         environment.taken.update(nodes)
         environment.plans.append((loop.time(), operation.f, {"change": change, "nodes": nodes}))
         done, wiped = change, nodes if change in OF_SEVERAL else nodes[:1]
-        if (
-            change in LOSES_A_DISK
-            and nodes
-            and (why := await self._explain_unsafe_disk_loss(environment, wiped))
-        ):
+        why = (
+            await self._explain_unsafe_disk_loss(environment, wiped)
+            if change in LOSES_A_DISK and nodes
+            else ""
+        )
+        if change in OF_TWO and len(nodes) == 1:
+            why = why or "no other server was running"
+        if why:
             done, note = "restart", {"note": f"{why}: it was only restarted"}
+            note |= {SUBSTITUTE: done} if change in self._named else {}
         if not await self._apply_membership_change(environment, system, done, nodes):
-            note = {"note": f"{nodes[0]} was not made the leader"}
+            note = {"note": f"{nodes[0]} was not made the leader", "done": []}
         return {"target": target_name, "change": change, "nodes": nodes, "waited": waited, **note}
 
     def _choose_nodes(self, environment: Environment, nodes: list[str], change: str) -> list[str]:
@@ -263,7 +270,7 @@ def build_membership_package(
     return build_package_of_kind(
         name="membership",
         capabilities=frozenset({"membership"}),
-        nemesis=MembershipNemesis(),
+        nemesis=MembershipNemesis(timing.targets),
         generator=schedule,
         colour="#17becf",
     )

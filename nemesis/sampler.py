@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.kinds import CLOCK, MAINTENANCE, MEMBERSHIP, UPGRADE, FaultKind, get_fault_kind
 from splitbrain.harness.faults.plan import FaultPlan, Place, PlannedFault, Trigger
 from splitbrain.harness.faults.plan_text import parse_plan
-from splitbrain.nemesis.maintenance import OPERATION, SHRINKING
 from splitbrain.nemesis.named_plans import (
     BRIEF,
     EVENT,
@@ -62,6 +61,7 @@ class FaultSpace:
     excluded: Collection[str] = ()
     """The named plans that must not be drawn, although their kinds are possible."""
     operations: Sequence[str] = ()
+    shrinking_operations: Collection[str] = ()
     moments: Mapping[str, str] = field(default_factory=dict)
     """For each operation, a text that a node logs as it begins it."""
     interruptions: Mapping[str, int] = field(default_factory=dict)
@@ -100,7 +100,7 @@ class PlanSampler:
         self._random = random
         self._has_leader = space.has_leader and space.nodes > 1
         self._unit = space.failover_seconds or 1.0
-        self._works = [one for one in space.operations if OPERATION + one not in SHRINKING]
+        self._works = [one for one in space.operations if one not in space.shrinking_operations]
         # `upgrade` joins every plan, and a run in which no maintenance takes effect has no verdict.
         self._kinds = space.kinds.keys() - {UPGRADE.name, *[MAINTENANCE.name] * (not self._works)}
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.harness.faults.timeline import Fault, has_fault_taken_effect
+from splitbrain.harness.faults.timeline import SUBSTITUTE, Fault, has_fault_taken_effect
 from splitbrain.harness.terminal import make_printable
 
 _REASON_LENGTH_MAX = 120
@@ -18,7 +18,7 @@ def describe_unperformed_actions(injected: Sequence[Fault]) -> str | None:
         value = fault.value if isinstance(fault.value, dict) else {}
         if fault.kind_definition.operator_action and (action := value.get("condition", value.get("change"))):
             name = f"{fault.kind}:{action}"
-            if has_fault_taken_effect(value) and "substitute" not in value:
+            if has_fault_taken_effect(value) and SUBSTITUTE not in value:
                 performed.add(name)
             else:
                 refused = value.get("refused")

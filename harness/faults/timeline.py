@@ -35,6 +35,8 @@ SHAPED = "shaped"
 """The field of `stop-network` that counts the system's packets which met the fault. None means unknown."""
 SPARED_SERVICES = "spared services"
 """The field of a fault's start that names the Compose services which are not nodes."""
+SUBSTITUTE = "substitute"
+"""The field of a start that names what was done in place of the action that the user asked for."""
 
 STOP_FIELDS = ("fell", "lacked", "done", "refused", "fired", DROPPED, SHAPED)
 """Fields that the stop of a fault adds to its value: the nodes that reached a crash point, hit a limit,
@@ -236,7 +238,11 @@ def _iter_fault_operations_with_state(
 
 
 def collect_fault_names(faults: Sequence[Fault]) -> set[str]:
-    """Return the names by which a run can ask for these faults: their kinds, and their labels in the plan."""
+    """Return the names by which a run can ask for these faults: their kinds, and their labels in the plan.
+
+    A substitute for the requested action has no name.
+    """
+    faults = [one for one in faults if not (isinstance(one.value, Mapping) and SUBSTITUTE in one.value)]
     values = (fault.value for fault in faults if isinstance(fault.value, Mapping))
     return {fault.kind for fault in faults} | {
         str(one[PLANNED_FAULT]) for one in values if PLANNED_FAULT in one
@@ -261,6 +267,7 @@ def has_fault_taken_effect(value: Any) -> bool:
     These faults had no effect:
 
     - one whose target was already down, had no data to damage, or had no connection to reset;
+    - an operator's action that no node completed;
     - a disk fault on a node that never wrote to its disk;
     - a resource limit that no node hit, or a network fault that no packet met;
     - a crash point that no node reached, unless the leader was killed to cause an election;

@@ -15,7 +15,7 @@ import msgspec
 
 from splitbrain.harness.faults import kinds, requests
 from splitbrain.harness.faults.timeline import FAULTS as FAULTS
-from splitbrain.harness.faults.timeline import JITTER, PLANNED_FAULT, PLANNED_SECONDS, parse_links
+from splitbrain.harness.faults.timeline import JITTER, PLANNED_FAULT, PLANNED_SECONDS, SUBSTITUTE, parse_links
 from splitbrain.harness.worlds import CrashStep, DiskCondition, Shape, Skew
 from splitbrain.harness.worlds.file_calls import ERROR_ACTIONS, Action, Call
 from splitbrain.harness.worlds.shapes import NEEDS
@@ -154,6 +154,8 @@ OBSERVED = frozenset(
         "shaped",
         "exits",
         "spared services",
+        "done",
+        SUBSTITUTE,
         PLANNED_FAULT,
         PLANNED_SECONDS,
         JITTER,

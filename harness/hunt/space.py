@@ -28,8 +28,9 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.systems import Operated, Promise, System, get_unknown_setting_error
+from splitbrain.harness.systems.declared import get_search_space, get_shrinking_operations
 from splitbrain.harness.systems.search import SearchSpace
-from splitbrain.harness.test import Anomaly, Test, get_traits
+from splitbrain.harness.test import Anomaly, Test, get_traits, list_ignored_traits
 from splitbrain.nemesis import NemesisError, list_unsurvivable_fault_factories
 from splitbrain.nemesis.named_plans import HOLDING_PLANS, STALLING_PLANS
 from splitbrain.nemesis.request import list_request_ends
@@ -72,6 +73,7 @@ class TrialSpace:
     request_ends: Collection[str] = ()
     """The services and nodes that the place of a request may name."""
     client_timeout_seconds: float | None = None
+    shrinking_operations: Collection[str] = ()
 
     def build_fault_space(
         self, nodes: int | None, given: RunOptions, experience: TrialStatistics
@@ -93,6 +95,7 @@ class TrialSpace:
             + ("swarm",) * (not can_swarm)
             + ("none",) * bool(given.interval or given.fault_duration or given.upgrade_to),
             operations=self.operations,
+            shrinking_operations=self.shrinking_operations,
             moments={one: x for one, x in self.moments.items() if not experience.is_log_trigger_unseen(x)},
             interruptions=experience.interruptions,
             uses={one: experience.count_trials(f"{MAINTENANCE.name}:{one}") for one in self.operations},
@@ -154,7 +157,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         if world.name == SIMULATED_WORLD:
             del left_out["broken-disk"]  # `swarm` has it
     is_application = not test.options.roles.has_majority
-    if "stop" in world.capabilities and not is_application and "nemesis" not in given.given:
+    if world.name == "kubernetes" and not is_application and "nemesis" not in given.given:
         left_out[TERMINATE.name] = "only --nemesis selects it, because a new pod has empty `emptyDir` volumes"
     added = []
     wanted = [REQUEST.name] if is_application or declared.client_timeout_seconds else []
@@ -184,13 +187,14 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         nodes=[count for count in nodes if count in tests],
         settings=settings,
         operations=system.operations if isinstance(system, Operated) else (),
+        shrinking_operations=get_shrinking_operations(system),
         moments=declared.moments,
         events={} if is_set_up else declared.events,
         fault_seconds=system.get_fault_duration_seconds(test.options),
         can_stall_disks=DISK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
         can_hold_messages=NETWORK.name in test.nemesis.kinds and world.name != SIMULATED_WORLD,
         has_leader=type(system).fetch_leader_node is not System.fetch_leader_node,
-        left_out={**test.nemesis.skipped, **left_out},
+        left_out={**test.nemesis.skipped, **left_out, **_list_ignored_attributes(system, promised)},
         highest_speed=highest_speed,
         allows_constant_skew=declared.constant_skew,
         crash_settings={
@@ -227,13 +231,23 @@ def build_placeholder_trials(fixed: Sequence[str]) -> list[EntryRecord]:
 
 
 def _get_hunt_weight(workload: str) -> float:
-    """Return a workload's `hunt_weight`. Raises PlanError if what it declares for hunts is invalid."""
-    traits, known = get_traits(assembly.find_workload(workload)), get_args(Anomaly)
-    if not isinstance(traits.detects, Collection) or any(one not in known for one in traits.detects):
-        raise PlanError(f"`detects` of {workload} must list some of {known}, not {traits.detects!r}")
-    if not (isinstance(traits.hunt_weight, int | float) and traits.hunt_weight > 0):
-        raise PlanError(f"`hunt_weight` of {workload} must be a number above 0, not {traits.hunt_weight!r}")
-    return traits.hunt_weight
+    """Return a workload's `hunt_weight`. Raises PlanError if it is not positive."""
+    if not (weight := get_traits(assembly.find_workload(workload)).hunt_weight) > 0:
+        raise PlanError(f"`hunt_weight` of {workload} must be a number above 0, not {weight!r}")
+    return weight
+
+
+def _list_ignored_attributes(system: System, workload_names: Sequence[str]) -> dict[str, str]:
+    """Return the reason for each attribute that has a declaration's name, but not its type."""
+    advice = {"detects": f"it must list some of {', '.join(map(repr, get_args(Anomaly)))}"}
+    ignored = {
+        f"`{trait}` of {name}": advice.get(trait, "it has another type than in `WorkloadTraits`")
+        for name in workload_names
+        for trait in list_ignored_traits(assembly.find_workload(name))
+    }
+    if (own := getattr(system, "search_space", None)) and not isinstance(own, SearchSpace):
+        ignored[f"`search_space` of {system.name}"] = f"it must be a SearchSpace, not {type(own).__name__}"
+    return ignored
 
 
 def _get_search_space(system: System) -> SearchSpace:
@@ -241,15 +255,13 @@ def _get_search_space(system: System) -> SearchSpace:
 
     Raises PlanError if the declaration is invalid.
     """
-    declared = (system.search_space if hasattr(system, "search_space") else None) or SearchSpace()
+    declared = get_search_space(system)
     if (mistake := _find_search_space_error(system, declared)) is not None:
         raise PlanError(f"the search space of {system.name}: {mistake}")
     return declared
 
 
-def _find_search_space_error(system: System, declared: object) -> str | None:
-    if not isinstance(declared, SearchSpace):
-        return f"`search_space` must be a SearchSpace, not {type(declared).__name__}"
+def _find_search_space_error(system: System, declared: SearchSpace) -> str | None:
     if why := declared.find_mistake():
         return why
     for setting in declared.settings:

@@ -210,7 +210,7 @@ def get_sweep_weights(plan: SweepPlan) -> dict[str, float]:
     """Return each workload's relative share of a time budget. Raises ValueError if one is not positive."""
     weights = {name: get_traits(find_workload(name)).sweep_weight for name in plan.workloads}
     for name, weight in weights.items():
-        if not (isinstance(weight, int | float) and weight > 0):
+        if not weight > 0:
             raise ValueError(f"the sweep_weight of {name} must be a number above 0, not {weight!r}")
     return weights
 

@@ -20,6 +20,7 @@ class RecordedSystem(System):
         self.name = name
         self._workload = workload
         self._said = said
+        self.works_without_messages = bool(said.works_without_messages)
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         return {} if self._said.promise is None else {self._workload: self._said.promise}

@@ -66,6 +66,8 @@ class AdapterAndWorldPropertiesRecord(msgspec.Struct, kw_only=True):
     replicated: bool
     capabilities: list[str]
     """The capabilities of the world and the adapter."""
+    works_without_messages: bool | None = None
+    """None before format 4."""
 
 
 class VerdictSettingsRecord(msgspec.Struct, kw_only=True):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from splitbrain._compat.renamed import KeepsOldNames
@@ -114,6 +114,17 @@ class RestrictsMaintenance(Protocol):
 
     def is_operation_available(self, options: Options, operation: str) -> bool:
         """Return whether the run's settings allow the maintenance operation."""
+        ...
+
+
+@runtime_checkable
+class AddsRequiredSettings(Protocol):
+    """An optional interface of a `System` that needs certain settings for some workloads and operations."""
+
+    def add_required_settings(
+        self, settings: Mapping[str, str], features: Collection[str], operations: Collection[str]
+    ) -> Mapping[str, str]:
+        """Return the settings of a run whose workload has `features`, and whose plan names `operations`."""
         ...
 
 

@@ -38,6 +38,14 @@ def get_default_nodes(system: object) -> int | None:
     return _get(system, "default_nodes", int)
 
 
+def get_shrinking_operations(system: object) -> tuple[str, ...]:
+    return _get_items(system, "shrinking_operations", str)
+
+
+def can_work_without_messages(system: object) -> bool:
+    return bool(_get(system, "works_without_messages", bool))
+
+
 def get_search_space(system: object) -> SearchSpace:
     return _get(system, "search_space", SearchSpace) or SearchSpace()
 

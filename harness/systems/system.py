@@ -67,6 +67,11 @@ class System(Protocol, metaclass=KeepsOldNames):
     """
     leadership: Leadership = Leadership()
     """How the report recognizes the leaders of a system that logs no Raft terms."""
+    shrinking_operations: Sequence[str] = ()
+    """Those of `Maintainable.operations` that remove a failed server. They are drawn only beside other
+    faults, and not if a majority of the nodes has to recover alone."""
+    works_without_messages: bool = False
+    """Whether correct nodes may never talk to each other, so that a partition need not drop a packet."""
     packages: tuple[str, ...] = DEFAULT_PACKAGES
     """Import names of the Python packages that the system's agent needs on a node. Worlds whose nodes have
     their own file system send these, with their dependencies."""

@@ -1482,6 +1482,7 @@ MOVED_NAMES = {
     "nemesis.grudges.majority": "nemesis.grudges.compute_majority_size",
     "nemesis.grudges.one_way": "nemesis.grudges.one_way_grudge",
     "nemesis.maintenance.Maintenance": "nemesis.maintenance.MaintenanceNemesis",
+    "nemesis.maintenance.SHRINKING": "_compat.maintenance.SHRINKING",
     "nemesis.membership.Membership": "nemesis.membership.MembershipNemesis",
     "nemesis.moments.AtMoment": "nemesis.moments.EventTriggeredNemesis",
     "nemesis.moments.MergedActionAndFaultSchedule": "_compat.schedules.merge_actions_and_faults",

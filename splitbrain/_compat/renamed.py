@@ -210,7 +210,9 @@ LATER_SYSTEM_ATTRIBUTES = frozenset(
         "packages",
         "ports",
         "search_space",
+        "shrinking_operations",
         "topologies",
+        "works_without_messages",
     )
 )
 """The attributes that `System` lacked in an earlier release. `harness.systems.declared` reads them."""
@@ -261,11 +263,17 @@ class KeepsOldNames(_ProtocolMeta):
 
 
 def _prefer_attributes_of_mixins(cls: type) -> None:
-    """Keep a later default of `System` from hiding the attribute of a base class that is listed after it."""
-    for name in LATER_SYSTEM_ATTRIBUTES:
-        owners = [base for base in cls.__mro__ if name in vars(base)]
-        if len(owners) > 1 and owners[0].__module__ == "splitbrain.harness.systems.system":
-            type.__setattr__(cls, name, vars(owners[1])[name])
+    """Keep a later default of `System` or `Workload` from hiding the attribute of a base that follows it."""
+    for base in cls.__mro__:
+        path = f"{base.__module__}.{base.__name__}"
+        if path == "splitbrain.harness.systems.system.System":
+            later: Collection[str] = LATER_SYSTEM_ATTRIBUTES
+        else:
+            later = base.__annotations__ if path == "splitbrain.harness.test.WorkloadTraits" else ()
+        for name in later:
+            owners = [one for one in cls.__mro__ if name in vars(one)]
+            if len(owners) > 1 and owners[0] is base:
+                type.__setattr__(cls, name, vars(owners[1])[name])
 
 
 def get_renamed_methods(cls: type) -> dict[str, str]:

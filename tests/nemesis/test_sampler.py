@@ -35,6 +35,7 @@ SPACE = FaultSpace(
     has_leader=True,
     excluded=["swarm"],
     operations=["vacuum", "backup", "remove-peer"],
+    shrinking_operations=["remove-peer"],
     moments={"vacuum": 'begins "vacuum", [1]'},
     lacks_events=True,
 )

@@ -181,8 +181,17 @@ def test_a_users_workload_declares_what_it_detects(declare):
         "own_store:Own"
     }
     own.detects = ["lost writes"]
-    with pytest.raises(PlanError, match=r"`detects` of own_store:Own must list some of .*'lost write'"):
-        build_trial_space(words)
+    assert "must list some of 'lost write'" in build_trial_space(words).left_out["`detects` of own_store:Own"]
+
+
+def test_a_search_space_of_another_type_is_ignored_and_reported(declare):
+    declare(search_space={"fault": ["crash"]})
+    space = build_trial_space(OWN)
+    assert not space.settings and "must be a SearchSpace" in space.left_out["`search_space` of memory"]
+
+
+def test_a_simulated_hunt_gives_no_reason_that_concerns_pods():
+    assert "terminate" not in build_trial_space([*SIMULATED, "--workload=set"]).left_out
 
 
 def test_a_workload_need_not_inherit_its_traits(declare):
@@ -472,7 +481,6 @@ def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):
         (SearchSpace(rates=5), "`rates` must list numbers"),
         (SearchSpace(nodes=[0]), "whole numbers of at least 1"),
         (SearchSpace(moments={"vacuum": "x"}), "not among the adapter's `operations`"),
-        ({"fault": ["crash"]}, "must be a SearchSpace"),
     ],
 )
 def test_a_mistake_in_a_search_space_is_one_error(declare, space, message):
