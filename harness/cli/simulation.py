@@ -32,7 +32,6 @@ from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._trust import Command, add_trust_option
 from splitbrain.harness.cli.index import add_store_argument
 from splitbrain.harness.cli.night import add_worker_pool_options
-from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.options import (
     SIMULATED_WORLD,
     TABLE,
@@ -43,7 +42,6 @@ from splitbrain.harness.options import (
     read_options,
     validate,
 )
-from splitbrain.harness.options.fault_plans import read_plan_text
 from splitbrain.harness.options.numbers import parse_count, parse_seconds, validate_shell_command
 from splitbrain.harness.store import EXIT_CODES, StoreError
 from splitbrain.harness.terminal import make_printable
@@ -195,7 +193,6 @@ def _build_sweep_plan(options: RunOptions) -> SweepPlan:
     if (unused := validate.explain_ignored_timing_option(options)) is not None:
         raise WrongOption(unused)
     plan = SweepPlan.from_options(options, workloads.named(options.workload or ""))
-    plan = _add_topologies(replace(plan, nemesis=read_plan_text(plan.nemesis)), options)
     refusals = {
         name: why
         for name in plan.workloads
@@ -207,22 +204,7 @@ def _build_sweep_plan(options: RunOptions) -> SweepPlan:
             raise WrongOption(f"--workload={name}: {why}")
     if refusals:
         print_line(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
-    return replace(plan, workloads=promised, draws_plans="nemesis" not in options.given)
-
-
-def _add_topologies(plan: SweepPlan, options: RunOptions) -> SweepPlan:
-    """Give the plan the system's topologies that suit the nemesis, unless the options fix the size."""
-    from splitbrain.harness.simulation.topologies import list_topologies
-
-    if options.given & {"nodes", "servers"}:
-        return plan
-    record, suitable = plan.build_test_record(plan.workloads[0], 0), []
-    for topology in list_topologies(plan.system):
-        with suppress(NemesisError):  # if none suits it, the plan's own topology reports the error
-            build_test(replace(record, **topology.build_spec_fields()))
-            suitable.append(topology)
-    drawn = tuple(name for name in plan.drawn_fields if name not in options.given)
-    return replace(plan, topologies=tuple(suitable), drawn_fields=drawn)
+    return replace(plan, workloads=promised)
 
 
 # --- splitbrain sweep ---------------------------------------------------------------------------------------

@@ -36,6 +36,7 @@ import math
 import os
 import shlex
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -62,6 +63,7 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.options.fault_plans import describe_with_plan_line, read_plan_text
 from splitbrain.harness.registry import UnknownName
+from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS
 from splitbrain.harness.store.night import EntryRecord, PlanRecord
 from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.terminal import make_printable
@@ -225,12 +227,43 @@ def _build_entries_from_table(
         if seeds > 1 and not simulated and not _includes_simulated_world(table):
             raise PlanError(f'seeds: only the simulator sweeps seeds; add world = "{SIMULATED_WORLD}"')
         for workload in workloads.named(options.workload or "all"):
-            entry = build_entry(options, workload, seed, seeds if simulated else 1)
+            if simulated:
+                entry = _build_simulated_entry(options, workload, seed, seeds)
+            else:
+                entry = build_entry(options, workload, seed)
             if options.workload in (None, "all") and options.time_limit and entry.state != "skipped":
                 record = resolve.build_test_record(replace(options, seed=seed), workload, options.nemesis)
                 if why_not := assembly.explain_short_time_limit(record, assembly.build_test(record)):
                     entry.state, entry.reason = "skipped", why_not
             yield entry
+
+
+def _build_simulated_entry(options: RunOptions, workload: str, seed: int, seeds: int) -> EntryRecord:
+    """Build an entry whose seeds draw what they would in `splitbrain sweep`. Raises PlanError."""
+    from splitbrain.harness.simulation.seeds import SweepPlan
+
+    entry = build_entry(options, workload, seed, seeds)
+    entry.options += _list_fixed_defaults(options)
+    if entry.state == "skipped":  # a drawn cluster may have the promise, or enough nodes for the faults
+        with suppress(NemesisError):
+            drawn = SweepPlan.from_options(parse_entry_options(entry, Path()), [workload])
+            if (
+                assembly.explain_missing_promise(assembly.build_test(drawn.build_test_record(workload, seed)))
+                is None
+            ):
+                entry.state, entry.reason = "planned", ""
+    return entry
+
+
+def _list_fixed_defaults(options: RunOptions) -> list[str]:
+    """Return the options that were given with their default value. Without them, a seed would draw one."""
+    return [
+        word
+        for option in TABLE
+        if option.attribute in options.given.intersection(DRAWABLE_FIELDS)
+        if getattr(options, option.attribute) == option.default
+        for word in option.format_arguments(option.default)
+    ]
 
 
 def _list_hunts(tables: Any, override_arguments: Sequence[str], directory: Path) -> list[PlannedHunt]:
@@ -296,9 +329,10 @@ def _list_survey_entries(override_arguments: Sequence[str], seed: int) -> Iterat
     `override_arguments` has the options from the command line. Only tests that already have all these options
     are yielded. A test's options are never overridden, because its expected result depends on them.
     """
+    wanted = set(override_arguments).difference(_list_fixed_defaults(parse_run_options(override_arguments)))
     for system, known in registry.iter_known_results(()):
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
-        if set(override_arguments) <= set(words):
+        if wanted <= set(words):
             options = parse_run_options(words)
             if missing := registry.create_world(REAL_WORLD).find_setup_problem():
                 entry = _describe_entry(options, options.workload or "", seed)
@@ -390,4 +424,4 @@ def _check_nemesis(spec: Spec) -> None:
 
 def list_plan_override_arguments(options: RunOptions | Options) -> list[str]:
     """Return the options of the command line that apply to every run of a night."""
-    return list_non_default_arguments(options, "plan")
+    return [*list_non_default_arguments(options, "plan"), *_list_fixed_defaults(read_options(options))]

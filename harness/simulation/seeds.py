@@ -6,7 +6,7 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Iterable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from random import Random
 from typing import NamedTuple
 
@@ -15,15 +15,35 @@ import msgspec
 from splitbrain.harness import registry
 from splitbrain.harness.assembly import build_test, find_default_time_limit, new_test_record
 from splitbrain.harness.assembly import find_workload as workload_of
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.faults.timeline import hits, is_fault_start
-from splitbrain.harness.options import SIMULATED_WORLD, Options, RunOptions, list_command_options, resolve
+from splitbrain.harness.options import (
+    SIMULATED_WORLD,
+    Options,
+    RunOptions,
+    list_command_options,
+    read_options,
+    resolve,
+)
+from splitbrain.harness.options.fault_plans import read_plan_text
 from splitbrain.harness.scenarios.scenario import Scenario, SimulatedRun, simulate_seed
-from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS, READ_MODES, Topology, draw_candidates
+from splitbrain.harness.simulation.topologies import (
+    DRAWABLE_FIELDS,
+    READ_MODES,
+    Topology,
+    draw_candidates,
+    list_topologies,
+)
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
 from splitbrain.harness.store.spec import BaseSpec, Spec, generate_node_names
 from splitbrain.harness.systems import System
-from splitbrain.harness.systems.declared import get_search_space, get_topologies, list_maintenance_operations
+from splitbrain.harness.systems.declared import (
+    get_search_space,
+    get_shrinking_operations,
+    get_topologies,
+    list_maintenance_operations,
+)
 from splitbrain.harness.test import get_traits
 from splitbrain.harness.worlds.sim.coverage import LineCoverage, measure_coverage
 from splitbrain.nemesis.named_plans import HOLDING_PLANS, STALLING_PLANS
@@ -58,11 +78,34 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
 
     @classmethod
     def from_options(cls, options: RunOptions | Options, workloads: Iterable[str]) -> SweepPlan:
-        """Build a sweep's plan from validated command-line options and the names of the workloads to run."""
+        """Build a sweep's plan from validated command-line options and the names of the workloads to run.
+
+        Seeds draw what the options leave open: the cluster's shape, the read mode and the faults. `sweep`,
+        `shrink SEED` and a night's simulated entries all use this plan. Raises NemesisError.
+        """
+        options = read_options(options)
         given = resolve.build_spec_fields(options)
         swept = {option.field for option in list_command_options("sweep")} - {"workload"}
         fields = {name: value for name, value in given.items() if name in swept}
-        return cls(**fields | {"workloads": tuple(workloads), "nodes": len(given["nodes"])})
+        fields |= {"nodes": len(given["nodes"]), "nemesis": read_plan_text(given["nemesis"])}
+        plan = cls(**fields, workloads=tuple(workloads))
+        if not options.given & {"nodes", "servers"}:
+            drawn = tuple(name for name in DRAWABLE_FIELDS if name not in options.given)
+            plan = msgspec.structs.replace(
+                plan, topologies=plan._list_suitable_topologies(), drawn_fields=drawn
+            )
+        return msgspec.structs.replace(
+            plan, draws_plans=plan.nemesis == "swarm" and "nemesis" not in options.given
+        )
+
+    def _list_suitable_topologies(self) -> tuple[Topology, ...]:
+        """Return the system's topologies on which the nemesis can run."""
+        record, suitable = self.build_test_record(self.workloads[0], 0), []
+        for topology in list_topologies(self.system):
+            with suppress(NemesisError):  # if none suits it, the plan's own topology reports the error
+                build_test(msgspec.structs.replace(record, **topology.build_spec_fields()))
+                suitable.append(topology)
+        return tuple(suitable)
 
     def build_test_record(self, workload: str, seed: int) -> TestRecord:
         """Build the `TestRecord` that describes the run of one workload with one seed.
@@ -102,6 +145,7 @@ class SweepPlan(BaseSpec, frozen=True, kw_only=True):
             has_leader=type(system).fetch_leader_node is not System.fetch_leader_node,
             excluded=(*HOLDING_PLANS, *STALLING_PLANS, "none"),
             operations=list_maintenance_operations(system, options),
+            shrinking_operations=get_shrinking_operations(system),
             moments=get_search_space(system).moments,
         )
         drawn = PlanSampler(space, Random(f"{record.seed}/plan")).draw()
