@@ -48,7 +48,11 @@ UNRELATED = {
 
 
 def released(file="d0c180e.txt"):
-    lines = Path(__file__).with_name(file).read_text().replace("\n    ", " ").splitlines()
+    return parse_names(Path(__file__).with_name(file).read_text())
+
+
+def parse_names(text):
+    lines = text.replace("\n    ", " ").splitlines()
     return {module: names.split() for module, _, names in (line.partition(":") for line in lines)}
 
 
@@ -71,13 +75,18 @@ def test_every_module_imports_and_has_the_names_that_still_exist():
 
 
 def test_the_harness_and_the_nemeses_keep_every_name_of_2eba0c2():
+    """Only an undocumented helper of a replaced mechanism may go, and lost.txt must then list it."""
     names = released("2eba0c2-names.txt")
+    gone = parse_names(
+        Path(__file__).with_name("lost.txt").read_text().split("[2eba0c2]")[1].split("\n\n")[0]
+    )
     # All are imported first, because a submodule replaces its package's attribute of the same name.
     modules = {path: import_module(f"splitbrain.{path}") for path in names}
     lost = [
         f"{path}.{name}"
         for path, module in modules.items()
         for name in names[path]
+        if name not in gone.get(path, ())
         if not hasattr(module, name) or ismodule(getattr(module, name))
     ]
     assert not lost, " ".join(lost)
