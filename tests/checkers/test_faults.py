@@ -232,3 +232,33 @@ def test_a_file_on_which_no_call_was_made_is_named():
         armed, (7.0, "stop-syscall", {"nodes": [], "fired": {}}), served=NODES, asked=("syscall",)
     )
     assert verdict.valid == "unknown" and "The call on wall never came" in verdict.summary
+
+
+def judge_requests_to(host: str, **fields: Any) -> Any:
+    """Judge a run in which n1 is cut off, and all requests go to the host and fail meanwhile."""
+    events = [(at, "info", NEMESIS, f, value, None) for at, f, value in (CUT, CUT, HEAL, HEAL)]
+    for at, outcome in ((1, "ok"), (3, "fail"), (9, "ok")):
+        events += [(at, "invoke", 0, "read", None, host), (at + 0.1, outcome, 0, "read", None, host)]
+    events.sort(key=lambda event: event[0])
+    history = History(
+        Op(index, round(at * SECOND), kind, process, f, value=value, node=node)
+        for index, (at, kind, process, f, value, node) in enumerate(events)
+    )
+    return FaultEffectiveness([frozenset({"partition"})], NODES, NODES, **fields).check(history)
+
+
+def test_requests_to_a_proxy_count_for_the_majority() -> None:
+    verdict = judge_requests_to("proxy")
+    assert (verdict.valid, verdict.evidence[0].kind) == ("unknown", "majority-unserved")
+    assert [side["begun"] for side in verdict.details["faults"][0]["sides"]] == [1, 0]
+    assert judge_requests_to("proxy", requests_to=["proxy"]).valid == "valid"
+
+
+def test_a_majority_without_requests_is_no_evidence() -> None:
+    verdict = judge_requests_to("n1")
+    assert (verdict.valid, "--concurrency" in verdict.summary) == ("unknown", True)
+
+
+def test_faults_too_brief_for_any_success_are_reported() -> None:
+    verdict = judge_requests_to("n2", seconds=9)
+    assert (verdict.valid, "No operation succeeded during" in verdict.details["untested"]) == ("valid", True)

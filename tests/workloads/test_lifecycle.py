@@ -33,3 +33,15 @@ def test_the_loss_after_a_partial_purge_is_found_in_nats_2_9_10(tmp_path):
     assert main(["test", *options.split(), "--seed=1", f"--store={tmp_path}"]) == 1
     verdicts = json.loads((tmp_path / "latest/verdicts.json").read_text())["verdicts"]
     assert {one["kind"] for verdict in verdicts for one in verdict.get("evidence", ())} == {"lost"}
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("real_processes")
+def test_a_stream_that_vanishes_on_one_server_is_found_in_nats_2_9_10(tmp_path):
+    if not subprocess.getoutput("nats-server --version").endswith("v2.9.10"):
+        pytest.skip("needs NATS 2.9.10")
+    options = "--system=nats --nodes=1 --workload=lifecycle --time-limit=20 --seed=18"
+    kills = 'syscall:kill[at="call:write jetstream/$G/streams/stream-#/meta.sum" every=3 duration=2]'
+    assert main(["test", *options.split(), f"--nemesis={kills}", f"--store={tmp_path}"]) == 1
+    verdicts = json.loads((tmp_path / "latest/verdicts.json").read_text())["verdicts"]
+    assert any("no config" in one["summary"] for verdict in verdicts for one in verdict.get("evidence", ()))

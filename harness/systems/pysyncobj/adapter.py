@@ -29,6 +29,7 @@ from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import (
     CONVERGENCE_SECONDS,
     find_in_any_version,
+    is_lone_server,
     list_options_before_and_after_upgrade,
 )
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node
@@ -81,7 +82,7 @@ class PySyncObj(System):
     def promises(self, options: Options) -> Mapping[str, Promise]:
         ordered = Promise("All nodes apply the same committed commands in the same order", RAFT)
         promised = dict.fromkeys(("register", "set", "append", "counter", "ids"), ordered)
-        if options.reads == "stale":
+        if options.reads == "stale" and not is_lone_server(options):
             stale = Promise("A node's state is a prefix of the committed log", RAFT, "consistent-prefix")
             promised["register"] = stale
             promised |= dict.fromkeys(("set", "counter"), replace(stale, staleness=CONVERGENCE_SECONDS))

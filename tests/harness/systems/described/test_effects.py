@@ -7,6 +7,8 @@ import pytest
 
 from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test
 
+pytestmark = pytest.mark.usefixtures("real_processes")
+
 APPLICATION = """
 import os, sys
 from http.server import BaseHTTPRequestHandler, HTTPServer

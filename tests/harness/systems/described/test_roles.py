@@ -53,6 +53,27 @@ def test_a_proxy_that_routes_by_node_keeps_a_client_for_each_node(build):
     assert (read_description("s.toml").via, test.options.client_nodes) == ("cache", ("api-1", "api-2"))
 
 
+INVARIANT = (
+    'port = 80\noperations.a.request = "POST /"\nchecks.b.request = "GET /"\npromises = ["invariant"]\n'
+)
+
+
+@pytest.mark.parametrize(
+    ("text", "has_majority"),
+    [
+        ('http.via = "cache"\nservices = ["api"]', True),
+        ('http.via = "cache"\nservices = ["api", "db"]', True),
+        ('http.via = "cache"', True),
+        ('http = { via = "cache", headers.X-Node = "{node}" }\nservices = ["api"]', True),
+        ('http.via = "cache"\nservices = ["api"]\nport = 80\nleader.request = "GET /"', True),
+        (INVARIANT + 'http.via = "api"', False),
+        (API, False),
+    ],
+)
+def test_a_proxy_alone_does_not_drop_the_majority_rule(build, text, has_majority):
+    assert build(text).options.roles.has_majority == has_majority
+
+
 def test_a_service_overrides_the_grace_period(build):
     assert [*map(build(f"{API}grace = 5").system.get_grace_seconds, ["db", "api-2"])] == [2, 5]
 
