@@ -49,6 +49,7 @@ NAMES = (
     "set-full",
     "set-final",
     "counter-bounds",
+    "counter-final",
     "delivery",
     "kafka",
     "unique-ids",
@@ -119,6 +120,11 @@ def build_checker_by_name(name: str, elle_command: str | None = None, initial: A
 
             _parse_flag_argument(argument)
             return Counter(initial)
+        case "counter-final":
+            from splitbrain.checkers.counter import FinalCounter
+
+            _parse_flag_argument(argument)
+            return FinalCounter(initial)
         case "delivery":
             from splitbrain.checkers.delivery import build_delivery_checker
 

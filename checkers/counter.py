@@ -7,7 +7,7 @@ Verifies
     - upper: the increments that may have been applied before the read ended, plus the decrements acknowledged
       before it began.
     A failed addition was not applied, and an indeterminate one may have been. With `StaleCounter`, a read may
-    miss any addition until the counter has converged.
+    miss any addition until the counter has converged. `FinalCounter` judges only the final reads.
 
 Does not verify
     that reads agree with each other. For that, check linearizability with `--model=counter`. The verdict is
@@ -65,6 +65,9 @@ class Counter:
         return "counter"
 
     def check(self, history: History) -> Verdict:
+        return self._check_reads(history, True)
+
+    def _check_reads(self, history: History, is_judged: NDArray[np.bool_] | bool) -> Verdict:
         operations = history.operations
         certain = (operations.outcome == OK) & (not self.stale_reads)
         fs = [history.fs[f] for f in operations.f]
@@ -74,7 +77,7 @@ class Counter:
             )
         amounts, results = history.arguments(operations), history.results(operations)
         adds = np.array([f == "add" for f in fs], np.bool_) & (operations.outcome != FAIL)
-        reads = np.array([f == "read" for f in fs], np.bool_) & (operations.outcome == OK)
+        reads = np.array([f == "read" for f in fs], np.bool_) & (operations.outcome == OK) & is_judged
         if self.converges is not None and adds.any():
             last = int(np.maximum(operations.invoke, operations.complete)[adds].max())  # some never completed
             reads &= history.time[operations.invoke] >= history.time[last] + round(self.converges * 1e9)
@@ -157,6 +160,36 @@ class Counter:
 
     def _build_unknown_verdict(self, summary: str, **details: int) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary, details=dict(details))
+
+
+@dataclass(frozen=True, slots=True)
+class FinalCounter:
+    """Checker of a counter that only promises to converge. `initial` is as for `Counter`.
+
+    A read is final if it is its process's last of the key, and began after every addition had ended or
+    crashed.
+    """
+
+    initial: Any = None
+
+    @property
+    def name(self) -> str:
+        return "counter"
+
+    def check(self, history: History) -> Verdict:
+        operations = history.operations
+        is_add = np.array([f == "add" for f in history.fs], np.bool_)[operations.f]
+        quiet_from = np.maximum(operations.invoke, operations.complete)[is_add].max(initial=-1)
+        late = np.flatnonzero(operations.invoke > quiet_from).tolist()
+        last = {(operations.process[row], operations.key[row]): row for row in late}
+        is_final = np.zeros(len(operations), np.bool_)
+        is_final[list(last.values())] = True
+        verdict = Counter(self.initial)._check_reads(history, is_final)
+        if verdict.details.get("reads") == 0:
+            summary = "There is nothing to judge: no process ended with a read after the last addition."
+        else:
+            summary = f"Only final reads are judged. {verdict.summary}"
+        return msgspec.structs.replace(verdict, summary=summary)
 
 
 @dataclass(frozen=True, slots=True)

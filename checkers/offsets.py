@@ -19,6 +19,7 @@ Complexity
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator
@@ -44,7 +45,8 @@ class Offsets:
         pairs: defaultdict[Any, list[tuple[Op, Op | None]]] = defaultdict(list)
         for begun, ended in history.pairs():
             pairs[begun.key].append((begun, ended))
-        logs = [_LogHistory(of_key) for of_key in pairs.values()]
+        absent = set(history.absent_results.tolist())
+        logs = [_LogHistory(of_key, absent) for of_key in pairs.values()]
         anomalies = sorted(
             (one for log in logs for one in log.find_anomalies()), key=lambda one: one.last_event_index
         )
@@ -75,11 +77,17 @@ class _SuccessfulOperation(NamedTuple):
 
     def __str__(self) -> str:
         node = f" on {self.begun.node}" if self.begun.node else ""
-        return f"the {self.begun.f} of process {self.begun.process}{node} at {self.ended.time / 1e9:.3f} s"
+        time = describe.format_op_time(self.ended)
+        return f"the {self.begun.f} of process {self.begun.process}{node} at {time}"
+
+    @property
+    def start(self) -> int:
+        """The offset from which a poll read. It does not matter for an empty result."""
+        return 0 if self.ended.value is None else int(self.ended.value["from"])
 
     def list_records(self) -> list[_LogRecord]:
         value = self.ended.value
-        shown = [value] if self.begun.f == "send" else value["records"]
+        shown = [value] if self.begun.f == "send" else () if value is None else value["records"]
         return [_LogRecord(offset, make_hashable(message), self) for offset, message in shown]
 
 
@@ -120,7 +128,12 @@ def _build_conflict_anomaly(kind: str, one: _LogRecord, other: _LogRecord) -> _A
 class _LogHistory:
     """The sends and polls of one log, with methods that find its anomalies."""
 
-    def __init__(self, pairs: list[tuple[Op, Op | None]]) -> None:
+    def __init__(self, pairs: list[tuple[Op, Op | None]], absent_results: set[int]) -> None:
+        self.first_blind_poll = min(
+            (begun.index for begun, ended in pairs if ended and ended.index in absent_results),
+            default=math.inf,
+        )
+        """The first event from which a client may have polled messages that the history does not show."""
         done = [
             _SuccessfulOperation(begun, ended)
             for begun, ended in pairs
@@ -174,7 +187,7 @@ class _LogHistory:
                 yield _build_conflict_anomaly("nonmonotonic send", last[process], send)
             last[process] = send
         for poll, records in self.polls:
-            start, offsets = poll.ended.value["from"], [record.offset for record in records]
+            start, offsets = poll.start, [record.offset for record in records]
             if any(later <= earlier for earlier, later in pairwise([start - 1, *offsets])):
                 text = (
                     f"{poll} asked from offset {start}, and got the offsets {format_value_shortened(offsets)}"
@@ -184,7 +197,7 @@ class _LogHistory:
     def _find_skipped_messages(self) -> Iterator[_Anomaly]:
         known = sorted(self.at)
         for poll, records in self.polls:
-            start, shown = poll.ended.value["from"], {record.offset for record in records}
+            start, shown = poll.start, {record.offset for record in records}
             end = max(shown, default=-1)
             for place in range(bisect_left(known, start), bisect_right(known, end)):
                 if known[place] not in shown:
@@ -198,6 +211,8 @@ class _LogHistory:
         for one in self.done:
             if one.begun.f == "poll":
                 polled = max([polled, *(record.offset for record in one.list_records())])
+            elif one.ended.index > self.first_blind_poll:
+                return
             elif one.begun.f == "resume" and one.ended.value is not None:
                 place = bisect_right(known, polled)
                 if place < len(known) and known[place] < one.ended.value:

@@ -24,7 +24,8 @@ class Call(NamedTuple):
 
     def __str__(self) -> str:
         node = f" on {self.begun.node}" if self.begun.node else ""
-        return f"the {self.begun.f} of process {self.begun.process}{node} at {self.begun.time / 1e9:.3f} s"
+        time = describe.format_op_time(self.begun)
+        return f"the {self.begun.f} of process {self.begun.process}{node} at {time}"
 
     def is_on_same_node(self, other: Call) -> bool:
         return self.begun.node is not None and self.begun.node == other.begun.node

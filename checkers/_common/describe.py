@@ -88,14 +88,19 @@ def _describe_type(value: Any) -> str:
 
 
 def format_event_time(history: History, event: int) -> str:
-    """Format an event's time in seconds since the run began, or its index if the history has no times."""
+    """Format an event's time in seconds since the run began, or its place if the history has no times."""
     if len(history) and history.time[-1] > 0:
         return (
             f"{Decimal(int(history.time[event])).scaleb(-9):.{digits}f} s"
             if (digits := _count_time_digits(history)) > 3
             else f"{history.time[event] / 1e9:.3f} s"
         )
-    return f"event {event}"
+    return f"event {event}" if history.lines is None else f"line {history.get_line_number(event)}"
+
+
+def format_op_time(op: Op) -> str:
+    """Format an event's time where its history is not at hand, or its index if it has no time."""
+    return f"{op.time / 1e9:.3f} s" if op.time else f"event {op.index}"
 
 
 def _count_time_digits(history: History) -> int:

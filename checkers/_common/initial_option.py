@@ -6,6 +6,7 @@ from typing import Any
 
 REGISTERS = ("rw-register", "sessions", "servers", "staleness", "consistent-prefix")
 LISTS = ("list-append", "set-full", "set-final")
+_COUNTERS = ("counter-bounds", "counter-final")
 
 
 def validate_initial_option(name: str, initial: Any) -> Any:
@@ -14,9 +15,9 @@ def validate_initial_option(name: str, initial: Any) -> Any:
     `initial` is one value for all objects, or a map from keys to values.
     """
     kind = name.partition(":")[0]
-    if kind not in (*REGISTERS, *LISTS, "counter-bounds"):
+    if kind not in (*REGISTERS, *LISTS, *_COUNTERS):
         raise ValueError(f"{kind} takes no initial value")
-    type_, what = {"counter-bounds": (int | float, "a number")}.get(kind, (list, "a list"))
+    type_, what = (int | float, "a number") if kind in _COUNTERS else (list, "a list")
     if kind not in REGISTERS:
         for value in initial.values() if isinstance(initial, dict) else [initial]:
             if not isinstance(value, type_ | None) or isinstance(value, bool):

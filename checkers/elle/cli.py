@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from splitbrain.checkers._common.values import INFER_INITIAL
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, files, formats
+from splitbrain.harness.history.absent_results import describe_absent_results
 from splitbrain.harness.history.arguments import add_arguments, build_read_options
 from splitbrain.harness.kernels.startup import tune_process_for_checking
 from splitbrain.harness.terminal import make_printable
@@ -312,14 +313,14 @@ def _require_file_format(file: str, wanted: str) -> None:
 
 
 def _format_elle_cli_result(model: str, verdict: Verdict) -> str:
-    if model == "counter" and verdict.details.get("reads") == 0:
+    if model == "counter" and verdict.details.get("reads") == 0 and "absent results" not in verdict.details:
         return "true"  # elle-cli accepts a counter without reads; `splitbrain check` says unknown
     return _RESULTS[verdict.valid]
 
 
 def _check_transactions(file: str, options: Options, warnings: list[str]) -> tuple[Verdict, dict[str, Any]]:
-    from splitbrain.checkers.elle import analysis, artifacts, reader
-    from splitbrain.checkers.elle.transactions import NotTransactions
+    from splitbrain.checkers.elle import analysis, artifacts
+    from splitbrain.checkers.elle.transactions import NotTransactions, from_history
     from splitbrain.harness.verdict import Verdict
 
     chosen = analysis.Options(
@@ -329,13 +330,15 @@ def _check_transactions(file: str, options: Options, warnings: list[str]) -> tup
         options.initial,
         options.unwritten_reads,
     )
+    history = formats.read_with_options(file, options.reading)
+    warnings += history.warnings
+    doubts = (describe_absent_results(history),) if len(history.absent_results) else ()
     try:
         workload: Workload = "list-append" if options.model == "list-append" else "rw-register"
-        found = analysis.analyse(reader.read(file, options.reading, warnings.append), workload, chosen)
-        if found.valid == "invalid" and found.transactions.by_time:
-            found = _reanalyse_with_ties_reordered(
-                formats.read_with_options(file, options.reading), workload, chosen, found
-            )
+        found = analysis.analyse(from_history(history), workload, chosen)
+        if found.valid == "invalid" and history.by_time:
+            found = _reanalyse_with_ties_reordered(history, workload, chosen, found)
+        found = replace(found, doubts=found.doubts + doubts)
     except NotTransactions as error:
         verdict = Verdict(checker="transactions", valid="unknown", summary=f"Not judged: {error}.")
         return verdict, _verdict_to_elle_json(verdict)
@@ -367,13 +370,14 @@ def _reanalyse_with_ties_reordered(
 
 
 def _check_non_transactional_model(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
+    from splitbrain.checkers.absent_results import AbsentResultWrapper
     from splitbrain.checkers.coarse_clocks import TiedTimestampWrapper
     from splitbrain.harness.verdict import Verdict
 
     history = formats.read_with_options(file, options.reading)
     for warning in history.warnings:
         _print_error(warning)
-    checker = TiedTimestampWrapper(_CHECKERS[options.model](options))
+    checker = AbsentResultWrapper(TiedTimestampWrapper(_CHECKERS[options.model](options)))
     try:
         verdict = checker.check(history)
     except Exception as error:  # continue with the other files

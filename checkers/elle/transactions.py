@@ -25,6 +25,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common.values import make_hashable
 from splitbrain.harness.history import OK, BrokenHistory, History
 from splitbrain.harness.history.cells import Column, Integers, Mask, find_first
+from splitbrain.harness.history.stored import pause_garbage_collection
 
 Workload = Literal["list-append", "rw-register"]
 
@@ -166,6 +167,7 @@ class Transactions:
     writers = owning_transactions
 
 
+@pause_garbage_collection()
 def from_history(history: History) -> Transactions:
     """Convert a history to transactions.
 

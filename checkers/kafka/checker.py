@@ -13,7 +13,8 @@ Does not verify
     `delivery` and the group consumed nothing.
 Crashed operations
     A crashed transaction has committed if any of its messages was polled. If none was, not even by a drain
-    after the group's last poll, it has consumed nothing.
+    after the group's last poll, it has consumed nothing. An `ok` poll without a result may have returned any
+    message that was sent before it ended, whereas a result of nil is empty.
 Algorithm and source
     Sorting, and a topological order of the write-read dependencies. The anomalies are those of Jepsen's
     `jepsen.tests.kafka` and its analysis of Bufstream 0.1.0.
@@ -188,6 +189,11 @@ class _Logs:
         np.maximum.at(furthest, records.key[assigned], self.slot[assigned])
         rows = self.unread[self.slot[self.unread] >= 0]
         rows = rows[self.slot[rows] < furthest[records.key[rows]]]
+        # A poll without a result may have had any message that was sent before it ended.
+        blind_until = np.full(len(records.keys), -1)
+        for poll, keys in records.unrecorded_polls:
+            np.maximum.at(blind_until, keys, self.end[poll])
+        rows = rows[operations.invoke[records.operation[rows]] > blind_until[records.key[rows]]]
         missed_by[rows] = records.operation[self.row_at[furthest[records.key[rows]]]]
 
         committed_by = np.where(records.outcome == OK, self.end, len(self.history))
@@ -322,5 +328,5 @@ class _Logs:
         )
 
     def _name_operation(self, number: int) -> str:
-        op = self.history.ops[self.operations.invoke[number]]
-        return f"the {op.f} of process {op.process} at {op.time / 1e9:.3f} s"
+        op = self.history.ops[event := int(self.operations.invoke[number])]
+        return f"the {op.f} of process {op.process} at {describe.format_event_time(self.history, event)}"

@@ -59,6 +59,8 @@ class Records:
     keys: list[str]
     drains: list[tuple[int, int]]
     """The operation and the key of each drain."""
+    unrecorded_polls: list[tuple[int, Integers]]
+    """Each `ok` operation that has a poll without a result, and the keys that it may have read."""
     first_blind_poll: int
     """The first event from which a transaction may have consumed messages that the history does not show."""
 
@@ -69,6 +71,10 @@ class _Assignment(NamedTuple):
     assign: int
     changed: int
     since: dict[str, int]
+
+
+_MEMBER = _Assignment(-1, -1, {})
+"""The assignment of a member of a group."""
 
 
 def rank_pairs(first: Integers, second: Integers) -> Integers:
@@ -116,9 +122,11 @@ def _read_operations(history: History, numbers: Integers) -> Records:
     outcome[owner[is_abort]] = FAIL
     argument = steps.get_item(1, lengths > 1)
     has_result = is_poll & ~argument.is_in(None)
+    unrecorded = np.unique(owner[is_poll & (lengths == 1) & (history.operations.outcome[owner] == OK)])
     blind = owner[is_poll & ~has_result & ~np.isin(outcome[owner], (OK, FAIL))]
     if "commit" in history.fs:  # then a plain poll commits nothing, unlike Jepsen's
         blind = blind[_has_function(history, "txn")[blind]]
+    blind = np.append(blind, unrecorded[outcome[unrecorded] == OK])
 
     # A batch is one key's part of a poll.
     names, batches, bounds = argument[has_result].flatten_maps()
@@ -126,8 +134,11 @@ def _read_operations(history: History, numbers: Integers) -> Records:
     polled, sizes = _flatten(batches)
     keys, codes = (argument[is_send] + names).map(str).number()  # JSON turns a map's keys into strings
     send_key, batch_key = np.split(codes.astype(np.int64), [is_send.sum()])
-    last_assign, since = _trace_assignments(history, outcome, reader, batch_key, keys)
-    source, scan = _classify_batches(history, reader, batch_key, since)
+    is_clear = outcome == OK
+    is_clear[unrecorded] = False
+    assignments = _trace_assignments(history, outcome, is_clear)
+    last_assign, since = _look_up_assignments(assignments, len(outcome), reader, batch_key, keys)
+    source, scan = _classify_batches(history, reader, batch_key, since, np.isin(reader, unrecorded))
     offsets, values = _split_pairs(steps.get_item(2, is_send)[is_send], polled)
     del steps, kind, argument, lengths, names, polled, batches  # the peak of memory follows
     key = np.append(send_key, batch_key.repeat(sizes))
@@ -143,6 +154,10 @@ def _read_operations(history: History, numbers: Integers) -> Records:
         last_assign=last_assign,
         keys=keys,
         drains=list(zip(reader[source == DRAIN], batch_key[source == DRAIN], strict=True)),
+        unrecorded_polls=[
+            (poll, _list_readable_keys(assignments[poll] if assignments else _MEMBER, keys))
+            for poll in unrecorded.tolist()
+        ],
         first_blind_poll=int(history.operations.invoke[blind].min(initial=len(history))),
     )
 
@@ -180,42 +195,56 @@ def _split_pairs(sent: Column, polled: Column) -> tuple[Integers, Column]:
     return offsets.cells.astype(np.int64), pairs.replace(is_pair, pairs.get_item(1, is_pair))
 
 
-def _trace_assignments(
-    history: History, outcome: NDArray[np.int8], reader: Integers, key: Integers, keys: list[str]
-) -> tuple[Integers, Integers]:
-    """Return `Records.last_assign`, and the operation since which each batch's key must be read in order.
+def _trace_assignments(history: History, outcome: NDArray[np.int8], is_clear: Mask) -> list[_Assignment]:
+    """Return the assignment in effect for each operation, or [] if the history has no `assign`.
 
-    The latter is -1 for a member of a group. A key that stays assigned keeps its position.
+    A key that stays assigned keeps its position. That is unknown after an operation outside of `is_clear`.
     """
     if "assign" not in history.fs:
-        return np.full(len(outcome), -1), np.full(len(reader), -1)
-    operations, member = history.operations, _Assignment(-1, -1, {})
+        return []
+    operations = history.operations
     current: dict[int, _Assignment] = {}
     assignments = []
     asked = iter(history.list_event_values(operations.invoke[_has_function(history, "assign")]))
     columns = operations.process.tolist(), operations.f.tolist(), outcome.tolist()
     for number, (process, f, ended) in enumerate(zip(*columns, strict=True)):
-        assignments.append(old := current.get(process, member))
+        assignments.append(old := current.get(process, _MEMBER))
         names = next(asked) if history.fs[f] == "assign" else None
         if (history.fs[f], ended) == ("assign", OK):
             names = map(str, names or ()) if _is_sequence(names) else ()
             current[process] = _Assignment(number, number, {one: old.since.get(one, number) for one in names})
         elif history.fs[f] in ("assign", "subscribe") and ended != FAIL:
-            current[process] = member
-        elif ended != OK and old is not member:  # the client may or may not have rewound
+            current[process] = _MEMBER
+        elif old is not _MEMBER and not is_clear[number]:  # the client may have rewound or advanced
             current[process] = _Assignment(old.assign, number, dict.fromkeys(old.since, number))
+    return assignments
+
+
+def _look_up_assignments(
+    assignments: list[_Assignment], count: int, reader: Integers, key: Integers, keys: list[str]
+) -> tuple[Integers, Integers]:
+    """Return `Records.last_assign`, and the operation since which each batch's key must be read in order.
+
+    The latter is -1 for a member of a group. `count` is the number of operations.
+    """
+    if not assignments:
+        return np.full(count, -1), np.full(len(reader), -1)
     batches = zip(map(assignments.__getitem__, reader.tolist()), key.tolist(), strict=True)
     since = [one.since.get(keys[code], one.changed) for one, code in batches]
     return np.array([one.assign for one in assignments], np.int64), np.array(since, np.int64)
 
 
+def _list_readable_keys(assignment: _Assignment, keys: list[str]) -> Integers:
+    return np.flatnonzero([assignment is _MEMBER or key in assignment.since for key in keys])
+
+
 def _classify_batches(
-    history: History, reader: Integers, key: Integers, since: Integers
+    history: History, reader: Integers, key: Integers, since: Integers, is_alone: Mask
 ) -> tuple[NDArray[np.int8], Integers]:
-    """Return the source and the scan of each batch."""
+    """Return the source and the scan of each batch. One in `is_alone` continues no earlier poll."""
     source = np.where(since < 0, GROUP_POLL, ASSIGNED_POLL).astype(np.int8)
     source[_has_function(history, "drain")[reader]] = DRAIN
-    scan, is_assigned = np.arange(len(reader)), source == ASSIGNED_POLL
+    scan, is_assigned = np.arange(len(reader)), (source == ASSIGNED_POLL) & ~is_alone
     scan[is_assigned] = len(reader) + rank_pairs(key[is_assigned], since[is_assigned])
     return source, scan
 

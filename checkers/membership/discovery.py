@@ -201,7 +201,7 @@ class _DiscoveryCheck:
             return
         self.reported.add((kind, name))
         events = sorted({op.index for op in (lookup.begin, lookup.end, *others)})
-        summary = f"At {lookup.end.time / 1e9:.3f} s {lookup.node} {description}."
+        summary = f"At {describe.format_op_time(lookup.end)} {lookup.node} {description}."
         details: dict[str, Any] = {"kind": kind, "node": lookup.node}
         self.evidence.append(
             Evidence(kind=describe.slugify(kind), summary=summary, operations=events, details=details)

@@ -1,15 +1,16 @@
-"""Suggests the option that lets `splitbrain check` judge a history whose functions its model lacks."""
+"""Suggests the option that lets `splitbrain check` judge a history that its model does not suit."""
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Verdict
 
 _SHOWN_MAX = 4
+_LINES_MAX = 12
 _SAMPLE_MAX = 10_000
 _LISTS = (list, tuple, set, frozenset)
 _CHECKERS: Mapping[str, Collection[str]] = {
@@ -17,6 +18,7 @@ _CHECKERS: Mapping[str, Collection[str]] = {
     "set-full": {"add", "read"},
     "set-final": {"add", "read"},
     "counter-bounds": {"add", "read"},
+    "counter-final": {"add", "read"},
     "list-append": {"txn"},
     "rw-register": {"txn"},
     "unique-ids": {"generate"},
@@ -55,6 +57,10 @@ def suggest_model_option(history: History, model: str, models: Mapping[str, Coll
     known = set(functions.get(model) or _CHECKERS.get(model.partition(":")[0], ()))
     if not known or used <= known:
         return None
+    if used == {"txn"} and not any(isinstance(op.value, _LISTS) for op in islice(history.ops, _SAMPLE_MAX)):
+        return (
+            "an operation without a function counts as a txn: name the function's field with --field=f=NAME"
+        )
     if fitting := _list_suitable_models(history, used, functions):
         return f"try {' or '.join(f'--model={name}' for name in fitting[:_SHOWN_MAX])}"
     other = sorted(used - known)
@@ -64,6 +70,27 @@ def suggest_model_option(history: History, model: str, models: Mapping[str, Coll
         f"if {other[0][:40]} is another name for {' or '.join(likely)}, say so for each such function, as "
         f"in {example}; otherwise choose a --model from docs/reference/checkers.md"
     )
+
+
+def explain_violation(
+    history: History, model: str, verdict: Verdict, passes: Callable[[str], bool]
+) -> str | None:
+    """Return what a user must know about an `invalid` verdict besides its summary, or None.
+
+    `passes` returns whether the history is valid under another model.
+    """
+    notes = []
+    events = [event for one in verdict.evidence[:1] for event in one.operations]
+    if events and history.lines is not None and not history.time.any():
+        lines = sorted({history.get_line_number(event) for event in events})
+        shown = ", ".join(map(str, lines[:_LINES_MAX])) + ", ..." * (len(lines) > _LINES_MAX)
+        notes.append(f"the file has no times; the operations involved are on lines {shown}")
+    if model in ("counter", "counter-bounds") and passes("counter-final"):
+        notes.append(
+            f"{model} requires every read to be current. The final reads are right: if the counter only "
+            "promises to converge, as Maelstrom's do, try --model=counter-final"
+        )
+    return "; ".join(notes) or None
 
 
 def suggest_model_for_non_register_history(history: History) -> str | None:
@@ -110,5 +137,5 @@ def _list_suitable_models(
         unfit = ("kafka", "rw-register", "multi-register") if kind else ("kafka", "list-append")
     elif used == {"add", "read"}:
         counts = any(isinstance(value, int | float) for value in values)
-        unfit = ("set-full", "set-final", "set") if counts else ("counter-bounds", "counter")
+        unfit = ("set-full", "set-final", "set") if counts else ("counter-bounds", "counter-final", "counter")
     return [name for name in names if name not in unfit]

@@ -217,6 +217,7 @@ def _build_checker(
     `is_own_run` means that splitbrain recorded the history, so every key is known to have started empty.
     """
     from splitbrain.checkers._common.values import INFER_INITIAL
+    from splitbrain.checkers.absent_results import AbsentResultWrapper
     from splitbrain.checkers.catalogue import build_checker_by_name, holding
     from splitbrain.checkers.coarse_clocks import TiedTimestampWrapper
     from splitbrain.checkers.linearizability.linearizable import Linearizable
@@ -245,7 +246,7 @@ def _build_checker(
             holding(name, initial)
         except ValueError as error:
             raise ValueError(f"--initial={options.initial}: {error}") from error
-    return TiedTimestampWrapper(checker)
+    return AbsentResultWrapper(TiedTimestampWrapper(checker))
 
 
 def _list_supported_operations(model: str) -> Collection[str]:
@@ -325,7 +326,8 @@ def _check_run_or_history(
         results = check_history_and_decide_outcome(
             history, [_build_checker(options, default, is_own_run=is_own_run)], []
         )
-        if results.outcome == "valid" and is_built_in and _lacks_values(history):
+        is_pass = results.outcome == "valid" or len(history.absent_results)
+        if is_pass and is_built_in and _lacks_values(history):
             from splitbrain.harness.cli._advice import AlwaysUnknownChecker
 
             checker = AlwaysUnknownChecker("no operation has a value, so nothing was compared")
@@ -341,6 +343,14 @@ def _check_run_or_history(
                 return check_history_and_decide_outcome(
                     history, [AlwaysUnknownChecker()], []
                 ), f"{doubt}, or --model={default} for a register"
+        if results.outcome == "invalid":
+            from splitbrain.harness.cli._advice import explain_violation
+
+            def passes(model: str) -> bool:
+                other = argparse.Namespace(**vars(options) | {"model": model})
+                return _build_checker(other).check(history).valid == "valid"
+
+            return results, explain_violation(history, options.model or default, results.verdicts[0], passes)
         return results, _suggest_model(
             history, options.model or default
         ) if results.outcome == "unknown" else None

@@ -49,7 +49,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="WORD",
-        help="the file's word for a missing key or an empty queue, as in --missing=-1",
+        help="the file's word for a missing key or an empty queue, as in --missing=-1; '' if the file leaves "
+        "such a result out",
     )
     add("--limit", action="append", default=[], metavar="NAME=VALUE", help=limits.OPTION_HELP)
 

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import codecs
 import csv
+import io
 import os
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from threading import Lock
 from typing import IO, Any, NamedTuple
@@ -34,6 +36,14 @@ _SYNTAXES = {"json": tokens.JSON, "edn": tokens.EDN, "csv": tokens.CSV}
 
 class IrregularText(ValueError):
     """The text is damaged, or does not have exactly one record on each line that is not blank."""
+
+
+@contextmanager
+def _report_as_irregular() -> Iterator[None]:
+    try:
+        yield
+    except (ValueError, csv.Error, msgspec.MsgspecError, BrokenHistory, limits.LimitExceeded) as error:
+        raise IrregularText from error
 
 
 class _Chunk(NamedTuple):
@@ -62,14 +72,33 @@ class ChunkReader:
         """The last chunk's tokens that are strings. The next chunk mostly has the same keys."""
         self._may_have_long_fractions = False
 
-    def read(self, file: IO[bytes], line: int, on_progress: Callable[[], None]) -> ParsedRecords:
-        """Read the rest of the file, which starts in the line with this number. Raises IrregularText."""
-        try:
-            return self._read(file, line, on_progress)
-        except (ValueError, csv.Error, msgspec.MsgspecError, BrokenHistory, limits.LimitExceeded) as error:
-            raise IrregularText from error
+    @_report_as_irregular()
+    def read_enclosed(
+        self, file: IO[bytes], line: int, on_progress: Callable[[float], None]
+    ) -> ParsedRecords:
+        """Do as `read`, for a JSON array in any layout, or an EDN vector with one record on each line."""
+        data = file.read()
+        if data.count(b"\r") != data.count(b"\r\n"):  # see `files.convert_to_utf8`
+            raise IrregularText
+        if self._syntax == tokens.EDN:
+            data = data.rstrip()
+            if not data.endswith(b"]"):
+                raise IrregularText
+            data = data[1:-1] + b"\n"
+            return self.read(io.BytesIO(data), line, on_progress)
+        data, lines = json_text.convert_array_to_lines(self._path, data)
+        records = self.read(io.BytesIO(data), line, on_progress)
+        records.lines = Column(self._pool, narrow(lines + line - 1))
+        return records
 
-    def _read(self, file: IO[bytes], line: int, on_progress: Callable[[], None]) -> ParsedRecords:
+    @_report_as_irregular()
+    def read(self, file: IO[bytes], line: int, on_progress: Callable[[float], None]) -> ParsedRecords:
+        """Read the rest of the file, which starts in the line with this number. Raises IrregularText.
+
+        `on_progress` receives the share of the file that has been read.
+        """
+        start, size = file.tell(), file.seek(0, os.SEEK_END)
+        file.seek(start)
         header: list[str] = []
         if self._is_csv:
             [header] = self._split_csv([file.readline().removesuffix(b"\n").removesuffix(b"\r")])
@@ -78,7 +107,7 @@ class ChunkReader:
         chunks, notes = [], []
         for chunk in self._iter_chunks(file):
             chunks.append(chunk)
-            on_progress()
+            on_progress(file.tell() / size)
         try:
             chunks.append(self._split(self._tail + b"\n"))
         except IrregularText:

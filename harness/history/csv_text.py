@@ -86,8 +86,8 @@ def parse(path: Path, text: str, separator: str) -> ParsedRecords:
     if records.maps:
         if line > line_feeds and records.lines[-1] == line:
             warn_of_unfinished_cell(records, text)
-        named = (name for name, cell in zip(names, header, strict=True) if cell.strip())
-        maps[0] = dict.fromkeys(named, "") | maps[0]
+        unused = list(zip(names, header, strict=True))[max(map(len, maps)) :]
+        maps[0] |= {name: "" for name, cell in unused if cell.strip()}  # so that `--field` finds them
     return records
 
 

@@ -126,6 +126,8 @@ def parse_jepsen_log(path: Path, text: str) -> ParsedRecords:
             ) from None
         starts.append(number)
         maps.append({"process": process, "type": type_, "f": f, "value": value, "error": error})
+        if value == ":timed-out":
+            del maps[-1]["value"]
     if skipped:
         records.notes.append(
             f"{path}:{skipped[0]}: {len(skipped)} lines are not operations and are skipped; the first is "
@@ -176,7 +178,7 @@ def _parse_function_and_value(text: str, error_location: str) -> tuple[Any, Any,
     if value is missing:
         raise ValueError("it needs a function and a value")
     if value == ":timed-out":
-        return f, None, "timed-out"
+        return f, value, "timed-out"
     error = "\t".join(text.strip().split("\t")[2:])
     if not error:
         try:

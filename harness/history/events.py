@@ -10,13 +10,15 @@ Rules
    numbers. If no event has a process, a completion belongs to the open operation with its function and value.
 4. If there are no invocations, each operation began when its process's previous one ended. That is earlier
    than the truth, so no operation is wrongly ordered before it.
-5. A completion may omit its function and key. An operation without a function is a transaction ("txn").
+5. A completion may omit its function and key. An operation without a function is a transaction ("txn"),
+   or an error if the file's other operations are no transactions.
 6. Values are the `[key value]` tuples of jepsen.independent if `keyed` says so, or if reads are invoked with
    `[key nil]` and all other values are pairs. A cas may also be `[key old new]`.
 7. A process that continues after an `info` gets a new number.
 8. A cas or an acquire that ends `ok` with `false` has failed. For a write, `false` may mean "refused" or "no
    previous value", so it becomes `info`.
-9. For a register, a deletion is a write of nothing. `harness.history.results` interprets other results.
+9. For a register, a deletion is a write of nothing. `harness.history.results` interprets other results, and
+   `harness.history.absent_results` those that are not recorded.
 
 `History.warnings` reports each assumption.
 """
@@ -28,7 +30,8 @@ from typing import Any
 
 import numpy as np
 
-from splitbrain.harness.history import NEMESIS, History, edn, operations
+from splitbrain.harness.history import NEMESIS, History, edn, operations, words
+from splitbrain.harness.history.absent_results import mark_absent_results
 from splitbrain.harness.history.cells import (
     LIST,
     Column,
@@ -39,6 +42,7 @@ from splitbrain.harness.history.cells import (
 )
 from splitbrain.harness.history.chronology import check_event_index_order, sort_events_by_time
 from splitbrain.harness.history.long_fractions import round_long_fractions
+from splitbrain.harness.history.missed_halves import refuse_unrecognised_halves_of_cas
 from splitbrain.harness.history.missed_key import refuse_unrecognised_key_field
 from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.order import find_previous_events
@@ -49,7 +53,7 @@ from splitbrain.harness.history.records import (
     format_field_list,
     format_truncated_repr,
 )
-from splitbrain.harness.history.results import interpret_read_errors, interpret_results
+from splitbrain.harness.history.results import QUERIES, interpret_read_errors, interpret_results
 from splitbrain.harness.history.roles import (
     EVENT,
     FieldRoles,
@@ -65,6 +69,7 @@ from splitbrain.harness.history.table import (
     EventTable,
     find_function_synonyms,
     is_kv_workload,
+    join_old_and_new_values,
     normalize_function_names,
     parse_timestamps,
     read_and_parse_column,
@@ -109,12 +114,14 @@ def build_history(records: ParsedRecords, options: ReadOptions) -> History:
     deletions = _rename_functions(table, options)
     clients = ~table.process.is_in(NEMESIS)
     events = (column[clients] for column in (table.type, table.f, table.value))
+    refuse_unrecognised_halves_of_cas(fields, table)
     table.warnings += fields.check_unassigned_fields(table.source[clients], events)
     if options.keyed or _has_key_value_pairs(table, clients):
         _split_key_value_pairs(table, invocation)
     refuse_unrecognised_key_field(fields, table)
     interpret_read_errors(table, invocation, missing, options)
     interpret_results(table, invocation, deletions, options)
+    absent_results = mark_absent_results(table, invocation, options)
     if records.may_have_long_fractions and _has_arithmetic(table):
         table.value = table.value.map(round_long_fractions, ~table.value.is_natural())
     _reclassify_refused_operations(table, invocation)
@@ -127,6 +134,7 @@ def build_history(records: ParsedRecords, options: ReadOptions) -> History:
         warnings=table.warnings + records.notes,
         lines=table.line,
         by_time=table.by_time,
+        absent_results=absent_results,
     )
 
 
@@ -179,8 +187,10 @@ def _build_table(fields: FieldRoles) -> EventTable:
         version=read_and_parse_column(fields, "version"),
         warnings=warnings,
         is_stated=~is_return,
+        lacks_result=_find_events_without_value(fields, f, type_, warnings),
         codes=_read_error_codes(fields, type_),
     )
+    join_old_and_new_values(fields, f, table.value)
     if is_text:
         has_text = np.where(f.is_in("get"), type_.is_in("ok"), type_.is_in("invoke"))
         table.value[has_text & table.value.is_in(None)] = ""
@@ -195,6 +205,26 @@ def _build_table(fields: FieldRoles) -> EventTable:
     if fields.has_role("index"):
         check_event_index_order(table, read_and_parse_column(fields, "index"))
     return table
+
+
+def _find_events_without_value(fields: FieldRoles, f: Column, types: Column, warnings: list[str]) -> Mask:
+    """Return which events have no value, and do not say that there is none.
+
+    In splitbrain's own JSON, an event without a value has nil.
+    """
+    records, has_value = fields.records, fields.find_recorded("value", f)
+    if not records.is_encoded_by_splitbrain or (has_value & fields.read_column("value").is_in(None)).any():
+        for name in fields.find_unassigned_fields("found|exists"):
+            has_value |= fields.read_raw_column(name).map(words.parse_flag).is_in(False)
+        return ~(
+            has_value | fields.find_missing_keys() | fields.read_column("error").test(words.is_missing_key)
+        )
+    if (at := find_first(~has_value & types.is_in("ok") & f.is_in(*QUERIES))) is not None:
+        warnings.append(
+            f"{records.path}:{records.lines[at]}: the file has the form of splitbrain's history.jsonl, so "
+            "a result that is left out is empty"
+        )
+    return np.zeros_like(has_value)
 
 
 def _read_error_codes(fields: FieldRoles, types: Column) -> dict[int, tuple[Any, Any]]:
@@ -400,7 +430,7 @@ def _fill_in_functions_and_keys(table: EventTable, invocation_positions: Integer
     """Fill in each event's missing function or key from the other event of the same operation.
 
     An operation without any function becomes "txn". `invocation_positions` has the position of each
-    completion's invocation.
+    completion's invocation. Raises BrokenHistory if the other operations are no transactions.
     """
     for column in (table.f, table.key):
         is_missing = column.is_in(None)
@@ -410,7 +440,18 @@ def _fill_in_functions_and_keys(table: EventTable, invocation_positions: Integer
             )
             begun = invocation_positions[ended]
             column[begun] = column[ended] = column[np.where(is_missing[ended], begun, ended)]
-    table.f[table.f.is_in(None)] = "txn"
+    is_nameless, is_client = table.f.is_in(None), ~table.process.is_in(NEMESIS)
+    if (is_nameless & is_client).any():
+        named = table.f[is_client & ~is_nameless].number()[0]
+        is_stray = is_nameless & is_client & ~table.value.is_list()
+        is_stray &= ~table.value.is_in(None) | ~is_nameless[table.value.is_list()].any()
+        if named and named != ["txn"] and (at := find_first(is_stray)) is not None:
+            raise table.make_error_at(
+                at,
+                f"this operation has no function, and the others have one ({format_field_list(named)}): add "
+                "it, or delete the line if it is no operation, such as a total",
+            )
+    table.f[is_nameless] = "txn"
 
 
 def _rename_functions(table: EventTable, options: ReadOptions) -> Mask:

@@ -6,10 +6,11 @@ A file passes through these modules:
     json_text, edn_text, csv_text   parse the text to `records`
     chunks, tokens                  do that faster for a large file with one record on each line
     edn_lines                       does it faster for common lines of EDN, without compiled code
-    roles, missed_key               decide which field has which role
+    roles, missed_*                 decide which field has which role
     spellings, long_fractions       keep different keys and values apart
     operations, intervals           split records of whole operations into events
     events, results, chronology     interpret and order the events
+    absent_results                  keeps a result that is not recorded from being read as empty
     table_events                    hands them to `History`
     native                          skips all of that for a stored run
 
@@ -42,6 +43,7 @@ from splitbrain.harness.history import (
     json_text,
     native,
 )
+from splitbrain.harness.history.absent_results import describe_absent_results, has_results_of
 from splitbrain.harness.history.files import open_decompressed
 from splitbrain.harness.history.json_array import write_json
 from splitbrain.harness.history.long_fractions import may_have_long_fractions
@@ -50,6 +52,7 @@ from splitbrain.harness.history.roles import ROLES
 from splitbrain.harness.history.stored import pause_garbage_collection
 from splitbrain.harness.history.writers import WRITERS, write_edn
 from splitbrain.harness.kernels.dispatch import get_interpreter_budget
+from splitbrain.harness.limits import LimitExceeded
 
 __all__ = [
     "WRITERS",
@@ -69,6 +72,8 @@ Progress = Callable[[float], None]
 _BYTES_PER_SECOND = {"json": 25e6, "edn": 6e6, "csv": 5e6}
 """The speed of the parsers that need no compiled code."""
 _RECORD_LINE = re.compile(rb"[{#].*\}[ \t\r,]*\n")
+_ENCODED_EVENT = re.compile(rb'\[?\{"index":0,"time":\d+,"type":"\w+","process":(?:\d+|"nemesis"),"f":"')
+"""The start of a run's history.jsonl, and of the JSON that releases up to 0.3.0 exported."""
 _KNOWN = "JSON, EDN, CSV with a header such as process,type,f,value, Jepsen's history.txt or log"
 _PREAMBLE_LINES = 200
 _LOG_SAMPLE_BYTES = 1 << 18
@@ -113,10 +118,36 @@ def read_with_options(
     path: str | Path, options: ReadOptions, *, keep: bool = False, on_progress: Progress = lambda share: None
 ) -> History:
     """Read the history in a file or in a run's directory. Like `read`, but it takes a `ReadOptions`."""
+    path = Path(path)
+    file = files.resolve_history_path(path)
     with pause_garbage_collection():
-        return _copy_written_values_to_invocations(
-            _read_any_format(files.resolve_history_path(Path(path)), options, keep, on_progress)
-        )
+        history = _read_any_format(file, options, keep, on_progress)
+        if len(history.absent_results):
+            history = _look_for_absent_results(history, options, may_switch=path.is_dir())
+        return _copy_written_values_to_invocations(history)
+
+
+def _look_for_absent_results(history: History, options: ReadOptions, *, may_switch: bool) -> History:
+    """Warn of absent results, and name a file beside it that has them. With `may_switch`, return that one."""
+    path, absent = Path(history.source), describe_absent_results(history)
+    remedy = "If an absent result means an empty one, pass --missing=''"
+    for name in files.NAMES if path.name in files.NAMES else ():
+        try:
+            if name == path.name or not (file := path.with_name(name)).is_file():
+                continue
+            other = _read_any_format(file, options, False, lambda share: None)
+        except (BrokenHistory, LimitExceeded, OSError):
+            continue
+        if has_results_of(other, history):
+            if may_switch:
+                other.warnings.insert(0, f"{file} is read instead of {path.name}, in which {absent}")
+                if not len(other.absent_results):
+                    return other
+                return _look_for_absent_results(other, options, may_switch=True)
+            remedy = f"{file} has the same run with more results: check that file"
+            break
+    history.warnings.append(f"{path}: {absent}, which counts as unknown. {remedy}")
+    return history
 
 
 def _read_any_format(path: Path, options: ReadOptions, keep: bool, on_progress: Progress) -> History:
@@ -132,13 +163,15 @@ def _read_any_format(path: Path, options: ReadOptions, keep: bool, on_progress: 
         if records is None:
             file.seek(0)
             records = _parse_records(path, files.convert_to_utf8(path, file.read()), options)
+        file.seek(0)
+        records.is_encoded_by_splitbrain = is_run or bool(_ENCODED_EVENT.match(file.read(200)))
     return events.build_history(records, options)
 
 
 def _parse_in_chunks(
     path: Path, file: IO[bytes], options: ReadOptions, on_progress: Progress
 ) -> ParsedRecords | None:
-    """Parse a large file in UTF-8 with one record on each line. Return None for any other file."""
+    """Parse a large file in UTF-8 that is an array, or has one record on each line. Else return None."""
     head, size = file.read(2 * _LOG_SAMPLE_BYTES), file.seek(0, os.SEEK_END)
     text = head.removeprefix(codecs.BOM_UTF8)
     if size < native.LARGE_BYTES or files.convert_to_utf8(path, head, is_whole=False) != text:
@@ -148,14 +181,16 @@ def _parse_in_chunks(
         return None
     if size / _BYTES_PER_SECOND[format_.name] < get_interpreter_budget():
         return None
-    if format_.name != "csv" and not _RECORD_LINE.match(text, format_.start):
+    is_enclosed = format_.name != "csv" and text.startswith(b"[", format_.start)
+    if format_.name != "csv" and not is_enclosed and not _RECORD_LINE.match(text, format_.start):
         return None
     from splitbrain.harness.history import chunks  # small files need no threads
 
     file.seek(len(head) - len(text) + format_.start)
+    reader = chunks.ChunkReader(path, format_.name, format_.separator)
     try:
-        records = chunks.ChunkReader(path, format_.name, format_.separator).read(
-            file, text.count(b"\n", 0, format_.start) + 1, lambda: on_progress(file.tell() / size)
+        records = (reader.read_enclosed if is_enclosed else reader.read)(
+            file, text.count(b"\n", 0, format_.start) + 1, on_progress
         )
     except chunks.IrregularText:
         return None
@@ -277,6 +312,7 @@ def _copy_written_values_to_invocations(history: History) -> History:
         warnings=history.warnings,
         lines=history.lines,
         by_time=history.by_time,
+        absent_results=history.absent_results,
     )
 
 

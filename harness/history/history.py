@@ -87,7 +87,7 @@ class History:
     are faster for large histories. Do not modify a history: all checkers of a run share it.
 
     `source` names the history in messages, and `lines` has each event's line number in that file (by default,
-    one event per line). `warnings` and `by_time` set the attributes of those names.
+    one event per line). `warnings`, `by_time` and `absent_results` set the attributes of those names.
 
     Raises BrokenHistory if the events violate the rules of `splitbrain.harness.history`.
     """
@@ -100,6 +100,7 @@ class History:
         warnings: Iterable[str] = (),
         lines: Sequence[int] | None = None,
         by_time: bool = False,
+        absent_results: Sequence[int] | Integers = (),
     ) -> None:
         if not isinstance(ops, EventData):
             rows = ops if isinstance(ops, list) else list(ops)
@@ -113,6 +114,9 @@ class History:
         self.by_time = by_time
         """Whether only the timestamps order the events. If so, the order of events with equal timestamps is
         unknown (`harness.history.order`)."""
+        self.absent_results: NDArray[np.int64] = np.asarray(absent_results, np.int64)
+        """The completions that an imported file has as `ok`, but without their results. A read among them is
+        now `fail`, and a dequeue `info` (`harness.history.absent_results`)."""
         self.warnings: list[str] = list(warnings)
         """What was assumed or skipped while reading, such as an incomplete last line."""
         columns = ops.columns
@@ -210,7 +214,8 @@ class History:
             if isinstance(self.lines, Column)
             else list(map(self.get_line_number, order.tolist()))
         )
-        return History(events, source=self.source, lines=lines, by_time=self.by_time)
+        absent = np.sort(place[self.absent_results])
+        return History(events, source=self.source, lines=lines, by_time=self.by_time, absent_results=absent)
 
     def get_line_number(self, event: int) -> int:
         """Return the 1-based line number, in the file `self.source`, of the event with index `event`."""

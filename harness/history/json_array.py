@@ -6,8 +6,16 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.history import History
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.history.stored import LazyEvents, pause_garbage_collection
+
+_NULL = msgspec.Raw(b"null")
+
+
+def _spell_out_value(op: Op) -> Op:
+    if op.key is not None:
+        return msgspec.structs.replace(op, key=None, value=[op.key, op.value])
+    return op if op.value is not None else msgspec.structs.replace(op, value=_NULL)  # or it is left out
 
 
 def write_json(history: History, path: str | Path) -> None:
@@ -18,9 +26,6 @@ def write_json(history: History, path: str | Path) -> None:
     blocks = history.ops.iter_blocks() if isinstance(history.ops, LazyEvents) else [history.ops]
     with Path(path).open("wb") as file, pause_garbage_collection():
         for number, block in enumerate(filter(None, blocks)):
-            ops = (
-                op if op.key is None else msgspec.structs.replace(op, key=None, value=[op.key, op.value])
-                for op in block
-            )
+            ops = map(_spell_out_value, block)
             file.write((b",\n" if number else b"[") + b",\n".join(map(msgspec.json.encode, ops)))
         file.write(b"]\n" if len(history) else b"[]\n")

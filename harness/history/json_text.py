@@ -132,6 +132,21 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> ParsedRecords:
     return records
 
 
+def convert_array_to_lines(path: Path, data: bytes) -> tuple[bytes, NDArray[np.int64]]:
+    """Return the items of a JSON array as JSON lines, and the line of `data` in which each object starts.
+
+    Raises ValueError, MsgspecError or LimitExceeded if `data` is not one array in strict JSON.
+    """
+    lines, _ = _build_structure_index(path, data).locate_objects(2)
+    try:
+        items = msgspec.json.decode(data, type=list[msgspec.Raw])
+    except RecursionError:  # an unpaired quote hid the brackets from the index
+        raise limits.LimitExceeded(path, limits.NESTING) from None
+    # Valid JSON has no NUL, and has line ends only between tokens.
+    joined = b"\0".join([*items, b""])
+    return joined.translate(bytes.maketrans(b"\0\r\n", b"\n  ")), lines
+
+
 def _check_wrapper_for_duplicate_fields(
     path: Path, structure: _JsonStructureIndex, document: Any, depth: int
 ) -> None:

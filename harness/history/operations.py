@@ -46,6 +46,7 @@ from splitbrain.harness.history.table import (
     READS,
     EventTable,
     is_kv_workload,
+    join_old_and_new_values,
     normalize_function_names,
     read_and_parse_column,
     read_string_column,
@@ -89,7 +90,8 @@ def merge_porcupine_calls_and_returns(records: ParsedRecords) -> None:
             raise records.make_error_at(at, f"a return with the Id {identifier[:40]}, which no open call has")
         else:
             call = open_.pop(identifier)
-            call.update(rest | call | {"Output": record.get(value), "Return": at + 1})
+            output = {"Output": record[value]} if value in record else {}
+            call.update(rest | call | output | {"Return": at + 1})
     records.maps, records.lines = operations, lines
 
 
@@ -205,7 +207,7 @@ def build_event_table(fields: FieldRoles) -> EventTable:
     error[missing], found[missing] = None, False
     ok = _read_flags(fields, "ok")
     outcome = _determine_outcomes(fields, f, end, error, ok, missing, warnings)
-    arguments, results, given_results = _extract_arguments_and_results(fields, f, found)
+    arguments, results, given_results, lacks_result = _extract_arguments_and_results(fields, f, found)
     end = end.replace(end.is_in(None), start)
     order, ties = sort_and_find_ties(start.cells)
     tied = order[ties]
@@ -235,6 +237,7 @@ def build_event_table(fields: FieldRoles) -> EventTable:
         warnings=warnings,
         by_time=True,
         is_stated=ok.is_in(True) | fields.has_role("type"),
+        lacks_result=lacks_result,
         results=given_results,
     )
 
@@ -336,23 +339,23 @@ def _determine_outcomes(
 
 def _extract_arguments_and_results(
     fields: FieldRoles, f: Column, found: Column
-) -> tuple[Column, Column, Column]:
-    """Return the values of the invocations, those of the completions, and the file's own results."""
+) -> tuple[Column, Column, Column, Mask]:
+    """Return the values of the invocations and of the completions, the file's own results, and
+    `EventTable.lacks_result`."""
     kv = is_kv_workload(f.list_distinct(), fields.options)
-    arguments, results, olds, news = (
-        (read_string_column if kv else read_and_parse_column)(fields, role)
-        for role in ("value", "result", "old", "new")
-    )
+    read = read_string_column if kv else read_and_parse_column
+    arguments, results = read(fields, "value"), read(fields, "result")
     given_results = results.copy()
     # A single field holds both the argument of a write and the result of a read.
     is_shared = not any(name.startswith(("input", "arg")) for name in fields.list_fields_with_role("value"))
-    is_cas, is_read = f.is_in("cas"), f.is_in(*READS)
-    if fields.has_role("old") or fields.has_role("new"):
-        olds, news = (
-            olds if fields.has_role("old") else arguments,
-            news if fields.has_role("new") else arguments,
+    is_read = f.is_in(*READS)
+    has_result = fields.find_recorded("result", f) | found.is_in(False)
+    if is_shared:  # but not for a function whose other records have a field for the result
+        is_argument = f.test(set(f[~results.is_in(None)].list_distinct()).__contains__) & ~(
+            is_read & ~arguments.is_in(None)
         )
-        arguments[is_cas] = olds[is_cas].pair_with(news[is_cas])
+        has_result |= fields.find_recorded("value", f) & ~is_argument
+    join_old_and_new_values(fields, f, arguments)
     is_overwrite = f.is_in("write", "put", "cas") & ~results.is_in(False)
     if kv:
         arguments[is_overwrite & arguments.is_in(None)] = ""
@@ -363,7 +366,7 @@ def _extract_arguments_and_results(
     results[is_read & found.is_in(False)] = None
     if kv:
         results[is_read & results.is_in(None)] = ""
-    return arguments, results, given_results
+    return arguments, results, given_results, ~has_result
 
 
 def _assign_processes(

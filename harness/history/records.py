@@ -16,6 +16,7 @@ from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.history.cells import (
     Column,
     Integers,
+    Mask,
     Pool,
     find_first,
     group_positions,
@@ -41,7 +42,7 @@ class ReadOptions:
     model_functions: Collection[str] = ()
     """The functions of the model that will check the history, if known. Their spelling is kept."""
     missing: Collection[str] = ()
-    """The results that mean "no value", such as "NotFound"."""
+    """The results that mean "no value", such as "NotFound". With "", an absent result means that too."""
     is_model_built_in: bool = False
     """Whether results such as "TIMEOUT" may be interpreted. A custom model may have its own use for them."""
     initial: str = ""
@@ -97,6 +98,8 @@ class ParsedRecords:
     """All values are the text of CSV cells. A map may leave out empty ones."""
     may_have_long_fractions: bool = False
     pool: Pool = field(default_factory=Pool)
+    is_encoded_by_splitbrain: bool = False
+    """Whether the text is that of `op.encode`, which leaves out a value of None."""
     _columns: dict[Any, Column] = field(default_factory=dict, init=False)
 
     def list_fields(self) -> set[Any]:
@@ -114,6 +117,12 @@ class ParsedRecords:
             values = [record.get(name, absent) for record in self.maps]
             self._columns[name] = self.pool.build_column(values, self.untyped)
         return self._columns[name].copy()
+
+    def has_field(self, name: Any) -> Mask:
+        """Return which records have a field, even an empty one."""
+        if isinstance(self.maps, ColumnarMaps):
+            return self.maps.places[name] > 0
+        return np.fromiter([name in record for record in self.maps], np.bool_, len(self.maps))
 
     def find_fields(
         self, rows: Integers, names: Collection[Any], predicate: Callable[[Any, Any], object]

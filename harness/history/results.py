@@ -32,7 +32,7 @@ from splitbrain.harness.history.roles import normalize_keyword, normalize_name
 from splitbrain.harness.history.table import READS, EventTable
 
 _OVERWRITES = frozenset({"write", "put", "cas"})
-_UPDATES = _OVERWRITES | {
+UPDATES = _OVERWRITES | {
     "append",
     "enqueue",
     "push",
@@ -43,8 +43,8 @@ _UPDATES = _OVERWRITES | {
     "release",
     "transfer",
 }
-_UPDATES |= {"txn", "set", "broadcast"}
-_QUERIES = READS | {"dequeue", "pop", "peek", "delete-min", "drain", "contains", "generate"}
+UPDATES |= {"txn", "set", "broadcast"}
+QUERIES = READS | {"dequeue", "pop", "peek", "delete-min", "drain", "contains", "generate"}
 _TAGS = ("type", "kind", "status", "tag")
 _PAYLOADS = ("value", "val", "data", "content", "ok", "some")
 _ERRORS = ("error", "err")
@@ -109,7 +109,7 @@ class _Interpreter:
     def run(self) -> None:
         table = self._table
         for rows, f, result in self._group_unclear_results():
-            (self._interpret_query if f in _QUERIES else self._interpret_update)(rows, f, result)
+            (self._interpret_query if f in QUERIES else self._interpret_update)(rows, f, result)
         table.value[self._deletions] = None
         if self._missing:
             self._erase_missing_arguments()
@@ -129,9 +129,9 @@ class _Interpreter:
                 or (self._missing and _spell(one) in self._missing)
                 or (isinstance(one, str) and not self._is_value(one))
             ),
-            is_open & table.f.is_in(*_QUERIES) & (results.is_object() | bool(self._missing)),
+            is_open & table.f.is_in(*QUERIES) & (results.is_object() | bool(self._missing)),
         )
-        updates = np.flatnonzero(is_open & table.f.is_in(*_UPDATES))
+        updates = np.flatnonzero(is_open & table.f.is_in(*UPDATES))
         is_unclear[updates] = ~results[updates].equals(table.value[self._invocations[updates]])
         rows = np.flatnonzero(is_unclear)
         results, f, arguments = results[rows], table.f[rows], table.value[self._invocations[rows]]
@@ -163,7 +163,7 @@ class _Interpreter:
         """The scalars that clients tried to write, and `dict` if they wrote a map."""
         table, begun = self._table, self._invocations
         is_late = table.value.is_in(None)[begun] & table.f.is_in(*_OVERWRITES) & (table.results is None)
-        is_written = table.f.is_in(*_UPDATES) & ((begun < 0) | is_late) & ~self._deletions
+        is_written = table.f.is_in(*UPDATES) & ((begun < 0) | is_late) & ~self._deletions
         values = table.value[is_written].map(
             lambda one: one[-1] if isinstance(one, list) and one else one, table.f[is_written].is_in("cas")
         )
@@ -227,6 +227,7 @@ class _Interpreter:
             raise self._make_error(at, tag)
         elif payloads or len(members) == 1:
             self._assume("are read by their tags", tag or next(iter(members)))
+            self._table.lacks_result[self._table.source[rows]] = not payloads
             return payloads[0] if payloads else None
         return result
 

@@ -33,6 +33,9 @@ TYPES = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
 TYPES |= {"call": "invoke", "return": "ok", "success": "ok", "timeout": "info", "unknown": "info"}
 """The type of an event for each word that a file may use."""
 
+NIL_WORDS = ("null", "nil", "none")
+"""How a cell of CSV may spell nil."""
+
 _SUGGESTIONS_MAX = 20
 _UNIT = r"(?P<unit>ns|nanos?|us|micros?|ms|millis?|s|secs?|seconds)?"
 _MOMENT = rf"(?:time|timestamp|ts|at)?{_UNIT}"
@@ -167,18 +170,6 @@ def find_record_array(path: Path, document: Any, options: ReadOptions, notes: li
 
 def _find_values_by_name(record: Mapping[Any, Any], name: str) -> list[Any]:
     return [value for key, value in record.items() if normalize_name(key) == name]
-
-
-def is_ignorable_field_name(name: str) -> bool:
-    """Return whether an unrecognised field can safely be ignored, judging by its name.
-
-    It cannot if the name resembles that of a standard field, as "result" or "timestamp" do. The answer only
-    holds for events that already have all standard fields.
-    """
-    plain = normalize_name(name)
-    if plain in ("type", *EVENT) or re.fullmatch(f"{_TYPE_FIELDS}|{EVENT['time']}|{EVENT['f']}", plain):
-        return False
-    return not any(pattern.fullmatch(plain) for pattern in _SIMILAR_NAMES.values())
 
 
 def describe_ignored_fields(path: Path, names: Iterable[Any]) -> list[str]:
@@ -393,6 +384,21 @@ class FieldRoles:
             column = column.replace(is_empty, other)
         return column
 
+    def find_recorded(self, role: str, f: Column) -> Mask:
+        """Return which records have a field with the role, even if it holds nil. `f` has their functions.
+
+        An empty cell of CSV counts as nil, unless another record of its function spells nil out.
+        """
+        found = np.zeros(len(f), np.bool_)
+        for name in self._sources.get(role, ()):
+            has_field = self.records.has_field(name)
+            if self.records.untyped:
+                cells = self.read_raw_column(name)
+                is_nil = cells.test(lambda cell: normalize_keyword(cell) in NIL_WORDS, cells.is_object())
+                has_field &= ~(cells.is_in("") & f.test(set(f[is_nil].list_distinct()).__contains__))
+            found |= has_field
+        return found
+
     def _is_empty_value(self, value: Any) -> bool:
         return value is None or (self.records.untyped and value == "")
 
@@ -486,6 +492,10 @@ class FieldRoles:
                 for name in self._sources.get(role, ())
             )
             found = self._find_first_record_with_each_field(rows, unused)
+            own = [name for name in found if name not in general]
+            if f == "transfer" and len(own) > 1 and not is_stated and value_like.isdisjoint(found):
+                why = f"the unknown fields {format_field_list(own)} may together hold the value of a {f}"
+                raise self.records.make_error_at(found[own[0]], f"{why}: put them in one map, named value")
             for name in sorted(found, key=lambda name: name not in value_like):
                 if name in value_like or not (is_stated or name in general):
                     raise self.build_ambiguous_field_error(found[name], name, role)

@@ -23,7 +23,7 @@ from splitbrain.harness.history.cells import (
 )
 from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.records import ReadOptions, format_truncated_repr
-from splitbrain.harness.history.roles import FieldRoles, normalize_keyword
+from splitbrain.harness.history.roles import NIL_WORDS, FieldRoles, normalize_keyword
 
 _KV = frozenset({"get", "put", "append"})
 _BUILT_IN_FUNCTIONS = _KV | {
@@ -77,6 +77,8 @@ class EventTable:
     """Whether only the timestamps order the events. See `History.by_time`."""
     is_stated: Mask = field(default_factory=lambda: np.empty(0, np.bool_))
     """For each record, whether it states its outcome. One that only says "return" does not."""
+    lacks_result: Mask = field(default_factory=lambda: np.empty(0, np.bool_))
+    """For each record, whether it has no result, not even nil."""
     results: Column | None = None
     """For each record of a whole operation, its result as the file has it."""
     codes: dict[int, tuple[Any, Any]] = field(default_factory=dict)
@@ -114,7 +116,7 @@ def read_and_parse_column(fields: FieldRoles, role: str) -> Column:
     if not records.untyped or not fields.has_role(role):
         return column
     if role in ("error", "node"):
-        empty = ("", "null", "nil", "none")
+        empty = ("", *NIL_WORDS)
         return column.map(lambda cell: None if normalize_keyword(cell) in empty else cell.strip())
     verbatim = fields.verbatim.get(role, ())
     errors: dict[str, Exception] = {}
@@ -143,6 +145,17 @@ def read_string_column(fields: FieldRoles, role: str) -> Column:
     """
     column = fields.read_column(role)
     return column.map(lambda cell: cell or None) if fields.records.untyped else column
+
+
+def join_old_and_new_values(fields: FieldRoles, f: Column, values: Column) -> None:
+    """Make the value of each cas `[old, new]`, in place, if the file has a field for either half."""
+    if fields.has_role("old") or fields.has_role("new"):
+        olds, news = (
+            read_and_parse_column(fields, role) if fields.has_role(role) else values
+            for role in ("old", "new")
+        )
+        is_cas = f.is_in("cas") & ~values.is_in(False)  # that is a result
+        values[is_cas] = olds[is_cas].pair_with(news[is_cas])
 
 
 def is_kv_workload(functions: Collection[Any], options: ReadOptions) -> bool:

@@ -1,6 +1,7 @@
-"""Files of transactions: the fast way reads what the exact one reads, or leaves it to it."""
+"""Files of transactions: large ones are read as small ones are."""
 
 import json
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -17,9 +18,16 @@ from splitbrain.checkers.elle.transactions import (
     validate_workload,
 )
 from splitbrain.harness.history import BrokenHistory, History, Op, OpType, edn, formats
+from tests.harness.history.large_files import read_as_large
 
 Event = dict[str, Any]
 BOTH: tuple[OpType, OpType] = ("invoke", "ok")
+
+
+def read_in_chunks(file, chunk_bytes=300):
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        read_as_large(monkeypatch, chunk_bytes)
+        return reader.read(file)
 
 
 def told(transactions: Transactions) -> list[Any]:
@@ -103,14 +111,13 @@ FORMATS: dict[str, Callable[[list[Event]], str]] = {
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(found=events())
 @pytest.mark.nightly(keep=2)
-def test_the_scanner_reads_what_the_general_reader_reads(
+def test_a_large_file_gives_the_transactions_of_a_small_one(
     tmp_path: Path, name: str, found: list[Event]
 ) -> None:
     file = tmp_path / name
     file.write_text(FORMATS[name](found))
-    scanned = reader._read_with_scanner(file)
-    assert scanned is not None
-    assert told(reader.read(file)) == told(from_history(formats.read(file)))
+    scanned = read_in_chunks(file)
+    assert told(scanned) == told(from_history(formats.read(file)))
 
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
@@ -121,8 +128,7 @@ def test_both_readers_order_events_with_equal_times_alike(tmp_path, found, step)
     joined = sorted(coarse, key=lambda event: str(event["process"]), reverse=True)
     file = tmp_path / "history.jsonl"
     file.write_text(FORMATS[file.name]([event | {"index": at} for at, event in enumerate(joined)]))
-    scanned = reader._read_with_scanner(file)
-    assert scanned is not None
+    scanned = read_in_chunks(file)
     assert told(scanned) == told(from_history(formats.read(file)))
 
 
@@ -153,8 +159,7 @@ def test_fields_of_other_names_say_nothing(tmp_path: Path, name: str) -> None:
     ]
     file = tmp_path / name
     file.write_text(FORMATS[name](found))
-    scanned = reader._read_with_scanner(file)
-    assert scanned is not None
+    scanned = read_in_chunks(file)
     assert told(scanned) == told(from_history(formats.read(file)))
     assert told(scanned) == [([["r", "x", [1]]], 0, 1, 1, 0), ([["r", "x", None]], 2, 3, 3, 1)]
 
@@ -174,7 +179,7 @@ def test_keys_that_are_equal_to_python_are_two_keys() -> None:
     assert from_history(History(ops)).keys == ["true", 1]
 
 
-def test_it_does_not_matter_where_a_piece_of_the_file_ends(tmp_path: Path, monkeypatch: Any) -> None:
+def test_it_does_not_matter_where_a_piece_of_the_file_ends(tmp_path: Path) -> None:
     found = [
         {
             "type": type_,
@@ -191,10 +196,7 @@ def test_it_does_not_matter_where_a_piece_of_the_file_ends(tmp_path: Path, monke
     file.write_text(FORMATS["history.jsonl"](found))
     whole = told(reader.read(file))
     for size in (60, 97, 128, 1000):
-        monkeypatch.setattr(reader, "PIECE_BYTES", size)
-        scanned = reader._read_with_scanner(file)
-        assert scanned is not None
-        assert told(scanned) == whole
+        assert told(read_in_chunks(file, size)) == whole
 
 
 def test_columns_grow_with_the_file(tmp_path: Path) -> None:
@@ -210,8 +212,7 @@ def test_columns_grow_with_the_file(tmp_path: Path) -> None:
     ]
     file = tmp_path / "history.json"
     file.write_text("[" + ",\n".join(map(json.dumps, ops)) + "]")
-    scanned = reader._read_with_scanner(file)
-    assert scanned is not None
+    scanned = read_in_chunks(file)
     assert len(scanned) == len(scanned.keys) == count
     assert scanned.decode_micro_operations(count - 1) == ops[-1]["value"]
 
@@ -224,8 +225,7 @@ def test_one_read_may_be_longer_than_all_the_room_for_tokens(tmp_path: Path) -> 
     ]
     file = tmp_path / "history.jsonl"
     file.write_text(FORMATS["history.jsonl"](found))
-    scanned = reader._read_with_scanner(file)
-    assert scanned is not None
+    scanned = read_in_chunks(file)
     assert scanned.decode_micro_operations(0) == [["r", "x", elements]]
 
 
@@ -233,7 +233,7 @@ def test_one_read_may_be_longer_than_all_the_room_for_tokens(tmp_path: Path) -> 
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(found=events(), data=st.data())
 @pytest.mark.nightly(keep=2)
-def test_damaged_bytes_are_read_as_the_general_reader_reads_them_or_left_to_it(
+def test_damaged_bytes_are_read_or_refused_alike_at_every_size(
     tmp_path: Path, name: str, found: list[Event], data: st.DataObject
 ) -> None:
     text = bytearray(FORMATS[name](found).encode())
@@ -245,12 +245,13 @@ def test_damaged_bytes_are_read_as_the_general_reader_reads_them_or_left_to_it(
         text[at : at + data.draw(st.integers(0, 2))] = piece
     file = tmp_path / name
     file.write_bytes(text)
-    scanned = reader._read_with_scanner(file)
     try:
         general = from_history(formats.read(file))
-    except (BrokenHistory, NotTransactions):
-        return  # the scanner is lenient about commas, brackets of two kinds and the like
-    assert scanned is None or told(scanned) == told(general)
+    except (BrokenHistory, NotTransactions) as error:
+        with pytest.raises(type(error), match=re.escape(str(error))):
+            read_in_chunks(file)
+    else:
+        assert told(read_in_chunks(file)) == told(general)
 
 
 LINE = '{"index":%d,"time":%d,"type":"%s","process":%d,"f":"txn","value":[["append","x",%d]]}\n'

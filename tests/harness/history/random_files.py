@@ -139,7 +139,15 @@ def draw_file(random):
     """Return the content of a file, and the options to read it with."""
     records = draw_records(random)
     change_records(records, random)
-    text = change_text(format_records(records, random.choice(["json", "edn", "csv"]), random), random)
+    syntax = random.choice(["json", "edn", "csv"])
+    text = format_records(records, syntax, random)
+    if syntax != "csv" and random.random() < 0.3:
+        text = (
+            "["
+            + random.choice(["\n" if syntax == "edn" else ",\n", ",", ",\n\n"]).join(text.splitlines())
+            + "]\n"
+        )
+    text = change_text(text, random)
     return text.encode(), ReadOptions(
         keyed=random.random() < 0.1,
         types=random.choice([{}, {}, {}, {"TIMEOUT": "fail", "404": "info"}, {"*": "info"}]),

@@ -12,10 +12,11 @@ import pytest
 from splitbrain.checkers.elle import reader
 from splitbrain.checkers.elle.cli import main as elle_py
 from splitbrain.harness import cli, limits
-from splitbrain.harness.history import stored
+from splitbrain.harness.history import formats, stored
 from splitbrain.harness.history.formats import read
 from splitbrain.harness.report import embedded_run
 from splitbrain.harness.terminal import make_printable
+from tests.harness.history.large_files import read_as_large
 
 FORMS = {
     "lines": '{"index":0,"time":0,"type":"invoke","process":0,"f":"write","value":%s}\n',
@@ -78,10 +79,12 @@ def test_the_limits_apply_to_a_stored_run(capsys, tmp_path, monkeypatch, scan_by
     assert all("100 levels" in line for line in refusals(capsys, tmp_path / "history.jsonl"))
 
 
-def test_elle_pys_scanner_leaves_a_long_number_to_the_general_reader(tmp_path):
+def test_elle_py_refuses_a_long_number_in_a_large_file(tmp_path, monkeypatch):
+    read_as_large(monkeypatch)
     path = tmp_path / "history"
     path.write_text("{:process 0 :type :invoke :value [] :error " + "9" * 2000 + "}\n")
-    assert reader._read_with_scanner(path) is None
+    with pytest.raises(limits.LimitExceeded):
+        reader.read(path)
 
 
 def test_an_option_changes_the_line_limit(capsys, tmp_path):
@@ -141,7 +144,7 @@ def test_a_wrong_limit_is_a_usage_error(capsys, setting):
 
 
 def test_a_failure_of_elle_py_does_not_read_as_false(monkeypatch, capsys):
-    monkeypatch.setattr(reader, "read", lambda *_: 1 / 0)
+    monkeypatch.setattr(formats, "read_with_options", lambda *_: 1 / 0)
     assert elle_py(["-m", "list-append", "history"]) == 255
     assert "ZeroDivisionError" in capsys.readouterr().err
 

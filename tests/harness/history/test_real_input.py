@@ -75,7 +75,15 @@ def operation(client, call, returned, output=None, **input_):
         ("field-v.jsonl --field=value=w", BROKEN, "no such field"),
         ("field-result.jsonl", BROKEN, "field-result.jsonl:4: the unknown field 'result'"),
         ("field-result.jsonl --field=value=result", VALID, ""),
-        ("field-result.jsonl --ignore-field=result", INVALID, ""),
+        ("field-result.jsonl --ignore-field=result", UNKNOWN, "line 4 is ok without a result"),
+        ("field-result.jsonl --ignore-field=result --missing=", INVALID, ""),
+        ("total-row.csv", BROKEN, "total-row.csv:8: this operation has no function"),
+        ("from-to.jsonl --field=result=observed", BROKEN, "pass --field=old=from --field=new=to if"),
+        ("from-to.jsonl --field=result=observed --field=old=from", BROKEN, "pass --field=new=to if"),
+        ("from-to.jsonl --field=result=observed --field=old=from --field=new=to", VALID, ""),
+        ("g-counter.edn", UNKNOWN, "--model=counter-final"),
+        ("g-counter.edn --model=counter-bounds", INVALID, "try --model=counter-final"),
+        ("g-counter.edn --model=counter-final", VALID, "All 2 reads"),
         ("named-client.txt", INVALID, "reader"),
         ("cas-triple-failed.edn", VALID, ""),
         ("cas-triple-failed.edn --failed-cas=observed", INVALID, ""),
@@ -243,13 +251,11 @@ def test_a_keyed_completion_may_lack_its_tuple(saved):
     ]
 
 
-def test_elle_pys_scanner_reports_unknown_fields_or_leaves_them_to_the_general_reader(saved):
-    event = {"process": 0, "type": "invoke", "value": [["r", "x", None]]}
+def test_elle_py_reports_unknown_fields(saved):
+    event = {"process": 0, "type": "invoke", "time": 1, "value": [["r", "x", None]]}
     warnings = []
-    assert reader._read_with_scanner(saved(lines(event | {"region": "eu"})), warnings.append) is not None
+    assert len(reader.read(saved(lines(event | {"region": "eu"})), warn=warnings.append)) == 1
     assert "ignored: region" in warnings[0]
-    for name in ("timestamp", "Time", "t", "result"):
-        assert reader._read_with_scanner(saved(lines(event | {name: 1}))) is None
 
 
 # --- Text around the events ----------------------------------------------------------------------------
@@ -367,7 +373,7 @@ def get(value, call=7, client=1, **output):
         ([PUT, operation(0, 4, 3, Op="put", Key="k", Value="b")], BROKEN),
         ([PUT, operation(1, 3, 4, {"Answer": "a"}, Op="get", Key="k") | {"Got": "a", "Output": {}}], BROKEN),
         (
-            [operation(0, 1, 2, Op=1, Key="k", Value="a"), operation(1, 3, 4, Op=0, Key="k", Value="")],
+            [operation(0, 1, 2, Op=1, Key="k", Value="a"), operation(1, 3, 4, {"Value": ""}, Op=0, Key="k")],
             INVALID,
         ),
         ([operation(0, 1, 2, Op=0, Key="k", Value="a"), operation(1, 3, 4, Op=1, Key="k", Value="")], BROKEN),
