@@ -83,6 +83,7 @@ SIMULATED_NODES = Limit("simulated-nodes", "the number of simulated nodes", 100,
 CLIENTS = Limit("clients", "the number of clients", 10_000, "clients", adjustable=True)
 SCHEDULE = Limit("schedule", "the schedule of faults", 1_000_000, "steps", adjustable=True)
 PLAN_SIZE = Limit("plan", "the plan", 1 << 20, "bytes", adjustable=True)
+PLAN_FAULTS = Limit("faults", "the plan", 1000, "faults", adjustable=True)
 PLAN_COMBINATIONS = Limit("combinations", "the product of the lists", 10_000, "combinations", adjustable=True)
 SCENARIO_SIZE = Limit("scenario", "the scenario", 256 << 20, "bytes", adjustable=True)
 SCENARIO_TIME = Limit("time", "the time", 1_000_000_000, "seconds")
@@ -93,7 +94,7 @@ OVERRUN = Limit("overrun", "a worker's time beyond the expected", 120, "seconds"
 ALL = (
     *(NESTING, NUMBER, LINE, UNPACKED),
     *(NODES, SIMULATED_NODES, CLIENTS, SCHEDULE),
-    *(PLAN_SIZE, PLAN_COMBINATIONS, SCENARIO_SIZE, SCENARIO_TIME, LOG, OVERRUN),
+    *(PLAN_SIZE, PLAN_FAULTS, PLAN_COMBINATIONS, SCENARIO_SIZE, SCENARIO_TIME, LOG, OVERRUN),
 )
 
 ORDINARY_COMPRESSION = 40

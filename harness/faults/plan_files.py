@@ -23,9 +23,14 @@ def is_plan_file(nemesis: str) -> bool:
 
 
 def load_plan(nemesis: str) -> FaultPlan:
-    """Return the plan for a user's value of `--nemesis`, which may name a file. Raises NemesisError."""
+    """Return the plan for a user's value of `--nemesis`, which may name a file. Raises NemesisError.
+
+    Unlike `parse_plan`, which reads stored runs, this limits the number of faults.
+    """
     if not is_plan_file(nemesis):
-        return parse_plan(nemesis)
+        plan = parse_plan(nemesis)
+        _check_fault_count(sum(not fault.is_pooled for fault in plan.faults), "--nemesis")
+        return plan
     text = _read(nemesis)
     try:
         content = parse_toml(text, nemesis, "a plan is TOML, with a [[faults]] table for each fault")
@@ -38,6 +43,7 @@ def load_plan(nemesis: str) -> FaultPlan:
         line = text.count("\n", 0, found.start() if found else 0) + 1
         unknown = f"a plan has no {key[:80]!r}; " if content else ""
         raise NemesisError(f"{nemesis}:{line}: {unknown}begin each fault with the line [[faults]]")
+    _check_fault_count(len(tables), nemesis)
     try:
         return read_faults(tables)
     except InvalidFault as error:
@@ -59,6 +65,16 @@ def locate_mistake(file: str, mistake: InvalidFault) -> NemesisError:
             offset = token.start()
     line = text.count("\n", 0, offset) + 1
     return NemesisError(f"{file}:{line}: {mistake.why}")
+
+
+def _check_fault_count(count: int, place: str) -> None:
+    """Each fault has a track, and every operation of a run costs a step of each track."""
+    try:
+        limits.PLAN_FAULTS.check(count, place)
+    except limits.LimitExceeded as error:
+        raise NemesisError(f"{error}, or repeat a fault with `every`") from error
+    except limits.InvalidSetting as error:
+        raise NemesisError(str(error)) from error
 
 
 def _read(file: str) -> str:
