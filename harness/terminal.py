@@ -20,3 +20,8 @@ def make_printable(text: str) -> str:
     For example, ESC becomes `\x1b`. Newlines are escaped too, so call this on each line of a longer message.
     """
     return _UNSAFE.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
+
+
+def make_lines_printable(text: str) -> str:
+    """Escape the control characters in a text of several lines, apart from its newlines and tabs."""
+    return re.sub(r"[^\n\t]+", lambda match: make_printable(match[0]), text)

@@ -7,6 +7,7 @@ import sys
 from typing import Any
 
 from splitbrain.harness.options import add_limit_option
+from splitbrain.harness.terminal import make_lines_printable
 
 _BROKEN_INPUT = 65
 
@@ -35,8 +36,8 @@ def _run_hosts_command(options: argparse.Namespace) -> int:
     try:
         found = hosts.load_hosts_with_notes(options.hosts, may_query_dns=False)
     except SetupError as error:
-        sys.stderr.write(f"splitbrain hosts: {error}\n")
+        sys.stderr.write(make_lines_printable(f"splitbrain hosts: {error}\n"))
         return _BROKEN_INPUT
-    sys.stderr.writelines(f"splitbrain hosts: {note}\n" for note in found.notes)
-    sys.stdout.writelines(f"{host.describe()}\n" for host in found.hosts)
+    sys.stderr.writelines(make_lines_printable(f"splitbrain hosts: {note}\n") for note in found.notes)
+    sys.stdout.writelines(make_lines_printable(f"{host.describe()}\n") for host in found.hosts)
     return 0

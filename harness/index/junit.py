@@ -13,6 +13,7 @@ from splitbrain.harness.index.bugs import FAILED
 from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.view import NightView
 from splitbrain.harness.store import KEPT
+from splitbrain.harness.terminal import make_lines_printable
 
 _INVALID_IN_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """The characters that XML cannot represent, even as escapes."""
@@ -89,4 +90,4 @@ def _list_skipped_cases(view: NightView) -> Iterator[tuple[str, str]]:
 
 
 def _sanitize_for_xml(text: str) -> str:
-    return _INVALID_IN_XML.sub("�", text)
+    return make_lines_printable(_INVALID_IN_XML.sub("�", text))

@@ -10,13 +10,14 @@ from splitbrain.harness.index import words
 from splitbrain.harness.index.bugs import Bug
 from splitbrain.harness.index.grid import OutcomeCell, OutcomeGrid
 from splitbrain.harness.index.view import NightView, suggest_command
+from splitbrain.harness.terminal import make_lines_printable
 
 _MARKS = {"good": "✅", "kept": "✅", "bad": "❌", "doubt": "❔"}
 
 
 def format_markdown(view: NightView) -> str:
     """Return the contents of summary.md."""
-    return "\n".join(_format_markdown_lines(view)) + "\n"
+    return make_lines_printable("\n".join(_format_markdown_lines(view))) + "\n"  # CI jobs print the file
 
 
 def _format_markdown_lines(view: NightView) -> Iterator[str]:

@@ -122,6 +122,17 @@ def test_a_reason_is_text_in_the_summary_too(nights: Nights) -> None:
     assert " <img" not in (nights.root / "summary.md").read_text()
 
 
+def test_control_characters_reach_neither_the_summary_nor_junit(nights: Nights) -> None:
+    text = "\x1b]0;title\x07\x9b\u202e"
+    run = nights.run(("set", "none", ""), "1.0")
+    store.write_test_record(run, msgspec.structs.replace(store.read_test_record(run), system=text))
+    plan(nights, entry("wr", state="skipped", reason=text, options=[f"--setting=a={text}"]))
+    index.update(nights.root)
+    for name in ("summary.md", "junit.xml"):
+        written = (nights.root / name).read_text()
+        assert "0;title" in written and not {*"\x1b\x07\x9b\u202e"} & {*written}
+
+
 def test_a_systems_name_is_text_where_the_summary_is_html(nights: Nights) -> None:
     """What begins with <details> is no Markdown: a backslash escapes nothing there."""
     run = nights.run(("set", "none", ""), "1.0")
