@@ -143,8 +143,10 @@ def _run_hunt_and_print_summary(
 ) -> int:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.obstacles import HuntAborted
+    from splitbrain.harness.hunt.space import build_placeholder_trials
     from splitbrain.harness.index.hunt import summarize
 
+    night.print_world_warnings(build_placeholder_trials(space.fixed), root)
     stopped: tuple[str, int] | None = None
     try:
         session.run_hunt(writer, space, root, machines, print_line)

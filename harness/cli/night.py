@@ -10,6 +10,7 @@ import argparse
 import shlex
 import signal
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -30,6 +31,8 @@ from splitbrain.harness.store import EXIT_CODES, KEPT, Outcome, StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
 from splitbrain.harness.trust import TrustRequired
+from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.world import WorldWithWarnings
 
 if TYPE_CHECKING:
     from splitbrain.harness.night.scheduler import Scheduler
@@ -115,6 +118,7 @@ def _run_night_command(options: argparse.Namespace) -> int:
             if options.resume and not options.trust:
                 _check_night_is_trusted(writer)
             scheduler = Scheduler(writer, root, machines)
+            print_world_warnings([*writer.record.entries, *nightly.iter_remaining_hunt_trials(writer)], root)
         except BaseException:
             writer.close()
             raise
@@ -132,6 +136,17 @@ def _run_night_command(options: argparse.Namespace) -> int:
             [*map(record.read, record.list_hunts(writer.folder)), writer.record] if options.json else ()
         ):
             machine_output.add_night(options.document, one, root)
+
+
+def print_world_warnings(entries: Iterable[EntryRecord], root: Path) -> None:
+    """Print once what each of these runs would print in its worker, where the user does not see it."""
+    warnings: list[str] = []
+    for entry in entries:
+        world = resolve.build_world(plan.parse_entry_options(entry, root))
+        with suppress(SetupError):  # the run reports it
+            warnings += world.list_warnings() if isinstance(world, WorldWithWarnings) else ()
+    for warning in dict.fromkeys(warnings):
+        print_line(warning)
 
 
 def interrupt_on_sigterm(signal_number: int, frame: FrameType | None) -> None:

@@ -217,7 +217,7 @@ def _check_system_file(options: RunOptions) -> None:
         services = options.services
         for name in description.settings:
             first, second = (read_project(compose, {name: value}, services) for value in "12")
-            if first.model == second.model:
+            if first == second:
                 raise WrongOption(
                     f"{file}: settings.{name}: it would have no effect; use ${{{name}}} in {compose}"
                 )

@@ -94,8 +94,8 @@ def _find_in_setting(key: str, value: str) -> Iterator[str]:
     if _is_secret(key) or _IGNORED_KEY.search(key):
         return
     for word in re.split(r"[\s,;]+", value.lower()):
-        if re.search(r'[={]|://|":', word):
-            return  # the rest of a connection string or a document may be a password
+        if re.search(r'^-|[={]|://|":', word):
+            return  # the rest of a command line, a connection string or a document may be a password
         # Kafka writes ID@HOST:PORT, and SQL Server tcp:HOST.
         match = _ENDPOINT.fullmatch(re.sub(r"^(\d+@|tcp:)", "", word.strip("\"'").rstrip("\"'}")))
         if match is None:

@@ -122,6 +122,15 @@ class WorldWithPrivateCopies(Protocol):
         ...
 
 
+@runtime_checkable
+class WorldWithWarnings(Protocol):
+    """A world that can tell from its options what a run may do to its surroundings."""
+
+    def list_warnings(self) -> Sequence[str]:
+        """Return sentences for the user to read before the first run starts. Raises SetupError."""
+        ...
+
+
 class SystemOptions(Protocol):
     """The part of `systems.Options` that a world needs if it starts the system itself, as Compose does."""
 

@@ -26,7 +26,7 @@ clean
 
 Existing containers in which the system is already running can serve as nodes too (`adopted`). So can those of
 a Compose project, which is started for the run (`compose_file`, `compose`) and kept away from the user's
-data (`isolation`, `storage`).
+data and requests (`compose_keys`, `isolation`, `storage`, `labels`, `compose_networks`).
 
 The modules that run in containers (`node`, `hub`, `supervisor`, `relay`, `copier`) import only the standard
 library and splitbrain.

@@ -18,11 +18,11 @@ from splitbrain._compat.renamed import KeepsOldNames
 from splitbrain.harness.worlds import DEFAULT_PACKAGES, CommandResult, SetupError, SystemOptions, fast_loop
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from splitbrain.harness.worlds.disk import fuse
-from splitbrain.harness.worlds.docker import images, leftovers
+from splitbrain.harness.worlds.docker import images, labels, leftovers
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
 from splitbrain.harness.worlds.docker.compose import ComposeCluster
 from splitbrain.harness.worlds.docker.compose_file import Project, find_compose_command, read_project
-from splitbrain.harness.worlds.docker.engine import HUB, RUN, Engine
+from splitbrain.harness.worlds.docker.engine import BRIDGE_NAME, HUB, RUN, Engine, format_bridge_name
 from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, ContainerCluster
 from splitbrain.harness.worlds.endpoints import Endpoints, parse_endpoints
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
@@ -73,7 +73,7 @@ class Docker(metaclass=KeepsOldNames):
 
     Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `PackageInstallingWorld`,
     `WorldWithHostSpecificCapabilities`, `WorldWithExistingNodes`, `WorldWithSystemOptions`,
-    `WorldWithPrivateCopies`, `TrafficShapingWorld` and `CleanableWorld`.
+    `WorldWithPrivateCopies`, `WorldWithWarnings`, `TrafficShapingWorld` and `CleanableWorld`.
     """
 
     name = "docker"
@@ -125,6 +125,9 @@ class Docker(metaclass=KeepsOldNames):
     def has_private_nodes(self) -> bool:
         return self.options["compose"] is not None and self._read_project().find_shared_resource() is None
 
+    def list_warnings(self) -> Sequence[str]:
+        return () if self.options["compose"] is None else self._read_project().list_warnings()
+
     def _check_options(self) -> None:
         given = [f"--{name}" for name in ("image", "containers", "compose") if self.options[name] is not None]
         if len(given) > 1:
@@ -137,6 +140,13 @@ class Docker(metaclass=KeepsOldNames):
         for name in ("ports", "tls"):
             if self.options[name] is not None and not self.adopts:
                 raise SetupError(f"--{name}: it has no effect without --compose or --containers")
+        if self.options.get("egress") == "deny" and self.options["containers"] is not None:
+            raise SetupError(
+                "--egress=deny: the networks of --containers are yours, and a run does not change them; use "
+                "--compose, or --egress=allow"
+            )
+        if self.options.get("egress") == "allow" and not self.adopts:
+            raise SetupError("--egress=allow: without --compose, the nodes' network is always internal")
         self._parse_endpoints()
 
     def _parse_endpoints(self) -> Endpoints:
@@ -152,6 +162,7 @@ class Docker(metaclass=KeepsOldNames):
             (self.system_options and self.system_options.extra) or {},
             self.options["services"],
             self.options.get("share"),
+            self.options.get("egress"),
         )
 
     def _prepare_compose_cluster(
@@ -287,6 +298,7 @@ class Docker(metaclass=KeepsOldNames):
                 disks = bool(self.needed & DISK_CAPABILITIES)
                 cluster = DockerCluster(engine, own, run_name, nodes, directory, image, disks=disks)
                 cluster.has_default_image = named is None
+                cluster.denies_egress = self.options.get("egress") == "deny"
                 cluster.capabilities |= self.needed & SYSCALL_CAPABILITIES
         except BaseException:
             engine.close()
@@ -334,6 +346,8 @@ class DockerCluster(ContainerCluster):
         self._image = image
         self.has_default_image = image is own
         """Whether the image is this project's own, with or without a system's packages."""
+        self.denies_egress = False
+        """Whether the nodes are also kept from the engine's host. Their network is internal in any case."""
         self._network = self._make_resource_name("network")
         self._addresses = ""
         """The common prefix of all addresses, such as "198.18.7."."""
@@ -343,7 +357,11 @@ class DockerCluster(ContainerCluster):
 
     async def boot(self) -> None:
         self._make_directories()
-        await self._start_hub()
+        if self.denies_egress:
+            await self._start_hub("closed", self.run_name)
+            await self._deny_egress_to_host()
+        else:
+            await self._start_hub()
         await run_on_thread(self._create_network)
         ports = []
         failed: SetupError | None = None
@@ -376,7 +394,7 @@ class DockerCluster(ContainerCluster):
                         internal=True,
                         labels={RUN: self.run_name},
                         ipam=IPAMConfig(pool_configs=[pool]),
-                        options={"com.docker.network.bridge.name": f"sb-{self.run_name}"},
+                        options={BRIDGE_NAME: format_bridge_name(self.run_name)},
                     )
             except SetupError as error:
                 if "overlap" not in str(error) or attempt == _NETWORK_ATTEMPTS - 1:
@@ -399,6 +417,7 @@ class DockerCluster(ContainerCluster):
 
         place = EndpointConfig(self._engine.api._version, ipv4_address=self.address(node))
         rights: Mapping[str, Sequence[str]] = _WITH_DISKS if self._supports_disk_faults else {}
+        masked_labels, masked_variables = labels.mask_image(self._engine.inspect_image(self._image.name))
         return self._start_container(
             node,
             self._image.name,
@@ -406,7 +425,8 @@ class DockerCluster(ContainerCluster):
                 "node", self.get_home_directory(node), *(["disk"] if self._supports_disk_faults else [])
             ),
             hostname=node,
-            environment={"PATH": self._image.environment.get("PATH", os.defpath)},
+            labels=masked_labels | labels.OPT_OUT,
+            environment={**masked_variables, "PATH": self._image.environment.get("PATH", os.defpath)},
             networking_config={"EndpointsConfig": {self._network: place}},
             # SYS_PTRACE lets the init skew the clocks of other users' processes too.
             host={

@@ -18,8 +18,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds import CommandResult, SetupError
-from splitbrain.harness.worlds.docker import images, storage
+from splitbrain.harness.worlds.docker import images, labels, storage
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, describe_container, inspect_containers
 from splitbrain.harness.worlds.docker.compose_file import (
     Project,
@@ -27,6 +28,7 @@ from splitbrain.harness.worlds.docker.compose_file import (
     find_compose_command,
     format_project_name,
 )
+from splitbrain.harness.worlds.docker.compose_networks import check_subnets_are_free
 from splitbrain.harness.worlds.docker.engine import Engine
 from splitbrain.harness.worlds.docker.isolation import Isolation
 from splitbrain.harness.worlds.guarded import start_guarded
@@ -43,6 +45,7 @@ _PROGRESS_SECONDS = 3.0
 _RESTARTS_MAX = 5
 """Some services exit until another one is up, and rely on their restart policy. More restarts are a loop."""
 _LOG_LINES = 15
+_CLOSED_NOTE = "egress is denied: a service that needs a host outside the run needs --egress=allow"
 
 
 class ComposeCluster(AdoptedCluster):
@@ -82,9 +85,10 @@ class ComposeCluster(AdoptedCluster):
             self._keep_assertions()
         await self._await_exclusive_use()
         isolation = await run_on_thread(self._project.isolate)
-        if shared := isolation.shared_storage:
-            await run_on_thread(storage.check_storage_is_idle, self._engine, self._project.file, shared)
+        await run_on_thread(self._check_for_conflicts, isolation)
         await self._start_hub_with_engine_socket((), self.run_name)
+        if self._project.is_closed:
+            await self._deny_egress_to_host()
         await run_on_thread(self._copy_and_report, isolation)
         await self._start_project(isolation)
         containers = await self._await_healthy_containers()
@@ -120,8 +124,17 @@ class ComposeCluster(AdoptedCluster):
                 has_told = True
             await asyncio.sleep(_POLL_SECONDS)
 
+    def _check_for_conflicts(self, isolation: Isolation) -> None:
+        """Raise SetupError if the run would collide with what the user has on the engine."""
+        file, services = self._project.file, isolation.model["services"]
+        if shared := isolation.shared_storage:
+            storage.check_storage_is_idle(self._engine, file, shared)
+        if labelled := {name: services[name] for name in isolation.labelled_for_project}:
+            labels.check_labels_are_unused(self._engine, file, labelled)
+        check_subnets_are_free(self._engine, file, isolation.model)
+
     def _copy_and_report(self, isolation: Isolation) -> None:
-        """Make the private copies. Say what the run uses, on the terminal and in `isolation.txt`."""
+        """Make the private copies, and say what the run uses."""
         notes = [f"Compose files: {', '.join(map(str, self._project.files))}", *isolation.notes]
         if isolation.copies:
             directory, copied = storage.make_private_copies(
@@ -129,9 +142,14 @@ class ComposeCluster(AdoptedCluster):
             )
             isolation.redirect_mounts(directory)
             notes += copied
-        (self._directory / "isolation.txt").write_text("".join(f"{note}\n" for note in notes))
-        for note in notes:
-            self.tell(note)
+        self._report([*notes, *[_CLOSED_NOTE] * self._project.is_closed, *self._project.list_warnings()])
+
+    def _report(self, notes: Sequence[str]) -> None:
+        """Print the notes, and add them to `isolation.txt`."""
+        with (self._directory / "isolation.txt").open("a", encoding="utf-8") as file:
+            for note in map(make_printable, notes):
+                file.write(f"{note}\n")
+                self.tell(note)
 
     def _find_store(self) -> Path:
         """Return the directory with the harness's own output, which is often beside the Compose file."""
@@ -140,20 +158,53 @@ class ComposeCluster(AdoptedCluster):
         return nodes if self._project.directory.resolve().is_relative_to(store) else store
 
     async def _start_project(self, isolation: Isolation) -> None:
-        """Run `docker compose up`, and report its progress."""
+        """Get the images, and then run `docker compose up`. Only the images show what containers inherit."""
         assertions = {service: files.output_directory for service, files in self._assertions.items()}
+        model = self._project.adapt_to_run(self.run_name, assertions, isolation)
+        services = model["services"]
+        if any("build" in service for service in services.values()):
+            await self._run_compose(model, "build")
+        if pulled := await run_on_thread(self._list_services_to_pull, services):
+            await self._run_compose(model, "pull", "--", *pulled)
+        await run_on_thread(self._mask_images, isolation)
+        for service in services.values():
+            if service.get("pull_policy") != "never":
+                service.pop("pull_policy", None)  # or Compose would get the image again
+        await self._run_compose(model, "up", "--detach")
+
+    def _list_services_to_pull(self, services: Mapping[str, Any]) -> list[str]:
+        """Return the services whose image is missing, or may have to be refreshed."""
+        built = {service["image"] for service in services.values() if "build" in service}
+        return [
+            name
+            for name, service in services.items()
+            if "image" in service and service["image"] not in built
+            if service.get("pull_policy", "missing") not in ("missing", "if_not_present", "never", "build")
+            or not self._engine.has_image(service["image"])
+        ]
+
+    def _mask_images(self, isolation: Isolation) -> None:
+        for name, service in isolation.model["services"].items():
+            if "image" not in service or not self._engine.has_image(service["image"]):
+                continue  # Compose explains why, if the service needs one
+            if note := isolation.mask_image(name, self._engine.inspect_image(service["image"])):
+                self._report([note])
+
+    async def _run_compose(self, model: Mapping[str, Any], *arguments: str) -> None:
+        """Run a command of Compose on the run's project, and report its progress. Raises SetupError."""
         command = [
             *find_compose_command(),
             *("--ansi=never", f"--project-name={format_project_name(self.run_name)}"),
-            *(f"--project-directory={self._project.directory}", "--file=-", "up", "--detach", "--build"),
+            *(f"--project-directory={self._project.directory}", "--file=-", *arguments),
         ]
+        environment = {**self._engine.environment, **self._project.secret_variables}
         log = self._directory / "compose.log"
         # The model may hold secrets, so its file has no name.
-        with tempfile.TemporaryFile() as model, log.open("wb") as output:
-            model.write(json.dumps(self._project.adapt_to_run(self.run_name, assertions, isolation)).encode())
-            model.seek(0)
+        with tempfile.TemporaryFile() as file, log.open("ab") as output:
+            file.write(json.dumps(model).encode())
+            file.seek(0)
             with start_guarded(
-                command, env=self._engine.environment, stdin=model, stdout=output, stderr=subprocess.STDOUT
+                command, env=environment, stdin=file, stdout=output, stderr=subprocess.STDOUT
             ) as compose:
                 told = time.monotonic()
                 while compose.poll() is None:
@@ -223,7 +274,8 @@ class ComposeCluster(AdoptedCluster):
     def _describe_failure(self, replica: Replica, container: Any, what: str) -> SetupError:
         lines = self._read_output(container["Id"]).decode(errors="replace").splitlines()[-_LOG_LINES:]
         log = "".join(f"\n  {replica.service}| {line[:400]}" for line in lines)
-        return SetupError(f"{self._project.file}: {replica.service} {what}{log}")
+        closed = f" ({_CLOSED_NOTE})" * self._project.is_closed
+        return SetupError(f"{self._project.file}: {replica.service} {what}{closed}{log}")
 
     def _read_output(self, container: str) -> bytes:
         try:

@@ -2,7 +2,7 @@
 
 A run's project must disturb neither another run nor the user's own copy of the stack. So it publishes no
 ports, and its containers, networks and volumes get names of their own. The names that they had stay valid
-as host names. `isolation` replaces its storage and its networks.
+as host names. `isolation` replaces its storage and its networks, and drops its labels.
 """
 
 from __future__ import annotations
@@ -13,22 +13,24 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from difflib import get_close_matches
 from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.docker.compose_config import run_with_limits
+from splitbrain.harness.worlds.docker.compose_networks import close_networks, warn_of_outside_hosts
 from splitbrain.harness.worlds.docker.compose_sources import Sources, find_sources
 from splitbrain.harness.worlds.docker.engine import IMAGE, RUN
 from splitbrain.harness.worlds.docker.isolation import Isolation
+from splitbrain.harness.worlds.docker.labels import OPT_OUT
 from splitbrain.harness.worlds.node.assertion_files import build_sdk_environment
 from splitbrain.harness.worlds.services import ALL_SERVICES, name_replicas
 
 ASSERTIONS_FILE = "sdk.jsonl"
 _ASSERTIONS_MOUNT = "/splitbrain-assertions"
-_CONFIG_SECONDS = 60.0
 
 
 class Replica(NamedTuple):
@@ -50,6 +52,10 @@ class Project:
     """Whether the run's settings have overridden any of the file's variables."""
     share: Sequence[str] = ()
     """The user's resources that the run may use in place."""
+    secret_variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """The run's settings from which secrets and configs are made. Compose reads those only at the start."""
+    is_closed: bool = False
+    """Whether egress is denied."""
 
     @cached_property
     def files(self) -> Sequence[Path]:
@@ -126,7 +132,11 @@ class Project:
 
     def isolate(self) -> Isolation:
         """Return the project without the user's data and networks. Raises SetupError."""
-        return Isolation(self.file, self.directory, self.model, self.share)
+        return Isolation(self.file, self.directory, self.model, self.share, is_closed=self.is_closed)
+
+    def list_warnings(self) -> list[str]:
+        """Return a sentence for each host outside the project that a service's variables name."""
+        return warn_of_outside_hosts(self.model, is_closed=self.is_closed)
 
     def list_outside_storage(self) -> list[str]:
         """Return the paths and the names of volumes outside the project to which its services can write."""
@@ -151,12 +161,14 @@ class Project:
         `assertions` has, by service, the directory into which its Antithesis SDK is to write. `isolation` is
         the result of `isolate`, with its mounts redirected to the copies. Its model is changed in place.
         """
-        model = (isolation or self.isolate()).model
+        isolation = isolation or self.isolate()
+        model = isolation.model
         model["name"] = format_project_name(run)
         self._rename_built_images(model["services"])
         for name, service in model["services"].items():
             self._adapt_service(name, service)
-            service["labels"] = {**service.get("labels", {}), RUN: run}
+            opt_out = OPT_OUT if name in isolation.hidden else {}
+            service["labels"] = {**service.get("labels", {}), **opt_out, RUN: run}
             if name in assertions:
                 source = str(assertions[name]).replace("$", "$$")
                 mount = {"type": "bind", "source": source, "target": _ASSERTIONS_MOUNT}
@@ -166,12 +178,11 @@ class Project:
         for resource in [*model.get("networks", {}).values(), *model.get("volumes", {}).values()]:
             if not resource.get("external"):
                 resource["labels"] = {**resource.get("labels", {}), RUN: run}
+        if self.is_closed:
+            close_networks(model, run)
         return model
 
     def _adapt_service(self, name: str, service: dict[str, Any]) -> None:
-        for key in ("ports", "profiles", "logging"):  # the harness reads the engine's own logs
-            service.pop(key, None)
-        service.get("build", {}).pop("cache_to", None)
         former_name = service.pop("container_name", f"{self.model['name']}-{name}-1")
         for network, attachment in (
             service.get("networks", {}).items() if _count_replicas(service) == 1 else ()
@@ -223,7 +234,11 @@ def _find_compose_command(path: str) -> Sequence[str]:
 
 
 def read_project(
-    file: str, variables: Mapping[str, str], services: str | None = None, share: str | None = None
+    file: str,
+    variables: Mapping[str, str],
+    services: str | None = None,
+    share: str | None = None,
+    egress: str | None = None,
 ) -> Project:
     """Read and validate a Compose project, without contacting the engine. Raises SetupError.
 
@@ -244,7 +259,9 @@ def read_project(
         model = json.loads(read("config", "--format=json", "--", *active, *sorted(inactive)))
     if not model.get("services"):
         raise SetupError(f"{file}: it has no services; set COMPOSE_PROFILES if they all have profiles")
-    return Project(file, model, bool(variables), _split_list(share))
+    named = {one.get("environment") for key in ("secrets", "configs") for one in model.get(key, {}).values()}
+    secret_variables = {name: value for name, value in variables.items() if name in named}
+    return Project(file, model, bool(variables), _split_list(share), secret_variables, egress == "deny")
 
 
 def _split_list(text: str | None) -> list[str]:
@@ -261,21 +278,4 @@ def _run_compose(
 ) -> str:
     files = [] if sources.found_in else [f"--file={one}" for one in sources.files]
     command = [*find_compose_command(), *files, *arguments]
-    try:
-        done = subprocess.run(
-            command,
-            cwd=sources.found_in,
-            env=dict(environment),
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            timeout=_CONFIG_SECONDS,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        raise SetupError(f"{file}: Compose has not read it within {_CONFIG_SECONDS:g} s") from None
-    if done.returncode:
-        lines = [
-            line for line in done.stderr.decode(errors="replace").splitlines() if "level=warn" not in line
-        ]
-        raise SetupError(f"{file}: Compose rejects it: {' '.join(map(str.strip, lines)).strip()}")
-    return done.stdout.decode()
+    return run_with_limits(file, command, sources.found_in, dict(environment))

@@ -15,6 +15,7 @@ _MAIN_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-comp
 _OVERRIDE_FILES = tuple(
     f"{name}.override.{suffix}" for name in ("compose", "docker-compose") for suffix in ("yml", "yaml")
 )
+_EXPANDED_CHARACTERS_MAX = 8 << 20
 
 
 class Sources(NamedTuple):
@@ -65,10 +66,17 @@ def list_default_files(directory: Path) -> tuple[Path, ...]:
 def _read_variable(directory: Path, name: str) -> str | None:
     """Return a variable of the environment, or else of Compose's `.env` file."""
     values = dict(os.environ)
+    expanded = 0
 
     def expand(match: re.Match[str]) -> str:
+        nonlocal expanded
         braced, colon, operator, word, bare = match.groups()
         value = values.get(braced or bare)
+        if (expanded := expanded + len(value or "")) > _EXPANDED_CHARACTERS_MAX:
+            raise SetupError(
+                f"{directory / file} expands to more than {_EXPANDED_CHARACTERS_MAX >> 20} MiB: look for "
+                "variables that repeat each other"
+            )
         is_set = bool(value) if colon else value is not None
         if operator == "+":
             return word if is_set else ""

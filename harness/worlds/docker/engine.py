@@ -30,6 +30,8 @@ IMAGE = "splitbrain.image"
 """The label on all images that splitbrain builds."""
 HUB = "hub"
 """The role of the hub, which is the first container of a run to start and the last to exit."""
+BRIDGE_NAME = "com.docker.network.bridge.name"
+"""The option of a network that names its interface on the engine's host."""
 
 _DEFAULT_URL = "unix:///var/run/docker.sock"
 _TIMEOUT_SECONDS = 120.0
@@ -394,6 +396,11 @@ def format_resource_name(run: str, role: str) -> str:
     `role` says which one is meant, for example "n1" or "hub".
     """
     return f"splitbrain-{run}-{role}"
+
+
+def format_bridge_name(run: str) -> str:
+    """Return the name of a run's bridge on the engine's host, or the prefix of the names of several."""
+    return f"sb-{run}"
 
 
 def _shut_down_socket(sock: socket.socket) -> None:

@@ -1,8 +1,9 @@
 """The hub, which cuts and shapes a run's links. It runs in a container in the network of the engine's host.
 
-    python -m splitbrain.harness.worlds.docker.hub [NAME [RUN] | sweep | probe | disks]
+    python -m splitbrain.harness.worlds.docker.hub [NAME [RUN] | closed RUN | sweep | probe | disks]
 
 - No argument: serve the harness over the standard streams.
+- `closed RUN`: the same for a run that will request `close`.
 - NAME: the same for adopted containers. NAME is the hub's own container. With RUN, the containers are those
   of that run's Compose project, which the hub removes at the end.
 - `sweep`: print the runs that have rules on this host, then remove the rules of the runs named on stdin.
@@ -10,9 +11,10 @@
   network.
 - `disks`: print why disk faults are unavailable. Needs a container with a node's privileges.
 
-The hub's greeting identifies its network namespace. Requests resemble those of the `netns` hub, and the first
-one creates the rules:
+The hub's greeting identifies its network namespace. Requests resemble those of the `netns` hub, and `boot`
+creates the rules for faults:
 
+    {"op": "close", "run": name}              refuse connections from the run's bridges to this host
     {"op": "boot", "run": name, "ports": [[[number, address], ...], for each node]}
                                   the index of the node's bridge port, and the node's MAC address
     {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
@@ -37,12 +39,13 @@ import re
 import socket
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.worlds.clocks import vdso
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import faults
-from splitbrain.harness.worlds.docker.engine import RUN
+from splitbrain.harness.worlds.docker.engine import RUN, format_bridge_name
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
 from splitbrain.harness.worlds.links import netem, reset
 from splitbrain.harness.worlds.links.bridge import Bridge, BridgePort, describe_traffic_shaper
@@ -73,6 +76,11 @@ def main() -> None:
                 syscalls.explain_why_unavailable(),
             ]
             sys.stdout.write(f"{json.dumps(found)}\n")
+        case ["closed", closed_run]:
+            switch = UserspaceSwitch()
+            framing.serve(
+                read_network_namespace_id(), lambda control: _serve_then_reopen(control, closed_run, switch)
+            )
         case [name, *run]:
             os.makedirs(faults.DIRECTORY)
             LocalEngine().inspect_container(name)  # fail now if faults could not be undone later
@@ -103,6 +111,8 @@ def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None
         answer: dict[str, object] = {"ok": True}
         try:
             match request["op"]:
+                case "close":
+                    _refuse_connections_to_host(request["run"])
                 case "boot":
                     ports = [
                         [BridgePort(socket.if_indextoname(number), address) for number, address in node]
@@ -143,6 +153,22 @@ def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None
             sys.stderr.write(f"{error}\n")
 
 
+def _refuse_connections_to_host(run: str) -> None:
+    table = f"inet {_TABLE}{run}"
+    Nftables().run(
+        f"""
+        add table {table}
+        add chain {table} input {{ type filter hook input priority 0; policy accept; }}
+        add rule {table} input iifname "{format_bridge_name(run)}*" ct state new reject
+        """
+    )
+
+
+def _delete_table(family: str, run: str) -> None:
+    with suppress(NftablesError, OSError):  # the run has no such table, or has removed it meanwhile
+        Nftables().run(f"delete table {family} {_TABLE}{run}")
+
+
 def _receive_request(control: socket.socket) -> bytes:
     """Return the next request from the harness, or b"" if it has disconnected or reset the connection."""
     try:
@@ -167,6 +193,11 @@ def _find_bridge_ports(pid: int) -> list[BridgePort]:
 
 def _is_bridge_port(interface: str) -> bool:
     return os.path.exists(f"/sys/class/net/{interface}/brport")
+
+
+def _serve_then_reopen(control: socket.socket, run: str, switch: UserspaceSwitch) -> None:
+    serve(control, switch)
+    _delete_table("inet", run)
 
 
 def _serve_then_undo_container_faults(
@@ -200,6 +231,7 @@ def _serve_then_remove_project(control: socket.socket, name: str, run: str, swit
         try:
             # The engine may still have been working on a request of Compose during the first pass.
             if not engine.remove_labelled_resources(f"{RUN}={run}", spared=name):
+                _delete_table("inet", run)  # only now, when no container is left to use the way out
                 engine.remove_container(name)  # this kills the current process
             time.sleep(_PAUSE_SECONDS / 4)
         except (EngineError, OSError):
@@ -230,15 +262,12 @@ def remove_leftover_rules() -> None:
     The harness decides which runs are dead. This function prints a JSON list of the runs whose rules it
     finds, and the harness replies on stdin with a JSON list of those to clean up.
     """
-    nft = Nftables()
-    runs = re.findall(rf"^table bridge {_TABLE}(\w+)$", nft.run("list tables"), re.MULTILINE)
+    runs = re.findall(rf"^table (?:bridge|inet) {_TABLE}(\w+)$", Nftables().run("list tables"), re.MULTILINE)
     sys.stdout.write(json.dumps(runs) + "\n")
     sys.stdout.flush()
     for run in json.loads(sys.stdin.readline()):
-        try:
-            nft.run(f"delete table bridge {_TABLE}{run}")
-        except NftablesError:
-            pass  # that run's hub has removed the table meanwhile
+        for family in ("bridge", "inet"):
+            _delete_table(family, run)
         netem.remove_queues(netem.make_qdisc_handle(_TABLE + run))
 
 

@@ -9,7 +9,10 @@ Rules
 3. A read-only mount stays, unless it may hold a socket: the server behind a socket writes anyway.
 4. A network is new.
 5. What cannot be replaced is refused: sockets, devices, and the volumes and namespaces of other containers.
-6. What `--share` names is exempt.
+6. Labels are dropped, unless a service has the engine's socket: then the project itself may need them.
+7. What `--share` names is exempt, unless it would open a closed network.
+
+`compose_keys` says which rule applies to each key.
 
 The input is the output of `docker compose config`, in which `include`, `extends` and variables are resolved,
 and each `$` is doubled. A service's `volumes_from` inherits the replaced mounts.
@@ -19,6 +22,7 @@ from __future__ import annotations
 
 import copy
 import os
+import re
 import stat
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -29,6 +33,9 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.docker import labels
+from splitbrain.harness.worlds.docker.compose_keys import Entry, Rule, Treatment, list_entries
+from splitbrain.harness.worlds.docker.engine import BRIDGE_NAME
 
 _DEVICES_WITHOUT_DATA = tuple(
     Path("/dev", name) for name in ("null", "zero", "random", "urandom", "fuse", "kvm", "dri", "net/tun")
@@ -52,8 +59,19 @@ class PrivateCopy:
 class Isolation:
     """A project's model without the user's resources, and the copies that it needs."""
 
-    def __init__(self, file: str, directory: Path, model: Mapping[str, Any], share: Sequence[str]) -> None:
-        """Apply the rules. Raises SetupError. The paths in `share` are relative to `directory`."""
+    def __init__(
+        self,
+        file: str,
+        directory: Path,
+        model: Mapping[str, Any],
+        share: Sequence[str],
+        *,
+        is_closed: bool = False,
+    ) -> None:
+        """Apply the rules. Raises SetupError.
+
+        The paths in `share` are relative to `directory`. `is_closed` says whether egress is denied.
+        """
         self.model: dict[str, Any] = copy.deepcopy(dict(model))
         self.copies: list[PrivateCopy] = []
         self.notes: list[str] = []
@@ -62,6 +80,12 @@ class Isolation:
         """The entries of `share` that have matched."""
         self.shared_storage: list[str] = []
         """What is shared and can be written: paths, names of volumes, and `container:NAME` for its mounts."""
+        self.hidden: list[str] = []
+        """The services whose labels are dropped."""
+        self.labelled_for_project: list[str] = []
+        """The services that keep their labels only because the project has the engine's socket."""
+        self._file = file
+        self._is_closed = is_closed
         self._directory = directory
         self._share = share
         self._kinds: dict[str, str] = {}
@@ -71,13 +95,18 @@ class Isolation:
         """The key of the volume that replaces each of the user's. Several keys may name the same storage."""
         self._bound_volumes: list[tuple[str, dict[str, Any]]] = []
         """A stand-in bind mount for each volume that is bound to a directory, with the volume's options."""
+        has_engine_socket = any(map(_has_engine_socket, self.model["services"].values()))
         for name, volume in self.model.get("volumes", {}).items():
             self._isolate_volume(name, volume)
         self._isolate_paths()
         for name, network in self.model.get("networks", {}).items():
             self._isolate_network(name, network)
         for name, service in self.model["services"].items():
-            self._check_service(name, service)
+            self._check_mounts(name, service)
+        entries = list_entries(self.model)
+        for entry in entries:
+            self._apply_rule(entry)
+        self._isolate_labels(entries, has_engine_socket=has_engine_socket)
         if unused := [name for name in share if name not in self.shared]:
             raise SetupError(
                 f"--share={unused[0]}: {file} uses nothing of that name outside the project; spell it as "
@@ -95,6 +124,18 @@ class Isolation:
             for mount, relative in private.mounts:
                 _bind_mount_to(mount, Path(directory, str(number), relative))
 
+    def mask_image(self, name: str, image: Mapping[str, Any]) -> str | None:
+        """Override the labels and variables that a service would inherit. Return a note if there are any."""
+        if name not in self.hidden:
+            return None
+        service = self.model["services"][name]
+        masked: list[str] = []
+        for key, mask in zip(("labels", "environment"), labels.mask_image(image), strict=True):
+            if mask := {one: "" for one in mask if one not in self.shared}:
+                service[key] = mask | service.get(key, {})
+                masked += mask
+        return _describe_dropped(name, "labels of its image", masked, f"{name}.labels") if masked else None
+
     def _take_share(self, what: str, *names: str | Path, kind: str = "other") -> bool:
         """Return whether `--share` has one of the names of a resource. If so, note that it is shared."""
         found = {one: "path" for one in self._share if self._resolve(one) in names}
@@ -111,6 +152,14 @@ class Isolation:
     def _refuse_unless_shared(self, user: str, what: str, name: str | Path, kind: str = "other") -> None:
         if not self._take_share(what, name, kind=kind):
             self._refused.setdefault(str(name), f"{user} uses {what}")
+
+    def _refuse_if_closed(self, user: str, what: str, name: str) -> None:
+        if self._is_closed:
+            share = "" if name in self.shared else f" --share={name}"
+            raise SetupError(
+                f"{self._file}: egress cannot be denied, because {user} uses {what}. Remove that in an "
+                f"override file, or open the run's network with --egress=allow{share}"
+            )
 
     def _resolve(self, path: str) -> Path:
         return Path(os.path.realpath(self._directory / os.path.expanduser(path.replace("$$", "$"))))
@@ -181,28 +230,85 @@ class Isolation:
         name = network.get("name", key)
         if network.get("external"):
             if self._take_share(f"network {name}", key, name, kind="network"):
+                self._refuse_if_closed("the project", f"your network {name}", self.shared[-1])
                 return
+            self._check_has_no_fixed_address(key, name)
             self.notes.append(f"network {name}: the run gets its own, without your containers")
             del network["external"]
-        elif (driver := network.get("driver", "bridge")) not in ("bridge", "overlay"):
-            self._refuse_unless_shared("the project", f"the {driver} network {key}", key, "network")
         network.pop("name", None)
-        network.get("driver_opts", {}).pop("com.docker.network.bridge.name", None)
+        network.get("driver_opts", {}).pop(BRIDGE_NAME, None)
 
-    def _check_service(self, name: str, service: Mapping[str, Any]) -> None:
-        for source in service.get("volumes_from") or ():
-            if source.startswith("container:"):
-                container = source.split(":")[1]
-                self._refuse_unless_shared(
-                    name, f"the volumes of the container {container}", container, "container"
+    def _check_has_no_fixed_address(self, key: str, name: str) -> None:
+        for user, service in self.model["services"].items():
+            for fixed in sorted({"ipv4_address", "ipv6_address"} & {*_get_attachment(service, key)}):
+                raise SetupError(
+                    f"{self._file}: {user} has an `{fixed}` on your network {name}, but the run gets its own "
+                    f"network, with other addresses. Remove it in an override file, or add {key} to --share"
                 )
-                if not source.endswith(":ro"):
-                    self.shared_storage.append(f"container:{container}")
-        for device in service.get("devices") or ():
-            source = device.partition(":")[0] if isinstance(device, str) else device["source"]
-            # Any other source is the CDI name of an accelerator.
-            if source.startswith("/") and not _is_in_any(self._resolve(source), _DEVICES_WITHOUT_DATA):
-                self._refuse_unless_shared(name, f"the device {source}", self._resolve(source))
+
+    def _apply_rule(self, entry: Entry) -> None:
+        if (rule := entry.rule) is None:
+            self.notes.append(
+                f"{entry.subject} has the unknown key `{entry.path}`: it stays, and may act outside the run"
+            )
+        elif rule.treatment is Treatment.REMOVED:
+            del entry.holder[entry.key]
+        elif rule.treatment is Treatment.REFUSED:
+            for value in rule.select(entry.holder[entry.key]):
+                self._refuse_value(entry, rule, value)
+        elif rule.treatment is Treatment.PRIVILEGE and (values := rule.select(entry.holder[entry.key])):
+            self.notes.append(
+                f"{entry.subject} has `{entry.path}: {', '.join(values)}`: it stays, and with this privilege "
+                "the run is not isolated from the host"
+            )
+
+    def _refuse_value(self, entry: Entry, rule: Rule, value: str) -> None:
+        user, name = entry.subject, entry.owner
+        match rule.shared_as:
+            case "device":
+                if not _is_in_any(path := self._resolve(value), _DEVICES_WITHOUT_DATA):
+                    self._refuse_unless_shared(user, f"the device {value}", path)
+                return
+            case "container":
+                what, name = f"the volumes of the container {value}", value
+                if f"container:{value}:ro" not in entry.holder[entry.key]:
+                    self.shared_storage.append(f"container:{value}")
+            case "network":
+                user, what = "the project", f"the {value} network {name}"
+            case "key":
+                what, name = f"`{entry.path}: {value}`", f"{name}.{entry.path}"
+        self._refuse_unless_shared(user, what, name, rule.shared_as)
+        if rule.opens_network:
+            self._refuse_if_closed(user, what, name)
+
+    def _isolate_labels(self, entries: Sequence[Entry], *, has_engine_socket: bool) -> None:
+        """Drop what programs outside the run act on. A resource that is called `labels` keeps that name."""
+        share = [one for one in self._share if one not in self._kinds]
+
+        def is_kept(owner: str, *keys: str) -> bool:
+            found = [one for one in share if one.removeprefix(f"{owner}.") in ("labels", *keys)]
+            self.shared += found
+            return bool(found) or has_engine_socket
+
+        for entry in entries:
+            is_watched = entry.rule is not None and entry.rule.treatment is Treatment.WATCHED
+            if is_watched and not is_kept(entry.owner, entry.key) and (names := entry.holder.pop(entry.key)):
+                remedy = f"{entry.owner}.{entry.key}"
+                self.notes.append(_describe_dropped(entry.subject, entry.path, names, remedy))
+        for name, service in self.model["services"].items():
+            variables = service.get("environment", {})
+            for variable in sorted(labels.WATCHED_VARIABLES & variables.keys()):
+                if not is_kept(name, variable) and variables.pop(variable):
+                    self.notes.append(_describe_dropped(name, "variable", [variable], variable))
+            if not is_kept(name):
+                self.hidden.append(name)
+            elif not {"labels", f"{name}.labels"} & {*share}:
+                self.labelled_for_project.append(name)
+        kept = [f"--share={one}" for one in share if one in self.shared]
+        for why in ["the project has the engine's socket"] if has_engine_socket else kept:
+            self.notes.append(f"{why}, so labels stay: a proxy outside the run may send it your requests")
+
+    def _check_mounts(self, name: str, service: Mapping[str, Any]) -> None:
         for mount in service.get("volumes") or ():
             if mount["type"] not in ("bind", "volume", "tmpfs", "image"):
                 source = mount.get("source", mount["target"])
@@ -212,10 +318,6 @@ class Isolation:
                 path = self._resolve(self.model[section][used["source"]].get("file", os.devnull))
                 if (kind := _name_special_file(path)) and not _is_in_any(path, _DEVICES_WITHOUT_DATA):
                     self._refuse_unless_shared(name, f"the {kind} {path}", path)
-        for key, value in _list_ways_out(service):
-            self._refuse_unless_shared(name, f"`{key}: {value}`", f"{name}.{key}")
-        if service.get("privileged"):
-            self.notes.append(f"{name} is privileged: its mounts are isolated, but not the host's devices")
 
 
 def get_bound_directory(options: Mapping[str, str]) -> str | None:
@@ -223,18 +325,25 @@ def get_bound_directory(options: Mapping[str, str]) -> str | None:
     return options.get("device") if {"bind", "rbind"} & {*options.get("o", "").split(",")} else None
 
 
-def _list_ways_out(service: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield the keys, with their values, through which a service reaches the host or other containers."""
-    for key in ("network_mode", "pid", "ipc"):
-        mode = service.get(key) or "none"
-        if mode not in ("none", "private", "shareable") and not mode.startswith("service:"):
-            yield key, mode
-    if "host-gateway" in str(service.get("extra_hosts")):  # a list or a mapping, depending on the version
-        yield "extra_hosts", "host-gateway"
-    if service.get("use_api_socket"):
-        yield "use_api_socket", "true"
-    if provider := service.get("provider"):
-        yield "provider", provider["type"]
+def _get_attachment(service: Mapping[str, Any], network: str) -> Mapping[str, Any]:
+    return service.get("networks", {}).get(network) or {}
+
+
+def _has_engine_socket(service: Mapping[str, Any]) -> bool:
+    """Return whether a service can watch the engine. The run starts only if `--share` allows that."""
+    binds = [one for one in service.get("volumes") or () if one["type"] == "bind"]
+    return bool(service.get("use_api_socket")) or any(
+        _name_special_file(Path(os.path.realpath(one["source"])))
+        and re.search(r"(docker|podman)\.sock|^(/var)?/run/? ", f"{one['source']} {one.get('target')}")
+        for one in binds
+    )
+
+
+def _describe_dropped(subject: str, what: str, names: Iterable[str], share: str) -> str:
+    return (
+        f"{subject}: the run drops the {what} ({labels.format_names(names)}), which programs outside it "
+        f"could act on; undo that with --share={share}"
+    )
 
 
 def _bind_mount_to(mount: dict[str, Any], source: Path) -> None:

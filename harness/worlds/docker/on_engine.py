@@ -90,6 +90,16 @@ class ContainerCluster(CallWatching):
                 "nftables on bridges: sudo modprobe -a nf_tables nft_meta_bridge"
             ) from error
 
+    async def _deny_egress_to_host(self) -> None:
+        """Keep the run's containers from connecting to the engine's host, which internal networks allow."""
+        try:
+            await self._send_request_to_hub({"op": "close", "run": self.run_name})
+        except InjectionError as error:
+            raise SetupError(
+                f"egress cannot be denied on the Docker engine at {self._engine.url}: {error}. It needs "
+                "nftables: sudo modprobe -a nf_tables nft_ct nft_reject_inet"
+            ) from error
+
     def _start_container(
         self, role: str, image: str, command: Sequence[str], **settings: Any
     ) -> tuple[HarnessTunnelEnd, Any]:

@@ -35,6 +35,7 @@ from splitbrain.harness.worlds.outside_hosts import describe_outside_hosts, find
         ("DB", "shop.rds.example.com", "shop.rds.example.com"),
         ("API", "http://host.docker.internal:8080", "host.docker.internal"),
         ("DB_PASSWORD", "hunter2.com:1234", ""),
+        ("REDIS_ARGS", "--requirepass hunter2.com", ""),
         ("API_KEY", "a=hunter2.com", ""),
         ("LISTEN_ADDR", "0.0.0.0:8080", ""),
         ("URLS", "http://localhost:1,http://127.0.0.1,http://[::1]:2,http://a.localhost,http://+:80", ""),

@@ -104,3 +104,14 @@ def compose(engine):
         find_compose_command()
     except SetupError as error:
         pytest.skip(str(error))
+
+
+@pytest.fixture
+def compose_directory(tmp_path, monkeypatch):
+    """Work in an empty directory, with Compose and without an engine."""
+    try:
+        find_compose_command()
+    except SetupError as error:
+        pytest.skip(str(error))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/no-engine")

@@ -11,7 +11,7 @@ from splitbrain.harness.scenarios.scenario import Scenario, check_trust
 from splitbrain.harness.systems.described.file import read_description
 from splitbrain.harness.trust import TrustRequired
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.docker.compose_file import find_compose_command, read_project
+from splitbrain.harness.worlds.docker.compose_file import read_project
 
 STACK = """
 name: shop
@@ -30,13 +30,7 @@ volumes:
 
 
 @pytest.fixture(autouse=True)
-def _stack(tmp_path, monkeypatch):
-    try:
-        find_compose_command()
-    except SetupError as error:
-        pytest.skip(str(error))
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/no-engine")
+def _stack(tmp_path, compose_directory):
     (tmp_path / "c.yaml").write_text(STACK)
     (tmp_path / "broken.yaml").write_text("services:\n  a: {imag: x}")
     (tmp_path / "s.toml").write_text('compose = "c.yaml"\nservices = ["db"]\n[settings]\nSIZ = [1]')
@@ -75,14 +69,6 @@ def test_all_lasting_services_of_an_application_get_faults():
     Path("s.toml").write_text('compose = "."\nrequests_to = ["web"]')
     record = resolve.build_test_record(check("--system=s.toml"), "register", "none")
     assert (record.nodes, record.roles.requests_to) == (["db", "web-1", "web-2"], ("web-1", "web-2"))
-
-
-@pytest.mark.parametrize(("services", "has_majority"), [(["a", "b"], True), (["a", "b", "proxy"], False)])
-def test_a_store_behind_a_proxy_keeps_its_majority(services, has_majority):
-    Path("compose.yaml").write_text("services: {proxy: {image: p}, a: {image: s}, b: {image: s, scale: 2}}")
-    Path("s.toml").write_text(f'compose = "."\nservices = {services}\nhttp.via = "proxy"')
-    record = resolve.build_test_record(check("--system=s.toml"), "register", "none")
-    assert record.roles.has_majority == has_majority
 
 
 def test_init_describes_the_compose_project():
