@@ -4,22 +4,16 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import shlex
-from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from string import Template
-from typing import Any
 
+from splitbrain.harness.cli._choices import Choices
 from splitbrain.harness.worlds.docker.compose_file import Project
 
 _TEMPLATE = Path(__file__).with_name("examples") / "application.toml"
-_BACKENDS = re.compile(
-    "postgres(?!t)|postgis|pgvector|timescale|mysql|mariadb|mongo|redis|valkey|memcached|rabbitmq|kafka|nats|"
-    "elasticsearch|minio|adminer|pgadmin|mailhog|mailpit|grafana|prometheus|jaeger"
-)
-"""Images that often publish a port, but are not the application."""
-_USUAL_PORTS = (80, 8080, 8000, 3000, 5000)
+_DEFAULT_PORT = 8080
 _QUERY = "select id from orders"
 
 
@@ -29,47 +23,40 @@ def draft_system_file(project: Project, directory: Path, named: str | None = Non
     `named` is the path of the Compose file, if the user gave one.
     """
     found = project.files[0].name if project.directory == directory.absolute() else "."
-    unfit = project.explain_unfit_services()
-    services = {name: one for name, one in project.services.items() if name not in unfit} or project.services
-    entry = max(services, key=lambda name: _rank_as_entry(services[name]))
-    ports = _list_ports(services[entry])
+    choices = Choices(project)
     return Template(_TEMPLATE.read_text()).substitute(
         compose=_quote(os.path.relpath(named, directory) if named else found),
-        guess=" Check both." if ports else " Both are guesses: the Compose file names no port.",
-        requests_to=f"[{_quote(entry)}]",
-        port=min(ports, key=lambda port: port not in _USUAL_PORTS, default=8080),
-        unfit="".join(f"\n# {name} {why}." for name, why in unfit.items()),
-        services=f"[{', '.join(map(_quote, services))}]",
-        check=_draft_check(services),
+        guess=" Check both." if choices.port else " Both are guesses: the Compose file names no port.",
+        requests_to=f"[{_quote(choices.entry)}]",
+        port=choices.port or _DEFAULT_PORT,
+        unfit="".join(f"\n# {name} {why}." for name, why in choices.left_out.items()),
+        services=f"[{', '.join(map(_quote, choices.services))}]",
+        check=_draft_check(project, choices.database),
     )
 
 
-def _rank_as_entry(service: Mapping[str, Any]) -> tuple[bool, ...]:
-    is_backend = _BACKENDS.search(_get_image_name(service))
-    return not is_backend, "ports" in service, bool(_list_ports(service)), "build" in service
+def describe_draft(project: Project) -> list[str]:
+    """Return a line for each choice that `draft_system_file` makes."""
+    choices = Choices(project)
+    port = choices.port or f"{_DEFAULT_PORT} (a guess: the Compose file names none)"
+    return [
+        f"requests:  {choices.entry}, port {port}",
+        f"faults:    {', '.join(choices.services)}",
+        *(f"no faults: {name} {why}" for name, why in choices.left_out.items()),
+        f"check:     {f'a query in {choices.database}' if choices.database else 'a request'}",
+        "egress:    denied",
+        *(f"           {one}" for one in replace(project, is_closed=True).list_warnings()),
+    ]
 
 
-def _get_image_name(service: Mapping[str, Any]) -> str:
-    return str(service.get("image", "")).rpartition("/")[2].partition(":")[0]
-
-
-def _list_ports(service: Mapping[str, Any]) -> list[int]:
-    """Return the container's TCP ports that are published, exposed, or in the URL of its health check."""
-    published = [one["target"] for one in service.get("ports", ()) if one.get("protocol") != "udp"]
-    exposed = [str(one).removesuffix("/tcp") for one in service.get("expose", ())]
-    checked = re.findall(r"https?://[\w.-]+:(\d+)", str(service.get("healthcheck")))
-    return [int(port) for port in (*published, *exposed, *checked) if str(port).isdecimal()]
-
-
-def _draft_check(services: Mapping[str, Any]) -> str:
+def _draft_check(project: Project, database: str | None) -> str:
     """Return the keys of a check: a query if the project has PostgreSQL, and else a request."""
-    for name, service in services.items():
-        if _get_image_name(service) in ("postgres", "postgis", "pgvector", "timescaledb"):
-            variables = service.get("environment", {})
-            user = variables.get("POSTGRES_USER") or "postgres"
-            command = ["psql", "-U", user, "-d", variables.get("POSTGRES_DB") or user, "-Atc", _QUERY]
-            return f"service = {_quote(name)}\ncommand = {_quote(shlex.join(command))}"
-    return 'request = "GET /orders"\nvalue = "*.id"  # where the JSON response has them'
+    if database is None:
+        return 'request = "GET /orders"\nvalue = "*.id"  # where the JSON response has them'
+    variables = project.services[database].get("environment", {})
+    user = variables.get("POSTGRES_USER") or "postgres"
+    command = ["psql", "-U", user, "-d", variables.get("POSTGRES_DB") or user, "-Atc", _QUERY]
+    return f"service = {_quote(database)}\ncommand = {_quote(shlex.join(command))}"
 
 
 def _quote(text: str) -> str:

@@ -84,7 +84,7 @@ def add_init_command(commands: Any) -> None:
 
 
 def _describe_compose_project(directory: Path, named: str | None) -> int:
-    from splitbrain.harness.cli._draft import draft_system_file
+    from splitbrain.harness.cli._draft import describe_draft, draft_system_file
     from splitbrain.harness.worlds import SetupError
     from splitbrain.harness.worlds.docker.compose_file import read_project
     from splitbrain.harness.worlds.docker.compose_sources import list_default_files
@@ -104,9 +104,10 @@ def _describe_compose_project(directory: Path, named: str | None) -> int:
         raise CommandError(f"{_DRAFT} exists; rename it to get a new one") from None
     except OSError as error:
         raise CommandError(f"{_DRAFT}: {error.strerror}") from error
-    print_lines(
-        f"Wrote {_DRAFT} for {project.files[0].name}. Adapt its [operations] and [checks], and run:\n"
-    )
+    print_lines(f"Wrote {_DRAFT} for {project.files[0].name}, with these choices:\n")
+    for line in describe_draft(project):
+        print_line(f"    {line}")
+    print_lines("\nCheck them, adapt its [operations] and [checks], and run:\n")
     print_line(f"    splitbrain hunt --system={shlex.quote(str(directory / _DRAFT))} --budget=5min")
     print_lines("\nThat needs Docker. The file's end shows how to do without it.")
     return 0

@@ -1,0 +1,97 @@
+"""The choices of `splitbrain init`, on projects that the real Compose reads."""
+
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.cli import main
+from splitbrain.harness.systems.described.file import read_description
+
+pytestmark = pytest.mark.usefixtures("compose_directory")
+PROJECTS = Path(__file__).with_name("projects")
+ROUTE = "traefik.http.services.shop.loadbalancer.server.port=81"
+
+
+def draft(*services):
+    Path("compose.yaml").write_text("services:\n" + "".join(f"  {one}\n" for one in services))
+    assert main(["init"]) == 0
+    return read_description("splitbrain.toml")
+
+
+@pytest.mark.parametrize(
+    ("file", "lines"),
+    [
+        ("analytics.yaml", ["requests:  web, port 3000", "faults:    clickhouse, web"]),
+        ("built-dashboard.yaml", ["requests:  gateway, port 8080"]),
+        ("runs-once.yaml", ["faults:    web", "no faults: seed seems to run once, by its name"]),
+    ],
+)
+def test_init_prints_its_choices(capsys, file, lines):
+    assert main(["init", str(PROJECTS / file)]) == 0
+    assert set(lines) <= set(map(str.strip, capsys.readouterr().out.splitlines()))
+
+
+@pytest.mark.parametrize(
+    "services",
+    [
+        ["olap: {image: a, ports: [8080]}", "shop: {image: b, ports: [81], depends_on: [olap]}"],
+        ["olap: {image: a, ports: [8080]}", "shop: {image: b, ports: [81], environment: [U=http://olap]}"],
+        ["board: {build: ., ports: [3000]}", "x: {image: x}", "shop: {image: b, ports: [81], links: [x]}"],
+        ["shop: {image: a, ports: [81]}", "a: {build: ., expose: [8080], depends_on: [shop]}"],
+        ["shop: {image: a, ports: [81]}", "a: {image: prom/prometheus, ports: [9090], depends_on: [shop]}"],
+        ["shop: {build: ., ports: [81]}", "frontend: {build: ., ports: [3000], depends_on: [shop]}"],
+        ["shop: {build: ., ports: [81]}", "app: {build: ., ports: [5173], depends_on: [shop]}"],
+        ["shop: {build: ., expose: [81]}", "db: {build: ./db, ports: [5432]}"],
+        ["a: {image: a, ports: [80]}", f"shop: {{image: b, depends_on: [a], labels: [{ROUTE}]}}"],
+    ],
+)
+def test_requests_go_to_the_application(services):
+    description = draft(*services)
+    assert (description.requests_to, description.port) == (["shop"], 81)
+
+
+@pytest.mark.parametrize(
+    ("web", "other", "runs_once"),
+    [
+        ("restart: always", "x: {image: a, restart: on-failure}", True),
+        ("restart: on-failure", "x: {image: a, deploy: {restart_policy: {condition: none}}}", True),
+        ("", "x: {image: a, restart: 'no'}", True),
+        ("", "x: {image: a, deploy: {mode: replicated-job}}", True),
+        ("", "x: {image: a, command: python manage.py migrate}", True),
+        ("", "db-init: {image: postgres, command: psql -f /schema.sql}", True),
+        ("", "x: {image: a}", False),
+        ("", "x: {image: a, command: sh -c 'shop migrate && shop run'}", False),
+        ("restart: on-failure", "x: {image: a, restart: 'on-failure:3'}", False),
+        ("restart: always", "x: {image: a, restart: on-failure, command: shop worker}", False),
+        ("restart: always", "x: {image: redis, restart: on-failure}", False),
+        ("depends_on: {x: {condition: service_healthy}}", "x: {image: a, restart: 'no'}", False),
+        ("environment: [SEEDS=seed:7000]", "seed: {image: a}", False),
+        ("", "migrator: {image: a, restart: always}", False),
+    ],
+)
+def test_one_time_jobs_get_no_faults(capsys, web, other, runs_once):
+    draft(f"web: {{image: a, ports: [80], {web}}}", other)
+    assert ('services = ["web"]' in Path("splitbrain.toml").read_text()) == runs_once
+    assert (f"no faults: {other.partition(':')[0]} " in capsys.readouterr().out) == runs_once
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        "command: sh -c 'while :; do pg_dump -h db; done'",
+        "entrypoint: /backup.sh, depends_on: [db]",
+        "environment: [PGHOST=db, POSTGRES_PASSWORD=x]",
+        "command: /backup.sh",
+    ],
+)
+def test_the_query_runs_in_the_database_and_not_in_its_backup(other):
+    draft("web: {image: a, ports: [80]}", "db: {image: postgres}", f"backup: {{image: postgres, {other}}}")
+    assert 'service = "db"' in Path("splitbrain.toml").read_text()
+
+
+def test_a_draft_closes_the_network_and_names_what_that_cuts_off(capsys):
+    draft("web: {image: a, environment: [DATABASE_URL=postgres://u:hunter2@db.example/x]}")
+    assert '\negress = "deny"\n' in Path("splitbrain.toml").read_text()
+    output = capsys.readouterr().out
+    assert "web names the outside host db.example in DATABASE_URL: egress is denied" in output
+    assert "hunter2" not in output
