@@ -21,6 +21,7 @@ from typing import Any
 
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults import values
+from splitbrain.harness.faults.link_parameters import parse_link_parameters
 from splitbrain.harness.faults.timeline import SHAPED
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Package
@@ -260,16 +261,10 @@ def _remove_unsupported_effects(
 def _parse_network_fault_spec(text: str) -> dict[str, Any]:
     """Parse a user's description of a network fault, such as "lost=0.2+links=one". Raises UnknownTarget if it
     is invalid."""
-    fields: dict[str, Any] = {"links": "all"}
-    for part in text.split("+"):
-        name, _, value = part.partition("=")
-        try:
-            fields[name.strip()] = float(value)
-        except ValueError:
-            fields[name.strip()] = {"true": True, "false": False}.get(value.strip(), value.strip())
-    if why := values.validate_fault_value("start-network", fields, ()):
-        raise UnknownTarget(f"{text}: {'join parameters with `+`, not `:`' if ':' in text else why}")
-    return {"target": text, **fields}
+    try:
+        return {"target": text, **parse_link_parameters(text)}
+    except ValueError as error:
+        raise UnknownTarget(f"{text}: {error}") from error
 
 
 # The name in earlier releases.

@@ -65,6 +65,7 @@ def compute_min_plan_seconds(plan: FaultPlan, fault_seconds: float = 0.0) -> flo
 def fit_plan_to_run(plan: FaultPlan, timing: FaultTiming, capabilities: frozenset[str]) -> FaultPlan:
     """Return the plan with the run's nodes among its victims. Raises InvalidFault if it does not fit."""
     faults, ends = [*plan.faults], [*_iter_end_times(plan, timing.fault_seconds)]
+    steps = 0.0
     for position, end in enumerate(ends):
         if (fault := _replace_services_with_nodes(faults[position], timing)).is_pooled:
             continue
@@ -77,6 +78,10 @@ def fit_plan_to_run(plan: FaultPlan, timing: FaultTiming, capabilities: frozense
             raise InvalidFault(position, "target", why)
         for key, why in _iter_mistakes(fault, timing, capabilities):
             raise InvalidFault(position, key, why)
+        steps += timing.time_limit / (fault.every or plan.interval or math.inf)
+        if steps > limits.SCHEDULE.value:
+            place = "every" if fault.every else "--interval"
+            raise InvalidFault(position, "every", str(limits.LimitExceeded(place, limits.SCHEDULE)))
         if end > timing.time_limit + 1e-9:
             why = f"the plan needs a run of {max(ends):g} s, not {timing.time_limit:g} s; raise --time-limit"
             raise InvalidFault(position, "start" if fault.trigger.start else "duration", why)
@@ -316,5 +321,3 @@ def _iter_mistakes(
         yield "variant", f"{CONSTANT} lasts until the time limit; remove the fault's timing, or this variant"
     if fault.trigger.after and _is_sequence(fault):
         yield "after", "a sequence does not end by itself; use `during` or `start`"
-    if fault.every and timing.time_limit / fault.every > limits.SCHEDULE.value:
-        yield "every", str(limits.LimitExceeded("every", limits.SCHEDULE))

@@ -488,9 +488,15 @@ def test_what_happens_to_packets_can_be_said() -> None:
     for said, why in (
         ("lots=0.2", "nothing of a link is called lots; there are lost, twice, "),
         ("lost=0.1:late=0.1", "join parameters with `+`"),
-        ("lost=much", "Expected `float`, got `str` - at `$.lost`"),
+        ("lost=much", "lost is a probability from 0 to 1"),
+        ("lost=2.5%", "lost is a probability from 0 to 1; write lost=0.025"),
+        ("latency_ms=50ms", "latency_ms is a number of milliseconds, 0 or more and without a unit"),
+        ("flap_seconds=-1", "flap_seconds is a number of seconds"),
+        ("rate_kbit=inf", "rate_kbit is a number of kbit/s"),
+        ("held=yes", "held is true or false, not 'yes'"),
+        ("lost=0.2+protocol=icmp", "protocol is one of tcp, udp, not 'icmp'"),
         ("lost=20", "lost is a probability, not 20.0"),
-        ("lost=0.2+links=n1", "Invalid enum value 'n1' - at `$.links`"),
+        ("lost=0.2+links=n1", "links is one of all, one, leader"),
     ):
         with pytest.raises(NemesisError, match=re.escape(f"network: {said}: {why}")):
             package(f"network:{said}")
