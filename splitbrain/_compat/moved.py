@@ -15,6 +15,7 @@ MOVED = {
     "checkers.compose": "_compat.compose",
     "checkers.coordinates": "checkers.membership.coordinates",
     "checkers.elle._beginnings": "checkers.elle._initial_values",
+    "checkers.elle._scan": "checkers.elle.reader",
     "checkers.gossip": "checkers.membership.gossip",
     "checkers.linearizable": "checkers.linearizability.linearizable",
     "checkers.models": "checkers.linearizability.models",
