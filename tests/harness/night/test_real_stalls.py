@@ -20,10 +20,8 @@ import time
 from splitbrain.workloads.register import Register
 
 class Stuck(Register):
-    async def open(self, test, cluster, node):
-        client = await super().open(test, cluster, node)
-        client.invoke = lambda operation: time.sleep(3600)
-        return client
+    def generator(self, test):
+        return lambda *_: time.sleep(3600)
 """
 
 
@@ -105,7 +103,7 @@ def test_a_hunt_goes_on_after_its_workers_and_their_server_were_stopped(tmp_path
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("world", ["memory", "sim"])
-def test_a_client_that_blocks_for_ever_costs_its_own_run(tmp_path, world):
+def test_a_workload_that_blocks_for_ever_costs_its_own_run(tmp_path, world):
     (tmp_path / "stuck.py").write_text(STUCK)
     with run(tmp_path, "night", plan(tmp_path, write_runs(world, "stuck:Stuck,set"))) as night:
         output = night.communicate()[0]

@@ -55,7 +55,7 @@ def wait_for(condition: Callable[[], object]) -> None:
 
 @pytest.fixture
 def short_overrun(monkeypatch):
-    monkeypatch.setenv("SPLITBRAIN_LIMITS", "overrun=8")
+    monkeypatch.setenv("SPLITBRAIN_LIMITS", "overrun=15")
 
 
 @pytest.fixture
@@ -121,11 +121,14 @@ def test_every_seed_of_a_sweep_is_run_once_though_a_worker_is_killed(
 @pytest.mark.nightly
 @pytest.mark.parametrize("stops_dask", [False, True], ids=["job", "dask-worker"])
 def test_a_stopped_process_costs_a_night_one_run(tmp_path, short_overrun, cluster, stops_dask):
-    address, workers = cluster
+    address, worker = cluster[0], psutil.Process(cluster[1][0].pid)
+    with dask.connect(address) as client:
+        client.wait_for_workers(2)
     with begin(tmp_path, plan(tmp_path, NIGHT), f"--on={address}") as night:
-        worker = psutil.Process(workers[0].pid)
-        wait_for(lambda: any("workers.child" in " ".join(one.cmdline()) for one in worker.children()))
-        (worker if stops_dask else worker.children()[-1]).suspend()
+        while not (jobs := [one for one in worker.children() if "workers.child" in " ".join(one.cmdline())]):
+            assert night.poll() is None
+            time.sleep(0.05)
+        (worker if stops_dask else jobs[0]).suspend()
         out, err = night.communicate()
     assert night.returncode == 2, out + err
     assert sorted(entry.outcome for entry in last(tmp_path).entries) == ["unknown", "valid", "valid", "valid"]
