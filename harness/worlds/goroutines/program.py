@@ -9,10 +9,12 @@ from dataclasses import dataclass
 from itertools import islice, product
 from typing import NamedTuple
 
-TESTED_VERSIONS = range(18, 27)
+TESTED_VERSIONS = range(18, 28)
 """The minor versions of Go 1 that have passed tests/harness/worlds/test_goroutines.py."""
 
 CALL_BYTES = 5
+THREAD_OFFSET = 0x30
+"""The offset of `m` in the runtime's `g`. The linker knows it too, so it does not change."""
 
 _X86_64 = b"\x3e\0"
 _BUILD_INFO = re.compile(rb"\xff Go buildinf:[\x04\x08](?:[\x02\x03]\0{16}.go1\.(\d+)|[\0-\x03])", re.DOTALL)
@@ -23,6 +25,12 @@ _STACK_CHECK = re.compile(
     rb"\x3b\x66\x10(?:\x76(.)|\x0f\x86(....))",  # cmp with [r14 + 16], and jbe to the stub
     re.DOTALL,
 )
+_LOCKS_INCREMENT = re.compile(
+    rb".{0,48}?[\x48\x49]\x8b[\x40-\x7f]\x30"  # load g.m
+    rb".{0,8}?\xff[\x80-\x87](..\0\0)",  # increment a 32-bit field of it
+    re.DOTALL,
+)
+"""The first statement of `runtime.entersyscallblock`, which is `g.m.locks++`."""
 _NOT_OF_PROGRAM = re.compile(
     r"(?:archive|bufio|bytes|cmp|compress|container|context|crypto|database|debug|embed|encoding|errors|expvar"
     r"|flag|fmt|hash|html|image|index|internal|io|iter|log|maps|math|mime|net|os|path|plugin|reflect|regexp"
@@ -62,6 +70,8 @@ class GoProgram:
     """The functions that are reported when they are reached."""
     enter_syscall: int
     exit_syscall: int
+    locks_offset: int
+    """The offset of `locks` in the runtime's `m`. It is above 0 while the goroutine must not be preempted."""
 
 
 def simplify_name(name: str) -> str:
@@ -119,6 +129,9 @@ def _locate_functions(image: bytes, table: list[tuple[str, int, int]]) -> GoProg
             break
     else:
         raise LookupError("the table describes other code")
+    enter_syscall = text + spans["runtime.entersyscallblock"][0]
+    if (locks := _LOCKS_INCREMENT.match(code, enter_syscall)) is None:
+        raise UnsupportedProgram("has a modified runtime, in which a pinned goroutine cannot be recognised")
     by_name: dict[str, list[Function]] = {}
     for name, entry, end in table:
         found = None if _NOT_OF_PROGRAM.match(name) else find_stub(text, entry, end)
@@ -128,8 +141,9 @@ def _locate_functions(image: bytes, table: list[tuple[str, int, int]]) -> GoProg
         {function.entry: function for functions in by_name.values() for function in functions},
         by_name,
         watched=frozenset(name for name in by_name if not _UNWATCHED.search(name)),
-        enter_syscall=text + spans["runtime.entersyscallblock"][0] - origin,
+        enter_syscall=enter_syscall - origin,
         exit_syscall=text + spans["runtime.exitsyscall"][0] - origin,
+        locks_offset=_read_offset(locks[1]),
     )
 
 

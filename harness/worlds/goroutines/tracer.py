@@ -8,6 +8,7 @@ Rules
 3. A breakpoint in a stub is meant for one goroutine. Others that grow their stacks there try again shortly.
 4. A goroutine that has entered a stub always makes both calls, even if the fault ends meanwhile.
 5. A fault outlasts the node's processes. Commands that the harness runs on the node get no breakpoints.
+6. A goroutine that the scheduler could not preempt goes on, and its function is armed again shortly.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from splitbrain.harness.worlds.clocks.faster import ClockSpeedUpTracer
 from splitbrain.harness.worlds.clocks.ptrace import R14, RIP, RSP
 from splitbrain.harness.worlds.goroutines.program import (
     CALL_BYTES,
+    THREAD_OFFSET,
     Function,
     GoProgram,
     UnsupportedProgram,
@@ -85,6 +87,14 @@ class _Process:
 
     def clear_breakpoint(self, address: int) -> None:
         os.pwrite(self.memory, self.originals[address], self.origin + address)
+
+    def is_preemptible(self, goroutine: int) -> bool:
+        """Return whether the goroutine is neither pinned to its processor nor holds a lock of the runtime."""
+        try:
+            thread = int.from_bytes(os.pread(self.memory, 8, goroutine + THREAD_OFFSET), "little")
+            return os.pread(self.memory, 4, thread + self.program.locks_offset) == bytes(4)
+        except (OSError, OverflowError):  # killed meanwhile
+            return False
 
     def call_from_stub(self, registers: list[int], caller: Function, callee: int) -> None:
         registers[RSP] -= 8
@@ -261,8 +271,9 @@ class GoroutineTracer(ClockSpeedUpTracer):
             return
         fault.armed.remove(function.name)
         is_stub_busy = any(other is function for _, other, _ in process.awaited.values())
-        fault.due[function.name] = time.monotonic() + (_RETRY_SECONDS if is_stub_busy else fault.period)
-        if not is_stub_busy:
+        can_hold = not is_stub_busy and process.is_preemptible(registers[R14])
+        fault.due[function.name] = time.monotonic() + (fault.period if can_hold else _RETRY_SECONDS)
+        if can_hold:
             self.has_held = True
             process.awaited[function.call] = registers[R14], function, fault
             process.set_breakpoint(function.call)

@@ -25,6 +25,7 @@ pytestmark = pytest.mark.nightly
 
 STEP = "main.Counter.Step"
 FOREVER = 10_000.0
+TOOLCHAINS = os.environ.get("SPLITBRAIN_TEST_GO", "go").split(":")
 BUILDS = {
     "stripped": ["-ldflags=-s -w"],
     "position-independent": ["-buildmode=pie"],
@@ -32,10 +33,10 @@ BUILDS = {
 }
 
 
-def compile_go(directory, go="go", build="stripped"):
+def compile_go(directory, go="go", build="stripped", name="held_program.go"):
     has_c = build == "linked-with-c"
     require_programs(go, *["gcc"] * has_c)
-    source = Path(__file__).with_name("held_program.go")
+    source = Path(__file__).with_name(name)
     environment = {**os.environ, "CGO_ENABLED": str(int(has_c)), "CC": "gcc", "GOTOOLCHAIN": "local"}
     subprocess.run(
         [go, "build", *BUILDS[build], "-o", directory / "held", source], env=environment, check=True
@@ -144,7 +145,7 @@ def test_a_wait_for_the_wall_clock_ends_on_a_traced_node_whose_clock_is_ahead(tm
 
 
 @pytest.mark.parametrize("build", BUILDS)
-@pytest.mark.parametrize("go", os.environ.get("SPLITBRAIN_TEST_GO", "go").split(":"))
+@pytest.mark.parametrize("go", TOOLCHAINS)
 def test_arguments_survive_holds_under_collections(tmp_path, go, build):
     executable = compile_go(tmp_path, go, build)
     functions = ["main.check", "main.allocate", "main.large", STEP]
@@ -160,6 +161,23 @@ def test_arguments_survive_holds_under_collections(tmp_path, go, build):
                 await cluster.resume("n1")
                 holds.update((await cluster.release_goroutines("n1") or {}).get("functions"))
         await await_progress(cluster, is_held=False)
+
+    run_traced(tmp_path, body)
+
+
+@pytest.mark.parametrize("go", TOOLCHAINS)
+def test_a_goroutine_is_held_only_while_it_is_not_pinned(tmp_path, go):
+    executable = compile_go(tmp_path, go, name="pinned_program.go")
+
+    async def body(cluster):
+        await cluster.start("n1", [executable], {"GOMAXPROCS": "1"})
+        await await_collections(cluster, 1)
+        holds = Counter()
+        while holds["main.rest"] < 20:
+            await cluster.hold_goroutines("n1", ["main.use", "main.rest"], 0.005)
+            await await_collections(cluster, 40)
+            holds.update((await cluster.release_goroutines("n1") or {}).get("functions"))
+        assert "main.use" in await cluster.list_reached_functions("n1") and "main.use" not in holds
 
     run_traced(tmp_path, body)
 
