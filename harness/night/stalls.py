@@ -35,7 +35,7 @@ def record_stall(entry: EntryRecord, reason: str, root: Path, *, earlier_runs: i
         record = _build_test_record(entry, run, root, is_trial)
         run.folder = run.folder or store.create_run_directory(root, record.name).relative_to(root).as_posix()
         store.write_test_record(root / run.folder, record)
-    results = _read_or_store_results(root / run.folder, reason)
+    results = read_or_store_results(root / run.folder, reason)
     run.outcome = results.outcome
     run.expected = entry.known is not None and entry.known.matches(results)
     if is_trial:
@@ -58,7 +58,8 @@ def _build_test_record(entry: EntryRecord, run: RunRecord, root: Path, is_trial:
     return replace(record, started=store.format_current_time(), command=rerun.build_rerun_command(record))
 
 
-def _read_or_store_results(directory: Path, reason: str) -> Results:
+def read_or_store_results(directory: Path, reason: str) -> Results:
+    """Return the results that a run had before its process stalled, or else store it as `unknown`."""
     with suppress(store.StoreError, FileNotFoundError):
         return store.read_results(directory)
     summary = f"The run has no verdict: {reason}"

@@ -9,6 +9,7 @@ Rules
    whole machine, and a user's test may prepare something before its run.
 2. The process's output is shown when pytest reaches the run's test.
 3. The process does not outlive the session. If the session ends early, the run is stopped as by Ctrl-C.
+4. The process has a watchdog, like a night's worker. If it stalls, its run is `unknown`.
 """
 
 from __future__ import annotations
@@ -27,8 +28,9 @@ import pytest
 
 from splitbrain.harness import options, store
 from splitbrain.harness.store import Results, TestRecord
-from splitbrain.harness.workers import capacity
+from splitbrain.harness.workers import capacity, expectation
 from splitbrain.harness.workers.import_path import build_worker_environment, restore_user_pythonpath
+from splitbrain.harness.workers.watchdog import Watchdog
 
 _LIGHT_OPTIONS = ("--seed", "--store", "--time-limit", f"--world={options.REAL_WORLD}")
 """The options that do not make a run need more of the machine."""
@@ -61,15 +63,19 @@ class BackgroundRun:
         self._files = Path(self._temporary.name)
         self._is_interrupted = False
         (self._files / "record").write_bytes(msgspec.json.encode(record))
-        with (self._files / "output").open("w") as output:
+        with (self._files / "output").open("w") as output, expectation.create_memory() as memory:
+            expected = expectation.SharedExpectation(descriptor := memory.fileno())
+            expected.write(expectation.ORDINARY_SECONDS, "at its start")
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-u", "-m", __name__, str(self._files), str(root)],
+                [sys.executable, "-P", "-u", "-m", __name__, str(self._files), str(root), str(descriptor)],
+                pass_fds=[descriptor],
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
                 env=build_worker_environment(),
                 process_group=0,  # the session passes Ctrl-C on
             )
+        self._watchdog = Watchdog(self._process.pid, self._process.send_signal, expected)
 
     def follow(self, terminal: TextIO) -> tuple[Path, Results] | None:
         """Copy the run's output to `terminal` until the run ends, and return its directory and results.
@@ -95,6 +101,10 @@ class BackgroundRun:
         if self._is_interrupted:
             raise KeyboardInterrupt
         if directory is not None and _has_events(directory / "history.jsonl"):
+            if self._watchdog.stall:
+                from splitbrain.harness.night.stalls import read_or_store_results
+
+                return directory, read_or_store_results(directory, str(self._watchdog.stall))
             raise store.StoreError(
                 f"{directory}: the run ended without a verdict. Check its history with `splitbrain check`"
             )
@@ -109,10 +119,11 @@ class BackgroundRun:
             self._process.kill()
             self._process.wait()
         finally:
+            self._watchdog.close()
             self._temporary.cleanup()
 
     def _interrupt(self) -> None:
-        self._is_interrupted = True
+        self._is_interrupted = self._watchdog.is_impatient = True
         self._process.send_signal(signal.SIGINT)
 
 
@@ -120,13 +131,14 @@ def _has_events(history: Path) -> bool:
     return history.exists() and history.stat().st_size > 0
 
 
-def _main(files: Path, root: Path) -> None:
+def _main(files: Path, root: Path, memory: int) -> None:
     from splitbrain.harness import assembly, execution, registry
     from splitbrain.harness.run.crowding import CpuLoadMonitor
     from splitbrain.harness.run.recorder import UnwritableHistory
     from splitbrain.harness.worlds import linux
 
     linux.die_with_parent()
+    expectation.attach(memory)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job ignores it
     restore_user_pythonpath()
     record = msgspec.json.decode((files / "record").read_bytes(), type=TestRecord)
@@ -141,4 +153,4 @@ def _main(files: Path, root: Path) -> None:
 
 
 if __name__ == "__main__":
-    _main(*map(Path, sys.argv[1:]))
+    _main(Path(sys.argv[1]), Path(sys.argv[2]), int(sys.argv[3]))

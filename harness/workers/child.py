@@ -51,7 +51,6 @@ def serve_jobs() -> None:
     with socket.socket(fileno=os.dup(0)) as channel:
         for descriptor in socket.recv_fds(channel, 1, 1)[1]:
             expectation.attach(descriptor)
-            os.close(descriptor)
         pool = Connection(channel.detach())
     with open(os.devnull) as nothing:  # a program that inherited the socket would hide this one's death
         os.dup2(nothing.fileno(), 0)

@@ -61,9 +61,10 @@ _own: SharedExpectation | None = None
 
 
 def attach(descriptor: int) -> None:
-    """Make `expect` write to the file that this worker got from its pool."""
+    """Make `expect` write to the file that this worker got from its pool, and close the descriptor."""
     global _own
     _own = SharedExpectation(descriptor)
+    os.close(descriptor)
 
 
 def expect(seconds: float, activity: str, *, is_cleaning_up: bool = False) -> None:

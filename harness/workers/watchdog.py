@@ -34,7 +34,7 @@ class Watchdog:
         pid: int,
         send_signal: Callable[[int], None],
         expectation: SharedExpectation,
-        on_kill: Callable[[], None],
+        on_kill: Callable[[], None] = lambda: None,
     ) -> None:
         self.stall: Stall | None = None
         """Why the worker is being ended. It is set before the first signal."""

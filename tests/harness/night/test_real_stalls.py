@@ -5,12 +5,13 @@ import signal
 import subprocess
 import sys
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import psutil
 import pytest
 
 from splitbrain.harness import store
+from tests.harness.worlds.docker.private_engine import PrivateEngine
 from tests.support.night_command import ROOT, last, plan
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="stops and descendants are read from /proc")
@@ -32,8 +33,8 @@ def write_runs(world, workloads):
 
 
 @contextmanager
-def run(directory, *words, overrun=5):
-    command = [sys.executable, "-m", "splitbrain.harness.cli", *words, f"--limit=overrun={overrun}"]
+def run(directory, *words, overrun=5, prefix=()):
+    command = [*prefix, sys.executable, "-m", "splitbrain.harness.cli", *words, f"--limit=overrun={overrun}"]
     with psutil.Popen(
         command,
         cwd=directory,
@@ -120,3 +121,20 @@ def test_a_sweep_names_the_seed_that_blocks(tmp_path):
         output = sweep.communicate()[0]
     assert sweep.returncode and "stuck:Stuck, seed 7" in output and "no progress in the main phase" in output
     assert "2 runs" in output
+
+
+@pytest.mark.nightly
+def test_a_stopped_worker_leaves_no_container_and_no_network(tmp_path, tmp_path_factory, monkeypatch):
+    try:
+        engine = PrivateEngine(tmp_path_factory.mktemp("engine"))
+    except RuntimeError as error:
+        pytest.skip(str(error))
+    with closing(engine):
+        monkeypatch.setenv("DOCKER_HOST", engine.url)
+        night_plan = plan(tmp_path, write_runs("docker", "register"))
+        with run(tmp_path, "night", night_plan, overrun=120, prefix=engine.inside([])) as night:
+            stop_children_in_first_run(night, tmp_path)
+            assert engine.left()
+            night.communicate()
+        assert last(tmp_path).entries[0].outcome == "unknown"
+        assert engine.left() == []
