@@ -13,6 +13,7 @@ which even an `ok` transaction has no effect.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -59,10 +60,10 @@ class Records:
     keys: list[str]
     drains: list[tuple[int, int]]
     """The operation and the key of each drain."""
-    unrecorded_polls: list[tuple[int, Integers]]
-    """Each `ok` operation that has a poll without a result, and the keys that it may have read."""
     first_blind_poll: int
     """The first event from which a transaction may have consumed messages that the history does not show."""
+    unrecorded_polls: Sequence[tuple[int, Integers]] = ()
+    """Each `ok` operation that has a poll without a result, and the keys that it may have read."""
 
 
 class _Assignment(NamedTuple):
