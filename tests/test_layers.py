@@ -35,8 +35,8 @@ LAYERS = {
         faults systems
         generator text_files.py worlds
         __init__.py history
-        log_errors old_messages.py
-        durations.py errors.py kernels limits.py terminal.py verdict.py workers /impl
+        log_errors old_messages.py workers
+        durations.py errors.py kernels limits.py terminal.py verdict.py /impl
     """,
     "harness/worlds/": """
         kubernetes
