@@ -5,9 +5,12 @@ installed in the cluster, and nothing runs with access to a cluster's machines.
 
 Each pod gets an ephemeral container, the helper. The harness uploads its own Python there (`helper`), and
 runs the `agent` over one exec stream (`tunnel`). The agent filters the pod's packets, signals its processes,
-and opens the clients' connections. It undoes its faults when the stream ends or falls silent.
+and opens the clients' connections. A broken stream is replaced (`session`). The agent undoes its faults if
+the harness stays silent.
 
 A node outlives its containers and its pod (`replica`). The kubelet restarts a killed container when it
 chooses, so the agent stops the new processes until the harness starts the node. The pods of manifests also
 get an init container, the gate, which holds a new pod until the present faults apply to it (`manifests`).
+
+`keys`, `labels` and `egress` keep the objects of manifests from acting outside their run.
 """

@@ -1,7 +1,8 @@
 """Injects faults into the pod in whose helper it runs, and opens connections there.
 
-It serves a `tunnel` on its standard streams. A request has an `id` and an `op`. Its response has that `id`,
-and `told` or else `error` and `errno`. With the argument `heal`, it only undoes the faults of a killed agent.
+It serves a `tunnel` on its standard streams. If those break, the harness connects again by creating the pipes
+NAME.in and NAME.out, and sending SIGUSR1. A request has an `id` and an `op`. Its response has that `id`, and
+`told` or else `error` and `errno`. With the argument `heal`, it only undoes the faults of a killed agent.
 """
 
 from __future__ import annotations
@@ -9,30 +10,29 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 import socket
 import sys
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
-from splitbrain.harness.worlds.kubernetes import cuts
+from splitbrain.harness.worlds.kubernetes import cuts, egress
 from splitbrain.harness.worlds.kubernetes.processes import PodProcesses
-from splitbrain.harness.worlds.kubernetes.tunnel import (
-    HEARTBEAT_SECONDS,
-    LEASE_SECONDS,
-    Tunnel,
-    TunnelledConnection,
-)
+from splitbrain.harness.worlds.kubernetes.session import HEARTBEAT_SECONDS, Session
+from splitbrain.harness.worlds.kubernetes.tunnel import Tunnel, TunnelledConnection
 from splitbrain.harness.worlds.links import reset
 from splitbrain.harness.worlds.links.nft import Nftables, NftablesError, format_dropping_chain
-from splitbrain.harness.worlds.node.framing import encode_frame, read_frame
 from splitbrain.harness.worlds.node.link_probe import LinkProbe
 from splitbrain.harness.worlds.ssh import nfqueue
 
 GATE_FILE = "/dev/shm/splitbrain"
 """The gate waits for this file. All containers of a pod share the directory."""
+PROBE_PORT = 29876
+"""The UDP port of the probes that verify faults, unless it is taken. Firewalls can allow a fixed one."""
 
 _SHAPED = Path("shaped")
 
@@ -45,7 +45,8 @@ def main() -> None:
             sys.exit("another run uses this pod: wait for its end")
         try:
             if sys.argv[1:] != ["heal"]:
-                asyncio.new_event_loop().run_until_complete(_Agent().serve())
+                loop = asyncio.new_event_loop()
+                loop.run_until_complete(_Agent(loop).serve())
         finally:
             PodProcesses().release()
             Nftables().run(cuts.REMOVAL)
@@ -56,7 +57,9 @@ def main() -> None:
 
 
 class _Agent:
-    def __init__(self) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._session = Session(lambda *frame: loop.call_soon_threadsafe(self._handle_frame, *frame))
+        self._pipes: set[Path] = set()
         self._tunnel = Tunnel(self._send_frame)
         self._processes = PodProcesses()
         self._nft = Nftables()
@@ -65,14 +68,14 @@ class _Agent:
         self._shaped_packets = 0
         self._probe: LinkProbe | None = None
         self._requests: dict[int, asyncio.Task[None]] = {}
-        self._heard = time.monotonic()
         self._ended = asyncio.Event()
 
     async def serve(self) -> None:
-        """Handle requests until the harness disconnects or falls silent."""
+        """Handle requests until the harness ends the agent or falls silent."""
         self._nft.run(cuts.format_table())
-        threading.Thread(target=self._read_frames, args=[asyncio.get_running_loop()], daemon=True).start()
-        while not self._ended.is_set() and time.monotonic() - self._heard < LEASE_SECONDS:
+        asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, self._accept_pipes)
+        threading.Thread(target=self._serve_connection, args=[os.dup(0), os.dup(1)], daemon=True).start()
+        while not self._ended.is_set() and self._session.lease_seconds > 0:
             self._renew_lease()
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._ended.wait(), HEARTBEAT_SECONDS)
@@ -82,25 +85,27 @@ class _Agent:
         if self._is_cut:
             self._nft.run(cuts.RENEWAL)
 
-    def _read_frames(self, loop: asyncio.AbstractEventLoop) -> None:
-        try:
-            with open(0, "rb") as frames:
-                while frames.peek(1):
-                    loop.call_soon_threadsafe(self._handle_frame, *read_frame(frames.read))
-        finally:
-            loop.call_soon_threadsafe(self._ended.set)
+    def _accept_pipes(self) -> None:
+        for pipe in {*Path().glob("*.out")} - self._pipes:
+            self._pipes.add(pipe)
+            threading.Thread(
+                target=self._serve_connection, args=[pipe.with_suffix(".in"), pipe], daemon=True
+            ).start()
+
+    def _serve_connection(self, source: int | Path, target: int | Path) -> None:
+        with suppress(OSError), open(source, "rb") as incoming, open(target, "wb") as outgoing:
+            self._session.serve(partial(_read_exactly, incoming), partial(_write_and_flush, outgoing))
 
     def _send_frame(self, channel: int, data: bytes) -> None:
-        sys.stdout.buffer.write(encode_frame(channel, data))
-        sys.stdout.buffer.flush()
+        self._session.await_room()
+        self._session.send(channel, data)
 
     def _handle_frame(self, channel: int, data: bytes) -> None:
-        self._heard = time.monotonic()
         if channel in self._requests:  # the client has given up on connecting
             self._requests[channel].cancel()
         elif channel:
             self._tunnel.deliver(channel, data)
-        elif data:
+        else:
             request = json.loads(data)
             self._requests[request["id"]] = asyncio.create_task(self._respond(request))
 
@@ -142,7 +147,13 @@ class _Agent:
                 return self._processes.is_paused()
             case "open gate":
                 os.close(os.open(GATE_FILE, os.O_CREAT | os.O_NOFOLLOW, 0o444))
+            case "close network":
+                self._nft.run(egress.format_closure(request["addresses"]))
+            case "time":
+                return time.time()
             case "probe port":
+                with suppress(OSError):
+                    self._probe = self._probe or LinkProbe(PROBE_PORT)
                 self._probe = self._probe or LinkProbe()
                 return self._probe.port
             case "send probes" if self._probe is not None:
@@ -169,3 +180,14 @@ class _Agent:
         is_probe = protocol == socket.IPPROTO_UDP and self._probe and source_port == self._probe.port
         if not is_probe and protocol not in (socket.IPPROTO_ICMP, socket.IPPROTO_ICMPV6):
             self._shaped_packets += 1
+
+
+def _read_exactly(file: BinaryIO, count: int) -> bytes:
+    if len(data := file.read(count)) < count:
+        raise EOFError
+    return data
+
+
+def _write_and_flush(file: BinaryIO, data: bytes) -> None:
+    file.write(data)
+    file.flush()

@@ -10,7 +10,7 @@ import shlex
 import socket
 import threading
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
 from contextlib import ExitStack, suppress
 from dataclasses import asdict
 from functools import partial
@@ -20,7 +20,7 @@ from typing import Any, NoReturn
 from splitbrain.harness.worlds import BaseCluster, CommandResult, Exit, Link, SetupError, Shape
 from splitbrain.harness.worlds.endpoints import USUAL
 from splitbrain.harness.worlds.errors import InjectionError
-from splitbrain.harness.worlds.kubernetes import cuts, helper, pods
+from splitbrain.harness.worlds.kubernetes import cuts, helper, pods, variables
 from splitbrain.harness.worlds.kubernetes.api import WATCH_SECONDS, Api, ApiError
 from splitbrain.harness.worlds.kubernetes.client_network import ClientNetwork
 from splitbrain.harness.worlds.kubernetes.replica import RESTART_SECONDS, Replica, RunContext
@@ -79,7 +79,9 @@ class PodCluster(RealCluster, BaseCluster):
         self._shapes: Mapping[Link, Shape] = {}
         self._shaped_counts: dict[str, tuple[helper.AgentConnection | None, int | None]] = {}
         """Each node's agent and its total of shaped packets, at the last count."""
-        self._variables: dict[tuple[str, str], str | None] = {}
+        self._variables: dict[str, dict[str, str]] = {}
+        """Those of each node's main container."""
+        self._files: dict[tuple[str, str], str] = {}
         self._cleanups = ExitStack()
         self._is_ready = False
         self._closed = threading.Event()
@@ -101,24 +103,48 @@ class PodCluster(RealCluster, BaseCluster):
         loop = asyncio.get_running_loop()
         threading.Thread(target=self._watch_pods, args=[loop], daemon=True).start()
         self._cleanups.callback(asyncio.create_task(self._follow_replacements()).cancel)
-        began = told = loop.time()
-        while reasons := [*filter(None, map(self._explain_not_ready, self._replicas.values()))]:
-            if loop.time() - began > helper.START_SECONDS:
-                raise SetupError(
-                    f"after {helper.START_SECONDS} s, {reasons[0]} (logs and events: {self._directory})"
-                )
-            if loop.time() - told > _PROGRESS_SECONDS:
-                told = loop.time()
-                self.tell(reasons[0])
-            await asyncio.sleep(_POLL_SECONDS)
+        excused_restarts = await self._start_pods()
+
+        async def explain() -> str:
+            return self._explain_not_ready(excused_restarts)
+
+        await self._await_start(explain)
         self._is_ready = True
 
-    def _explain_not_ready(self, replica: Replica) -> str:
-        if replica.failure is not None:
-            raise SetupError(replica.failure)
-        why = "it has no pod" if replica.is_vacant else pods.explain_not_ready(replica.pod)
-        why = why or "its helper is starting" * (not replica.is_running)
-        return why and f"{replica.name} is not ready: {why}"
+    async def _start_pods(self) -> int:
+        """Create the pods, if the run has its own. Return how many of their restarts so far are excused."""
+        return 0
+
+    async def _await_start(
+        self, explain: Callable[[], Awaitable[str]], seconds: float = _POLL_SECONDS
+    ) -> None:
+        """Wait until `explain`, which is called so many seconds apart, returns "". Raises SetupError."""
+        clock = asyncio.get_running_loop().time
+        began = told = clock()
+        while reason := await explain():
+            if clock() - began > helper.START_SECONDS:
+                raise SetupError(
+                    f"after {helper.START_SECONDS} s, {reason} (logs and events: {self._directory})"
+                )
+            if clock() - told > _PROGRESS_SECONDS:
+                told = clock()
+                self.tell(reason)
+            await asyncio.sleep(seconds)
+
+    def _explain_not_ready(self, excused_restarts: float) -> str:
+        """Return why the first replica is not ready, or "". Raises SetupError if one never will be."""
+        reasons = []
+        for replica in self._replicas.values():
+            if replica.failure is not None:
+                raise SetupError(replica.failure)
+            why = (
+                "it has no pod"
+                if replica.is_vacant
+                else pods.explain_not_ready(replica.pod, excused_restarts)
+            )
+            if why := why or "its helper is starting" * (not replica.is_running):
+                reasons.append(f"{replica.name} is not ready: {why}")
+        return next(iter(reasons), "")
 
     async def close(self) -> None:
         if self._closed.is_set():
@@ -292,8 +318,9 @@ class PodCluster(RealCluster, BaseCluster):
                 return await asyncio.wait_for(asyncio.to_thread(stream.await_result), timeout)
         except TimeoutError:
             raise TimeoutError(f"{argv[0]} on {node} did not end within {timeout:g} s") from None
-        except ApiError as error:
-            if replica.is_running and not pods.is_leaving(replica.pod):
+        except (ApiError, EOFError) as error:
+            has_broken = not isinstance(error, ApiError) or isinstance(error.__cause__, OSError)
+            if replica.is_running and not (has_broken or pods.is_leaving(replica.pod)):
                 raise SetupError(f"cannot run {argv[0]} on {node}: {error}") from error
             return CommandResult(_UNREACHABLE, b"", f"{error}\n".encode())
 
@@ -304,13 +331,14 @@ class PodCluster(RealCluster, BaseCluster):
 
     async def read_variable(self, node: str, name: str) -> str | None:
         """Return a variable of the pod's specification. NAME_FILE may name a file that has the value."""
-        if (node, name) not in self._variables:
-            fetch = partial(pods.fetch_variable, self._api, self._find(node).pod)
-            if path := await asyncio.to_thread(fetch, f"{name}_FILE"):
-                self._variables[node, name] = (await self.read(node, path)).decode().rstrip("\r\n")
-            else:
-                self._variables[node, name] = await asyncio.to_thread(fetch, name)
-        return self._variables[node, name]
+        if node not in self._variables:
+            pod = self._find(node).pod
+            self._variables[node] = await asyncio.to_thread(variables.fetch_variables, self._api, pod)
+        if not (path := self._variables[node].get(f"{name}_FILE")):
+            return self._variables[node].get(name) or None
+        if (node, path) not in self._files:
+            self._files[node, path] = (await self.read(node, path)).decode().rstrip("\r\n")
+        return self._files[node, path]
 
     async def await_port(self, node: str, usual_port: int, timeout: float) -> str | None:
         port = self.endpoints.get_port(usual_port)
@@ -346,7 +374,7 @@ class PodCluster(RealCluster, BaseCluster):
 
     async def cut(self, links: Iterable[Link]) -> None:
         to_numbered_links(links := frozenset(links), self._index)  # raises for an unknown link
-        self._cut = links
+        is_heal, self._cut = bool(self._cut) and not links, links
         untried = [one for one in links - self._tried if all(self._replicas[node].agent for node in one)]
         # A lost or delayed probe would seem to show that its mark works.
         trial = set(sorted({*untried} - self._shapes.keys())[:_TRIED_LINKS_MAX])
@@ -354,6 +382,11 @@ class PodCluster(RealCluster, BaseCluster):
         if trial:
             await self._try_marks(trial)
             await asyncio.gather(*map(self._send_cut, self.nodes))
+        if is_heal:
+            await self._await_restarts_by_probes()
+
+    async def _await_restarts_by_probes(self) -> None:
+        await asyncio.gather(*(self._replicas[node].await_restart_by_probe() for node in self.nodes))
 
     async def _try_marks(self, links: Set[Link]) -> None:
         """Report if a probe crosses links that are cut by marks alone, as they are through some Services."""
@@ -368,8 +401,10 @@ class PodCluster(RealCluster, BaseCluster):
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         to_numbered_links(links, self._index)
-        self._shapes = dict(links)
+        is_heal, self._shapes = bool(self._shapes) and not links, dict(links)
         await asyncio.gather(*map(self._send_shapes, self.nodes))
+        if is_heal:
+            await self._await_restarts_by_probes()
 
     async def count_dropped_packets(self) -> int:
         counts = await asyncio.gather(*(self._replicas[node].request({"op": "count"}) for node in self.nodes))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.harness.worlds.kubernetes.tunnel import LEASE_SECONDS
+from splitbrain.harness.worlds.kubernetes.session import LEASE_SECONDS
 from splitbrain.harness.worlds.links.nft import format_dropping_chain
 
 MARKS = (*range(3, 64, 4), *range(5, 45, 4), *range(49, 64, 4))
@@ -45,10 +45,10 @@ def format_cut(
     senders: Sequence[str], receivers: Sequence[str], sender_marks: Sequence[int], own_mark: int | None
 ) -> str:
     """Return the commands that replace the pod's cut. `senders` and `receivers` are addresses."""
-    rules = [f"incoming {_get_family(one)} saddr {one} jump dropping" for one in senders]
+    rules = [f"incoming {get_family(one)} saddr {one} jump dropping" for one in senders]
     # A response through a Service arrives from the Service's address, so without marks its sender must drop
     # it. That is done only for TCP, because the sender of a datagram would get an error instead of silence.
-    rules += [f"outgoing meta l4proto 6 {_get_family(one)} daddr {one} jump dropping" for one in receivers]
+    rules += [f"outgoing meta l4proto 6 {get_family(one)} daddr {one} jump dropping" for one in receivers]
     rules += [f"incoming ip dscp {one} jump dropping" for one in sender_marks]
     if own_mark is not None:
         rules.append(f"outgoing ip dscp set {own_mark}")
@@ -56,5 +56,5 @@ def format_cut(
     return "\n".join([RENEWAL, *flushes, *(f"add rule {_TABLE} {rule}" for rule in rules)])
 
 
-def _get_family(address: str) -> str:
+def get_family(address: str) -> str:
     return "ip6" if ":" in address else "ip"

@@ -9,9 +9,9 @@ import asyncio
 import io
 import itertools
 import json
+import math
 import os
 import platform
-import queue
 import shlex
 import shutil
 import socket
@@ -19,23 +19,19 @@ import subprocess
 import sysconfig
 import tarfile
 import threading
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 from splitbrain import ROOT
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.kubernetes import pods
-from splitbrain.harness.worlds.kubernetes.api import Api, ExecStream
-from splitbrain.harness.worlds.kubernetes.tunnel import (
-    HEARTBEAT_SECONDS,
-    LEASE_SECONDS,
-    Tunnel,
-    TunnelledConnection,
-)
-from splitbrain.harness.worlds.node.framing import encode_frame, read_frame
+from splitbrain.harness.worlds.kubernetes.api import Api, ApiError, ExecStream, poll
+from splitbrain.harness.worlds.kubernetes.session import HEARTBEAT_SECONDS, LEASE_SECONDS, Session
+from splitbrain.harness.worlds.kubernetes.tunnel import Tunnel, TunnelledConnection
 from splitbrain.harness.worlds.real import bundle
 from splitbrain.harness.worlds.real.bundle import PREFIX
 
@@ -45,17 +41,24 @@ START_SECONDS = 300
 
 _RESPONSE_SECONDS = 30.0
 _RESCUE_SECONDS = 60
+_RECONNECT_SECONDS = 0.2
+_SILENCE_SECONDS = 4 * HEARTBEAT_SECONDS
 _IMPORT = f"import sys; sys.path.insert(0, sys.argv.pop(1)); from {__package__} import agent; "
 _WATCHDOG = f"""
 trap '' TERM; mkdir -p {PREFIX}; cd {PREFIX}; left={START_SECONDS}
-while [ $((left -= 1)) -gt 0 ] && [ ! -e ended ]; do
+while [ $((left -= 1)) -gt 0 ] && [ ! -e ended ] && [ ! -e healed ]; do
     sleep 1; rm alive 2>/dev/null && left={LEASE_SECONDS + 10}
 done
-[ -e ended ] || {{ kill -KILL $(cat pid); sleep 1; }}
+[ -e ended ] || [ -e healed ] || {{ kill -KILL $(cat pid); sleep 1; }}
 [ -e healed ] || tools/agent heal
+cd /; rm -rf {PREFIX}
 """
 """The helper's main process, which heals if the agent hangs or is killed. It ignores SIGTERM, so that faults
-last through the grace period of a deleted pod."""
+last through the grace period of a deleted pod. The kubelet would keep the files as long as the pod."""
+_RECONNECTION = f"""
+set -e; cd {PREFIX}; [ ! -e healed ]; mkfifo $$.in $$.out; kill -USR1 $(cat pid)
+exec 3<&0; cat <&3 >$$.in 2>/dev/null & exec cat $$.out
+"""
 
 
 def describe_helper(name: str, image: str, script: str = _WATCHDOG) -> dict[str, Any]:
@@ -76,6 +79,33 @@ async def add_helper(api: Api, pod: Any, patch: Mapping[str, Any]) -> None:
     await asyncio.to_thread(
         api.request, "PATCH", path, {**patch, "metadata": {"uid": pod["metadata"]["uid"]}}
     )
+
+
+async def start_agent(
+    api: Api, get_pod: Callable[[], Any], name: str, image: str, on_end: Callable[[], None] = lambda: None
+) -> AgentConnection:
+    """Add a helper to a pod, and begin to upload its agent. Raises SetupError.
+
+    `get_pod` returns the pod's latest description.
+    """
+    pod_name = get_pod()["metadata"]["name"]
+    pods.check_pod_is_confined(get_pod()["spec"])
+    await add_helper(api, get_pod(), describe_helper(name, image))
+    if not await poll(lambda: _is_running(get_pod(), name), START_SECONDS):
+        raise SetupError(f"pod {pod_name} got no helper within {START_SECONDS} s")
+    execute = partial(api.execute, pod_name, name, stdin=True)
+    stream = await asyncio.to_thread(execute, build_agent_command())
+    return AgentConnection(pod_name, stream, partial(execute, ["sh", "-c", _RECONNECTION]), on_end)
+
+
+def _is_running(pod: Any, name: str) -> bool:
+    status = pods.get_statuses(pod, "ephemeralContainer").get(name, {"state": {}})
+    pods.check_image(pod, status)
+    if pods.is_leaving(pod) or "terminated" in status["state"]:
+        raise SetupError(
+            f"the helper of pod {pod['metadata']['name']} has ended; --helper-image must have BusyBox's tools"
+        )
+    return "running" in status["state"]
 
 
 async def continue_processes(api: Api, pod: Any, name: str, image: str) -> None:
@@ -154,18 +184,26 @@ def build_archive() -> bytes:
 class AgentConnection:
     """The harness's end of the tunnel to one pod. Threads send the heartbeats, so a busy loop loses none."""
 
-    def __init__(self, pod: str, stream: ExecStream, on_end: Callable[[], None]) -> None:
+    def __init__(
+        self, pod: str, stream: ExecStream, reconnect: Callable[[], ExecStream], on_end: Callable[[], None]
+    ) -> None:
         """`stream` belongs to the command of `build_agent_command`."""
         self._pod = pod
         self._stream = stream
+        self._reconnect = reconnect
+        self._is_closed = False
+        self._heard = math.inf
+        """When the present stream last had data. An agent sends no heartbeats while it starts."""
+        self.reconnections = 0
         self._loop = asyncio.get_running_loop()
-        self._frames: queue.SimpleQueue[bytes] = queue.SimpleQueue()
-        self._tunnel = Tunnel(lambda channel, data: self._frames.put(encode_frame(channel, data)))
+        self._session = Session(lambda *frame: self._loop.call_soon_threadsafe(self._handle_frame, *frame))
+        self._tunnel = Tunnel(self._session.send)
         self._ids = itertools.count(1)
         self._responses: dict[int, asyncio.Future[Any]] = {}
         self.ended: asyncio.Future[None] = self._loop.create_future()
         self.ended.add_done_callback(lambda _: on_end())
-        threading.Thread(target=self._read_frames, daemon=True).start()
+        threading.Thread(target=self._serve, daemon=True).start()
+        self._interrupt_silent_stream()
 
     async def request(self, message: Mapping[str, Any], seconds: float = _RESPONSE_SECONDS) -> Any:
         """Return the result of a request. Raises InjectionError."""
@@ -190,6 +228,7 @@ class AgentConnection:
         """Have the agent undo its faults, and wait for its exit."""
         self._tunnel.send(0, json.dumps({"id": next(self._ids), "op": "exit"}).encode())
         await asyncio.wait([self.ended], timeout=LEASE_SECONDS)
+        self._is_closed = True
         self._stream.interrupt()
 
     async def _exchange(self, number: int, message: Mapping[str, Any]) -> Any:
@@ -200,9 +239,8 @@ class AgentConnection:
         finally:
             del self._responses[number]
         if not response.done():
-            raise OSError(
-                None, f"its helper has ended: {self._stream.error_output or 'the connection broke'}"
-            )
+            why = self._stream.error_output or "the connection broke, and could not be restored in time"
+            raise OSError(None, f"its helper has ended: {why}")
         if "error" in (result := response.result()):
             raise OSError(result["errno"], result["error"])
         return result["told"]
@@ -213,23 +251,38 @@ class AgentConnection:
         elif (response := json.loads(data))["id"] in self._responses:
             self._responses[response["id"]].set_result(response)
 
-    def _read_frames(self) -> None:
+    def _serve(self) -> None:
         with suppress(RuntimeError):  # the event loop is closed
-            try:
+            with suppress(EOFError):
                 self._stream.write(build_archive())
                 self._stream.read(1)  # until then, `head` could swallow a frame
-                threading.Thread(target=self._write_frames, daemon=True).start()
                 while True:
-                    self._loop.call_soon_threadsafe(self._handle_frame, *read_frame(self._stream.read))
-            except EOFError:
-                self._loop.call_soon_threadsafe(self._tunnel.close)
-                self._loop.call_soon_threadsafe(self.ended.set_result, None)
+                    self._session.serve(self._read, self._stream.write)
+                    self._restore_connection()
+            self._loop.call_soon_threadsafe(self._tunnel.close)
+            self._loop.call_soon_threadsafe(self.ended.set_result, None)
 
-    def _write_frames(self) -> None:
-        while not (self.ended.done() or self._loop.is_closed()):
-            try:
-                frames = [self._frames.get(timeout=HEARTBEAT_SECONDS)]
-            except queue.Empty:
-                frames = [encode_frame(0, b"")]
-            frames += [self._frames.get() for _ in range(self._frames.qsize())]
-            self._stream.write(b"".join(frames))
+    def _read(self, count: int) -> bytes:
+        data = self._stream.read(count)
+        self._heard = time.monotonic()
+        return data
+
+    def _interrupt_silent_stream(self) -> None:
+        """Notice a connection that was dropped without a reset. A timeout would race with TLS's writer."""
+        if time.monotonic() - self._heard > _SILENCE_SECONDS:
+            self._stream.interrupt()
+        if not self.ended.done():
+            self._loop.call_later(HEARTBEAT_SECONDS, self._interrupt_silent_stream)
+
+    def _restore_connection(self) -> None:
+        """Replace a broken stream. Raises EOFError if the agent has ended, or its lease has."""
+        while self._stream.exit_code is None and self._session.lease_seconds > 0:
+            time.sleep(_RECONNECT_SECONDS)
+            if self._is_closed or self._loop.is_closed():
+                break
+            with suppress(ApiError):
+                stream = self._reconnect()
+                self._heard, self._stream = time.monotonic(), stream
+                self.reconnections += 1
+                return
+        raise EOFError

@@ -39,6 +39,11 @@ class LogCopier:
         """How many of the copied lines have the newest timestamp."""
         self._task = asyncio.create_task(self._follow())
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether the output of every known container is copied."""
+        return self._seen <= self.complete
+
     def update(self, status: Any, *, is_leaving: bool) -> None:
         if self._status is None and self._adopted_at is not None:
             self._seen.update(pods.get_endings(status))

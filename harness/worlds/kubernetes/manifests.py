@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import copy
+import json
+import re
 import shutil
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
+from enum import IntEnum
+from fnmatch import fnmatchcase
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.kubernetes.agent import GATE_FILE
-from splitbrain.harness.worlds.kubernetes.api import MISSING_LIBRARY
-from splitbrain.harness.worlds.kubernetes.pods import GATE, SERVICE_LABEL, check_pod_is_confined, is_name
+from splitbrain.harness.worlds.kubernetes import keys, labels, memory, outside
+from splitbrain.harness.worlds.kubernetes.agent import GATE_FILE, PROBE_PORT
+from splitbrain.harness.worlds.kubernetes.credentials import MISSING_LIBRARY
+from splitbrain.harness.worlds.kubernetes.pods import GATE, SERVICE_LABEL, is_name
 
 RESOURCES = {
     ("v1", "ServiceAccount"): "serviceaccounts",
@@ -33,19 +38,16 @@ RESOURCES = {
 """The kinds that a run creates, in this order. Others, such as an Ingress, may act outside its namespace."""
 
 WORKLOADS = ("StatefulSet", "Deployment")
-_PRIVATE_VOLUMES = {
-    *("name", "emptyDir", "configMap", "secret", "projected", "downwardAPI", "image"),
-    *("persistentVolumeClaim", "ephemeral"),
-}
-_EXPOSING = ("external", "loadBalancer", "allocateLoadBalancer", "healthCheckNodePort")
-_PREEMPTING = ("priorityClassName", "priority", "preemptionPolicy")
-_CAPABILITIES = {
-    *("AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE"),
-    *("SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"),
-    *("NET_ADMIN", "NET_RAW", "IPC_LOCK", "SYS_PTRACE"),
-}
-"""Those of the Pod Security level `baseline`, and four that act within the pod."""
 _REPLICAS_MAX = 1000
+
+
+class Stage(IntEnum):
+    """When an object is created. As in Helm, each Job that is a hook must complete before the next step."""
+
+    CONFIGURATION = 0
+    PRE_INSTALL = 1
+    INSTALL = 2
+    POST_INSTALL = 3
 
 
 @dataclass
@@ -57,6 +59,15 @@ class Manifests:
     services: dict[str, Any] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     """What was left out or changed."""
+    warnings: list[str] = field(default_factory=list)
+    """The outside hosts that the objects name."""
+    share: Sequence[str] = ()
+    is_closed: bool = False
+    """Whether egress is denied."""
+    _hooks: dict[str, tuple[Stage, int, str]] = field(default_factory=dict)
+    """The place of each Job that is a hook in the order of creation."""
+    _shared: set[str] = field(default_factory=set)
+    """The entries of `share` that have matched."""
 
     def list_replicas(self, service: str) -> dict[str, str | None]:
         """Return the names of a service's replicas, each with its pod's name if that is fixed."""
@@ -87,50 +98,50 @@ class Manifests:
             raise SetupError(f"{self.source}: {', '.join(names)} has no replicas")
         return nodes
 
+    def get_stage(self, one: Any) -> Stage:
+        return self._get_position(one)[0]
+
     def adapt_to_run(self, helper_image: str) -> Iterator[Any]:
-        """Yield the objects in the order of their creation, with what faults need in each service's pods."""
+        """Yield the objects in the order of their creation, with what the helpers need."""
         order = list(RESOURCES)
-        for one in sorted(self.objects, key=lambda one: order.index((one["apiVersion"], one["kind"]))):
+        policies = (one for one in self.objects if one["kind"] == "NetworkPolicy")
+        for one in sorted(
+            [*self.objects, *(_describe_probe_policy(*numbered) for numbered in enumerate(policies))],
+            key=lambda one: (self._get_position(one), order.index((one["apiVersion"], one["kind"]))),
+        ):
             adapted = copy.deepcopy(one)
             if one["kind"] in WORKLOADS:
                 template = adapted["spec"]["template"]
                 template.setdefault("metadata", {}).setdefault("labels", {})[SERVICE_LABEL] = one["metadata"][
                     "name"
                 ]
-                gate = {
-                    "name": GATE,
-                    "image": helper_image,
-                    "command": ["sh", "-c", f"until [ -e {GATE_FILE} ]; do sleep 0.2; done"],
-                    "securityContext": {"runAsUser": 65534, "capabilities": {"drop": ["ALL"]}},
-                }
-                template["spec"].setdefault("initContainers", []).insert(0, gate)
                 template["spec"]["shareProcessNamespace"] = True
+            if one["kind"] in WORKLOADS or (one["kind"] == "Job" and self.is_closed):
+                _add_gate(adapted["spec"]["template"]["spec"], helper_image)
             yield adapted
 
     def add(self, one: Any, namespace: str) -> None:
         """Add an object, or a note if it is left out. Raises SetupError."""
-        kind, metadata, spec = one["kind"], one.get("metadata", {}), one.get("spec", {})
-        hooks = metadata.get("annotations", {}).get("helm.sh/hook", "install")
+        kind, metadata = one["kind"], one.get("metadata", {})
+        annotations = metadata.get("annotations", {})
+        hooks = annotations.get("helm.sh/hook", "install")
         if (one["apiVersion"], kind) not in RESOURCES or "install" not in hooks:
             self.notes.append(f"{kind} {metadata.get('name', '')} ({one['apiVersion']}) is left out")
             return
         name = metadata["name"]
         if metadata.setdefault("namespace", namespace) != namespace:
             raise SetupError("each run has a new namespace; remove `namespace`, and every address within it")
-        if kind == "Service" and spec.get("type") != "ExternalName":
-            if spec.pop("type", "ClusterIP") != "ClusterIP" or "externalIPs" in spec:
-                self.notes.append(f"Service {name} is reachable only within the cluster")
-            one["spec"] = {key: value for key, value in spec.items() if not key.startswith(_EXPOSING)}
-            metadata.pop("annotations", None)  # controllers publish DNS records and routes by them
-            for port in spec.get("ports", ()):
-                port.pop("nodePort", None)
-        for claim in [one] if kind == "PersistentVolumeClaim" else spec.get("volumeClaimTemplates", ()):
-            _check_claim(claim)
-        if "template" in spec:
-            _check_template(spec["template"]["spec"])
-            for key in _PREEMPTING:
-                if spec["template"]["spec"].pop(key, None):
-                    self.notes.append(f"{kind} {name} runs without `{key}`: priorities can evict other pods")
+        self._confine(one)
+        if kind == "Job" and "helm.sh/hook" in annotations:
+            weight = re.fullmatch(r"[-+]?\d+", str(annotations.get("helm.sh/hook-weight")))
+            stage = Stage.PRE_INSTALL if "pre-install" in hooks else Stage.POST_INSTALL
+            self._hooks[name] = stage, int(weight[0]) if weight else 0, name
+        if kind in (*WORKLOADS, "Job"):
+            if not one["spec"]["template"]["spec"]["containers"]:
+                raise SetupError("it has no container")
+            _add_gate(
+                copy.deepcopy(one["spec"]["template"]["spec"]), ""
+            )  # fails here, where the place is known
         if kind in WORKLOADS:
             taken = {
                 replica for service in self.services for replica in (service, *self.list_replicas(service))
@@ -140,8 +151,46 @@ class Manifests:
                 raise SetupError("its name is invalid, or that of another service or replica; rename it")
         self.objects.append(one)
 
+    def finish(self, namespace: str) -> None:
+        """Apply the rules that depend on all objects. Raises SetupError."""
+        self.warnings += outside.list_outside_hosts(self.objects, namespace, is_closed=self.is_closed)
+        self.notes += labels.drop_labels(self.objects, self._is_shared)
+        for entry in self.share:
+            if entry not in (*self._shared, "labels", "annotations"):
+                raise SetupError(f"--share={entry}: it has no such label, annotation or refused key")
+        if self.share:
+            self.notes.append(f"shared, so the run may act outside its namespace: {', '.join(self.share)}")
 
-def read_manifests(source: str, namespace: str = "splitbrain") -> Manifests:
+    def _get_position(self, one: Any) -> tuple[Stage, int, str]:
+        if one["kind"] == "Job" and one["metadata"]["name"] in self._hooks:
+            return self._hooks[one["metadata"]["name"]]
+        return Stage.INSTALL if one["kind"] in (*WORKLOADS, "Job") else Stage.CONFIGURATION, 0, ""
+
+    def _is_shared(self, *names: str) -> bool:
+        found = {entry for entry in self.share if any(fnmatchcase(name, entry) for name in names)}
+        self._shared |= found
+        return bool(found)
+
+    def _confine(self, one: Any) -> None:
+        name, refusals, entries = one["metadata"]["name"], [], []
+        for rule, key, what in keys.classify_keys(one):
+            if rule is None:
+                self.notes.append(f"{one['kind']} {name}: {what} is unknown, so it may act outside the run")
+            elif isinstance(rule, keys.Replaced):
+                if rule.note and (note := f"{one['kind']} {name} {rule.note.format(what)}") not in self.notes:
+                    self.notes.append(note)
+            elif not (rule.can_be_shared and self._is_shared(f"{name}.{key}")):
+                refusals.append(f"{what} {rule.why}")
+                entries += [f"{name}.{key}"] * rule.can_be_shared
+        if refusals:
+            share = f", or allow it with --share={','.join(dict.fromkeys([*self.share, *entries]))}"
+            raise SetupError(f"{'; '.join(refusals)}; remove that{share * (len(entries) == len(refusals))}")
+        labels.check_annotations(one, self._is_shared)
+
+
+def read_manifests(
+    source: str, namespace: str = "splitbrain", share: Sequence[str] = (), *, is_closed: bool = False
+) -> Manifests:
     """Read `--manifests`: files and directories, or a chart and its values. Raises SetupError."""
     try:
         import yaml
@@ -149,20 +198,22 @@ def read_manifests(source: str, namespace: str = "splitbrain") -> Manifests:
         raise SetupError(MISSING_LIBRARY) from error
     if not all(names := source.split(",")):
         raise SetupError(f"--manifests={source}: give files or directories, joined by commas")
-    manifests, place = Manifests(source), f"--manifests={source}"
+    manifests, place = Manifests(source, share=share, is_closed=is_closed), f"--manifests={source}"
     try:
         for file, text in _read_texts([*map(Path, names)], namespace):
             place = str(file)
-            for document in filter(None, map(_drop_nulls, [*yaml.safe_load_all(text)])):
+            for document in filter(None, map(_drop_nulls, [*yaml.load_all(text, _build_loader())])):
                 place = str(file)
                 for one in document["items"] if document["kind"] == "List" else [document]:
                     place = f"{file}: {one['kind']} {one.get('metadata', {}).get('name', '')}"
                     manifests.add(one, namespace)
+        place = source
+        manifests.finish(namespace)
     except OSError as error:
         raise SetupError(f"--manifests: {error.filename}: {error.strerror}") from error
     except (SetupError, yaml.YAMLError) as error:
         raise SetupError(f"{place}: {error}") from error
-    except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
+    except (LookupError, TypeError, ValueError, AttributeError, ArithmeticError, RecursionError) as error:
         raise SetupError(f"{place}: {explain_malformed(error)}") from error
     if not manifests.services:
         raise SetupError(f"{source} has no StatefulSet or Deployment; adopt an operator's pods with --pods")
@@ -172,6 +223,23 @@ def read_manifests(source: str, namespace: str = "splitbrain") -> Manifests:
 def explain_malformed(error: Exception) -> str:
     """Describe an error that was raised while an object's fields were read."""
     return f"this is no valid Kubernetes object: {'it lacks ' * isinstance(error, KeyError)}{error}"
+
+
+@cache
+def _build_loader() -> Any:
+    """Return a loader that reads scalars as kubectl does: dates, `12:30` and `=` are strings."""
+    import yaml
+
+    class Loader(yaml.SafeLoader):  # type: ignore[misc]
+        def resolve(self, kind: Any, value: Any, implicit: Any) -> Any:
+            tag = super().resolve(kind, value, implicit)
+            name = tag.rpartition(":")[2]
+            if kind is yaml.ScalarNode and implicit[0] and re.fullmatch("0o[0-7]+", value):
+                return "tag:yaml.org,2002:int"
+            is_text = name in ("timestamp", "value") or (name in ("int", "float") and ":" in value)
+            return self.DEFAULT_SCALAR_TAG if is_text else tag
+
+    return Loader
 
 
 @lru_cache(maxsize=4)
@@ -206,36 +274,36 @@ def _read_texts(paths: Sequence[Path], namespace: str) -> Iterator[tuple[Path, b
 def _drop_nulls(value: Any) -> Any:
     """Return a copy without the empty fields that templates leave behind, and without YAML's aliases."""
     if isinstance(value, dict):
-        return {key: _drop_nulls(one) for key, one in value.items() if one is not None}
+        return {
+            key if isinstance(key, str) else json.dumps(key): _drop_nulls(one)
+            for key, one in value.items()
+            if one is not None
+        }
     return [*map(_drop_nulls, value)] if isinstance(value, list) else value
 
 
-def _check_template(pod: Any) -> None:
-    check_pod_is_confined(pod)
-    for volume in pod.get("volumes", ()):
-        for kind in volume.keys() - _PRIVATE_VOLUMES:
-            raise SetupError(f"a `{kind}` volume has data outside the namespace; use a claim or `emptyDir`")
-        if "ephemeral" in volume:
-            _check_claim(volume["ephemeral"]["volumeClaimTemplate"])
-    if not pod["containers"]:
-        raise SetupError("it has no container")
-    for container in (*pod["containers"], *pod.get("initContainers", ())):
-        for added in container.get("securityContext", {}).get("capabilities", {}).get("add", ()):
-            if added.upper().removeprefix("CAP_") not in _CAPABILITIES:
-                raise SetupError(f"the capability `{added}` can affect the pod's machine; remove it")
-        has_port = any(port.get("hostPort") for port in container.get("ports", ()))
-        if has_port or container.get("securityContext", {}).get("privileged"):
-            raise SetupError(
-                f"`{'hostPort' if has_port else 'privileged'}` affects the pod's machine; remove it"
-            )
+def _add_gate(spec: Any, image: str) -> None:
+    gate = {
+        "name": GATE,
+        "image": image,
+        "command": ["sh", "-c", f"until [ -e {GATE_FILE} ]; do sleep 0.2; done"],
+        "securityContext": {"runAsUser": 65534, "capabilities": {"drop": ["ALL"]}},
+    }
+    memory.reserve_for_helper(spec, gate)
+    spec.setdefault("initContainers", []).insert(0, gate)
 
 
-def _check_claim(claim: Any) -> None:
-    for key in claim["spec"].keys() & {"volumeName", "selector"}:
-        raise SetupError(f"a claim with `{key}` takes an existing volume; remove that key")
-    annotations = claim.get("metadata", {}).get("annotations", {})
-    if "" in (
-        claim["spec"].get("storageClassName"),
-        annotations.get("volume.beta.kubernetes.io/storage-class"),
-    ):
-        raise SetupError("a claim with an empty storage class takes an existing volume; remove that key")
+def _describe_probe_policy(number: int, policy: Any) -> Any:
+    """Return a NetworkPolicy that lets the helpers' probes pass another one.
+
+    It selects the same pods and directions, because a policy isolates all that it selects.
+    """
+    given = policy.get("spec", {})
+    directions = given.get("policyTypes") or ["Ingress", *["Egress"] * bool(given.get("egress"))]
+    peers = [{"podSelector": {"matchExpressions": [{"key": SERVICE_LABEL, "operator": "Exists"}]}}]
+    spec = {"podSelector": given.get("podSelector", {}), "policyTypes": directions}
+    for direction, key in (("Ingress", "from"), ("Egress", "to")):
+        if direction in directions:
+            spec[direction.lower()] = [{key: peers, "ports": [{"protocol": "UDP", "port": PROBE_PORT}]}]
+    metadata = {"name": f"splitbrain-probes-{number}", "namespace": policy["metadata"]["namespace"]}
+    return {"apiVersion": policy["apiVersion"], "kind": policy["kind"], "metadata": metadata, "spec": spec}

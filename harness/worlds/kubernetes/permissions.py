@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.kubernetes import pods
+from splitbrain.harness.worlds.kubernetes import pods, variables
 from splitbrain.harness.worlds.kubernetes.api import Api, ApiError
 
 _RBAC = "rbac.authorization.k8s.io"
@@ -52,11 +52,11 @@ def check(api: Api, needed: Iterable[Permission], role: str) -> None:
 
 
 def list_for_logins(pod: Any) -> Iterator[Permission]:
-    """Yield what `pods.fetch_variable` may need for a pod or its template."""
+    """Yield what `variables.fetch_variables` may need for a pod or its template."""
     container = pods.get_main_container(pod)
-    variables = (one.get("valueFrom", {}) for one in container.get("env", ()))
-    for source in (*variables, *container.get("envFrom", ())):
-        for resource, reference in pods.list_references(source):
+    sources = (one.get("valueFrom", {}) for one in container.get("env", ()))
+    for source in (*sources, *container.get("envFrom", ())):
+        for resource, reference in variables.list_references(source):
             yield Permission("", resource, "get", reference["name"])
 
 

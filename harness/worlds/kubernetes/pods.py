@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import base64
 import re
 import signal
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from datetime import datetime
-from http import HTTPStatus
 from typing import Any
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.kubernetes.api import Api, ApiError
 from splitbrain.harness.worlds.real.control import format_wait_status
 
 GATE = "splitbrain-gate"
@@ -52,6 +49,14 @@ def is_leaving(pod: Any) -> bool:
 
 def can_be_signalled(pod: Any) -> bool:
     return bool(pod["spec"].get("shareProcessNamespace"))
+
+
+def list_addresses(pod: Any) -> list[str]:
+    return [one["ip"] for one in pod["status"].get("podIPs", ())]
+
+
+def list_containers(spec: Any) -> list[Any]:
+    return [*spec.get("initContainers", ()), *spec["containers"]]
 
 
 def get_main_container(pod: Any) -> Any:
@@ -106,14 +111,24 @@ def was_signalled(ending: Any, *signals: signal.Signals) -> bool:
     return ending.get("exitCode", 0) - 128 in signals and ending.get("reason") != "OOMKilled"
 
 
-def has_stop_event(events: Sequence[Any], name: str, state: Any) -> bool:
-    """Return whether the kubelet has announced that it stops the container with this name and state."""
-    return bool(state.get("startedAt")) and any(
-        (one.get("reason"), one["involvedObject"].get("fieldPath"))
-        == ("Killing", f"spec.containers{{{name}}}")
-        and (one.get("lastTimestamp") or "") > state["startedAt"]
+def find_stop_time(events: Sequence[Any], name: str, state: Any) -> str | None:
+    """Return when the kubelet announced that it stops the container with this name and state, if it did."""
+    times = (
+        one.get("lastTimestamp") or ""
         for one in events
+        if (one.get("reason"), one["involvedObject"].get("fieldPath"))
+        == ("Killing", f"spec.containers{{{name}}}")
     )
+    return (
+        min((one for one in times if one > state["startedAt"]), default=None)
+        if state.get("startedAt")
+        else None
+    )
+
+
+def compute_failing_seconds(probe: Any) -> int:
+    """Return the shortest time from a probe's first failure to the one that restarts its container."""
+    return int((probe.get("failureThreshold", 3) - 1) * probe.get("periodSeconds", 10))
 
 
 def is_certain_crash(ending: Any, events: Sequence[Any]) -> bool:
@@ -132,19 +147,17 @@ def is_early_failure(ending: Any, probes: Sequence[Any]) -> bool:
         return False
     lifetime = datetime.fromisoformat(ending["finishedAt"]) - datetime.fromisoformat(ending["startedAt"])
     return all(  # the times are whole seconds
-        lifetime.total_seconds() + 1
-        <= one.get("initialDelaySeconds", 0)
-        + (one.get("failureThreshold", 3) - 1) * one.get("periodSeconds", 10)
+        lifetime.total_seconds() + 1 <= one.get("initialDelaySeconds", 0) + compute_failing_seconds(one)
         for one in probes
     )
 
 
-def explain_not_ready(pod: Any) -> str:
+def explain_not_ready(pod: Any, excused_restarts: float = 0) -> str:
     """Return why the pod is not ready, or "". Raises SetupError if waiting is futile."""
     for name, status in get_statuses(pod, "initContainer", "container").items():
         check_image(pod, status)
         if (
-            status["restartCount"] >= _RESTARTS_MAX
+            status["restartCount"] >= _RESTARTS_MAX + excused_restarts
             and "running" not in status["state"]
             and not status["ready"]
         ):
@@ -163,36 +176,3 @@ def check_image(pod: Any, status: Any) -> None:
         raise SetupError(
             f"pod {pod['metadata']['name']}: {waiting.get('message', waiting['reason'])}{remedy}"
         )
-
-
-def fetch_variable(api: Api, pod: Any, name: str) -> str | None:
-    """Return a variable of the main container, which may come from a Secret or a ConfigMap."""
-    container = get_main_container(pod)
-    for variable in reversed(container.get("env", ())):
-        if variable["name"] == name:
-            return variable.get("value") or _fetch_key(api, variable.get("valueFrom", {}), name)
-    for source in reversed(container.get("envFrom", ())):
-        prefix = source.get("prefix", "")
-        if name.startswith(prefix) and (value := _fetch_key(api, source, name.removeprefix(prefix))):
-            return value
-    return None
-
-
-def list_references(source: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the resource and the reference, if a `valueFrom` or `envFrom` names a Secret or a ConfigMap."""
-    for kind in ("secret", "configMap"):
-        if reference := source.get(f"{kind}KeyRef") or source.get(f"{kind}Ref"):
-            yield f"{kind.lower()}s", reference
-
-
-def _fetch_key(api: Api, source: Any, key: str) -> str | None:
-    for resource, reference in list_references(source):
-        try:
-            data = api.request("GET", f"{resource}/{reference['name']}").get("data", {})
-        except ApiError as error:
-            if error.status == HTTPStatus.NOT_FOUND:
-                return None
-            raise
-        value = data.get(reference.get("key", key), "")
-        return (base64.b64decode(value).decode(errors="replace") if resource == "secrets" else value) or None
-    return None

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from datetime import datetime
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
 from typing import Any
 
 from splitbrain.harness.worlds import Exit, InjectionError, SetupError
-from splitbrain.harness.worlds.kubernetes import helper, pods
-from splitbrain.harness.worlds.kubernetes.api import Api
+from splitbrain.harness.worlds.kubernetes import helper, memory, pods
+from splitbrain.harness.worlds.kubernetes.api import Api, poll
 from splitbrain.harness.worlds.kubernetes.logs import LogCopier
 
 RESTART_SECONDS = 360.0
@@ -23,6 +26,8 @@ _POLL_SECONDS = 0.02
 _EVENT_SECONDS = 1.0
 """How long an event may follow the status that it explains. The kubelet posts the two separately."""
 _LOG_SECONDS = 5.0
+_STATUS_SECONDS = 15.0
+"""How long after a container's exit it may be judged."""
 _PROBE_SECONDS = 45.0
 
 
@@ -65,8 +70,8 @@ class Replica:
         self._early_failures: dict[str, int] = {}
         """How many times in a row each container has failed too early for its probes."""
         self._killed: set[str | None] = set()
-        self._held: set[str | None] = set()
-        """The containers that were stopped at some time, by a pause or while the node was down."""
+        self._held: dict[str | None, float] = {}
+        """When each container was last stopped, by a pause or while the node was down."""
         self._is_deleted = False
         """Whether the harness has deleted the present pod."""
         self._crashes = 0
@@ -77,6 +82,8 @@ class Replica:
         """Whether the agent was asked to stop processes, and has not confirmed that they continue."""
         self._rescue: asyncio.Task[None] | None = None
         self._is_gone = False
+        self._clock_offset = 0.0
+        """The event loop's time minus the wall clock of the pod's machine."""
         self._logs: dict[str, LogCopier] = {}
         """The copiers of the present pod, by container name."""
         self._changed = asyncio.Event()
@@ -90,11 +97,7 @@ class Replica:
     @property
     def addresses(self) -> list[str]:
         """The pod's addresses. Those of a deleted pod may soon belong to a stranger."""
-        return (
-            []
-            if self.is_vacant or self._is_gone
-            else [one["ip"] for one in self.pod["status"].get("podIPs", ())]
-        )
+        return [] if self.is_vacant or self._is_gone else pods.list_addresses(self.pod)
 
     def update(self, pod: Any, *, is_gone: bool = False) -> None:
         """Take a new description of the pod, or a new pod if the place is vacant."""
@@ -104,8 +107,7 @@ class Replica:
             self._is_deleted = self._may_be_stopped = False
             self._close_logs()
         self.pod, self._is_gone, self.is_vacant = pod, is_gone, False
-        if self._is_down or self._is_paused:
-            self._mark_as_held()
+        self._mark_as_held()
         for name, status in statuses.items():
             if name not in self._logs:
                 file = (
@@ -166,6 +168,7 @@ class Replica:
 
     async def resume(self) -> None:
         """End a pause. If the kubelet has ended the paused container, wait for the next one."""
+        self._mark_as_held()
         was_paused, self._is_paused = self._is_paused, False
         if not self._is_down:
             await self.request({"op": "resume"})
@@ -210,6 +213,7 @@ class Replica:
 
     async def start(self) -> None:
         """Let the next container run, and wait for it and its startup probe. Raises SetupError."""
+        self._mark_as_held()
         self._is_down, crashes = False, self._crashes
         self._changed.set()
         clock, probe_deadline = asyncio.get_running_loop().time, None
@@ -228,26 +232,44 @@ class Replica:
                     lambda: self._status.get("started") or not is_up(), probe_deadline - clock(), ""
                 )
             # A stopped process gets the kubelet's SIGTERM only now.
-            if is_up() and container in self._held and self._has_probe:
-                state = self._status["state"]["running"]
-                if pods.has_stop_event(await self._fetch_events(), self._main, state):
-                    doomed.add(container)
+            if is_up() and container in self._held and await self._is_being_stopped():
+                doomed.add(container)
             if is_up() or self._crashes > crashes:
                 return
 
+    async def await_restart_by_probe(self) -> None:
+        """Wait for the next container, if failed probes have ended the last one or are ending it.
+
+        The kubelet's back-off is an effect of the fault, and must not count against the system's recovery.
+        """
+        if self._is_down or self._is_paused or self.is_vacant or self._is_leaving or not self._has_probe:
+            return
+        with suppress(SetupError):  # the replica reports a loss, and the recovery a node that stays down
+            container = self._container
+            doomed = container if self._is_alive and await self._is_being_stopped() else None
+            await self._await(
+                lambda: (self._is_alive and self._container != doomed) or self._is_down or self._is_leaving,
+                RESTART_SECONDS - _PROBE_SECONDS,
+                "was not restarted",
+            )
+
+    async def _is_being_stopped(self) -> bool:
+        state = self._status["state"]["running"]
+        return self._has_probe and bool(pods.find_stop_time(await self._fetch_events(), self._main, state))
+
     def _mark_as_held(self) -> None:
-        self._held.update(one.get("containerID") for one in pods.get_statuses(self.pod, "container").values())
+        if self._is_down or self._is_paused:
+            for status in pods.get_statuses(self.pod, "container").values():
+                self._held[status.get("containerID")] = time.monotonic()
 
     def _check_can_be_signalled(self) -> None:
         if not pods.can_be_signalled(self.pod):
             raise InjectionError(f"{self.name}: {NO_SIGNALS}")
 
     async def _await(self, condition: Callable[[], bool], seconds: float, otherwise: str) -> None:
-        deadline = asyncio.get_running_loop().time() + seconds
-        while not condition():
-            if self.failure is not None or asyncio.get_running_loop().time() > deadline:
-                raise SetupError(self.failure or f"{self.name} {otherwise} within {seconds:g} s")
-            await asyncio.sleep(_POLL_SECONDS)
+        await poll(lambda: condition() or self.failure is not None, seconds, _POLL_SECONDS)
+        if not condition():
+            raise SetupError(self.failure or f"{self.name} {otherwise} within {seconds:g} s")
 
     # --- Following the pod
 
@@ -352,19 +374,25 @@ class Replica:
     async def _judge_exit(self, spec: Any, container: str, ending: Any) -> Exit:
         """Tell a crash from the kubelet's stop after failed probes. In doubt, the node counts as lost."""
         how, name, probes = pods.describe_exit(ending), spec["name"], pods.list_restarting_probes(spec)
+        if ending.get("reason") == "OOMKilled" and memory.is_shared_with_helper(self.pod):
+            doubt = (
+                f"ended for lack of memory ({how}), perhaps because the helper counts towards its pod's limit"
+            )
+            return Exit(self.name, doubt, expected=False, lost=True)
         if not probes or ending.get("reason") in ("OOMKilled", "StartError"):
             return Exit(self.name, how, expected=False)
         # A probe's count of failures outlives a killed container, so it may explain one early failure.
         early = self._early_failures.get(name, 0) + 1 if pods.is_early_failure(ending, probes) else 0
         self._early_failures[name] = early
         events = await self._fetch_events()
-        is_likely = container in self._held and pods.was_signalled(ending, SIGKILL, SIGTERM)
-        if not (is_likely or pods.has_stop_event(events, name, ending)):
+        is_likely = self._was_held_lately(container, probes) and pods.was_signalled(ending, SIGKILL, SIGTERM)
+        if not (is_likely or pods.find_stop_time(events, name, ending)):
             await asyncio.sleep(_EVENT_SECONDS)
             events = await self._fetch_events()
-        if is_likely or pods.has_stop_event(events, name, ending):
+        if (stop_time := pods.find_stop_time(events, name, ending)) or is_likely:
             self._run.add_note(f"the kubelet restarted {self.name}, because a probe failed")
-            return Exit(self.name, how, expected=True, was_unhealthy=True)
+            times = self._compute_failing_times(probes, stop_time) if stop_time else None
+            return Exit(self.name, how, expected=True, was_unhealthy=True, unhealthy_between=times)
         if early > 1 or pods.is_certain_crash(ending, events):
             return Exit(self.name, how, expected=False)
         doubt = (
@@ -372,6 +400,18 @@ class Replica:
             "so read its log, or run without its liveness and startup probes"
         )
         return Exit(self.name, doubt, expected=False, lost=True)
+
+    def _compute_failing_times(self, probes: Any, stop_time: str) -> tuple[float, float]:
+        """Return the event loop's times between which a container's probes have certainly failed."""
+        decided = datetime.fromisoformat(stop_time).timestamp() + self._clock_offset
+        first = decided + 1 - min(map(pods.compute_failing_seconds, probes))  # the time is in whole seconds
+        return min(first, decided), decided
+
+    def _was_held_lately(self, container: str, probes: Any) -> bool:
+        """Return whether a fault has stopped the container recently enough to explain its signal."""
+        seconds = self.pod["spec"].get("terminationGracePeriodSeconds", 0) + _STATUS_SECONDS
+        seconds += max(one.get("timeoutSeconds", 1) + one.get("periodSeconds", 10) for one in probes)
+        return bool(self._held.get(container, -math.inf) + seconds > time.monotonic())
 
     async def _fetch_events(self) -> Any:
         fields = f"involvedObject.uid={self.pod['metadata']['uid']}"
@@ -417,15 +457,14 @@ class Replica:
             self._changed.set()
 
     async def _attach(self) -> None:
-        run, name = self._run, self.pod["metadata"]["name"]
-        pods.check_pod_is_confined(self.pod["spec"])
-        await helper.add_helper(run.api, self.pod, helper.describe_helper(run.helper_name, run.helper_image))
-        await self._await(self._has_helper, helper.START_SECONDS, "got no helper")
-        command = helper.build_agent_command()
-        stream = await asyncio.to_thread(run.api.execute, name, run.helper_name, command, stdin=True)
-        agent = helper.AgentConnection(name, stream, self._changed.set)
+        run = self._run
+        agent = await helper.start_agent(
+            run.api, self._get_latest_description, run.helper_name, run.helper_image, self._changed.set
+        )
         try:
             self.probe_port = await agent.request({"op": "probe port"}, helper.START_SECONDS)
+            before = asyncio.get_running_loop().time()
+            self._clock_offset = before - await agent.request({"op": "time"})
         finally:
             self.agent = agent
         await run.on_attach(self)
@@ -435,16 +474,18 @@ class Replica:
         if self._is_down and pods.can_be_signalled(self.pod):
             await self.request({"op": "pause"})
 
-    def _has_helper(self) -> bool:
-        status = pods.get_statuses(self.pod, "ephemeralContainer").get(self._run.helper_name, {"state": {}})
-        pods.check_image(self.pod, status)
-        if self._is_leaving or "terminated" in status["state"]:
-            raise SetupError(f"the helper of {self.name} has ended; --helper-image must have BusyBox's tools")
-        return "running" in status["state"]
+    def _get_latest_description(self) -> Any:
+        if self._is_gone:
+            raise SetupError(f"the pod of {self.name} is gone")
+        return self.pod
 
     async def _detach(self) -> None:
         agent, self.agent = self.agent, None
         if agent is not None:
+            if agent.reconnections:
+                self._run.add_note(
+                    f"the connection to {self.name} broke and was restored, which delayed its clients"
+                )
             await agent.close()
 
     def _close_logs(self) -> None:

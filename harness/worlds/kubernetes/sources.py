@@ -3,44 +3,112 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import subprocess
 import sys
 from collections.abc import Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
 from splitbrain import ROOT
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.kubernetes import helper, permissions, pods
-from splitbrain.harness.worlds.kubernetes.api import Api, ApiError
+from splitbrain.harness.worlds.kubernetes import helper, memory, permissions, pods
+from splitbrain.harness.worlds.kubernetes.api import Api, ApiError, call_in_background, poll
 from splitbrain.harness.worlds.kubernetes.cluster import PodCluster
-from splitbrain.harness.worlds.kubernetes.manifests import RESOURCES, WORKLOADS, Manifests, explain_malformed
+from splitbrain.harness.worlds.kubernetes.jobs import JobPod, Jobs
+from splitbrain.harness.worlds.kubernetes.manifests import (
+    RESOURCES,
+    WORKLOADS,
+    Manifests,
+    Stage,
+    explain_malformed,
+)
 from splitbrain.harness.worlds.kubernetes.permissions import Permission
 from splitbrain.harness.worlds.kubernetes.replica import Replica
 from splitbrain.harness.worlds.real.threads import run_on_thread
+
+_HOOK_SECONDS = 30.0
+"""How long post-install hooks wait for ready pods. Some pods become ready only through such a hook."""
+_JOB_POLL_SECONDS = 0.5
 
 
 class ManifestCluster(PodCluster):
     """The pods of manifests, in a namespace that exists for one run."""
 
-    _selector = pods.SERVICE_LABEL
+    _selector = ""
 
     def __init__(self, manifests: Manifests, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._manifests = manifests
         self._guard: subprocess.Popen[bytes] | None = None
         """Deletes the namespace if the harness dies. None unless this run may have created it."""
+        self._objects: list[Any] = []
+        self._jobs = Jobs(self._context, self._close_network)
+        self._service_addresses: list[str] = []
 
     async def _acquire_pods(self, needed: frozenset[str]) -> None:
-        await run_on_thread(self._create_objects)
+        await run_on_thread(self._create_namespace)
         for service in self._manifests.services:
             for name, pod in self._manifests.list_replicas(service).items():
                 self._replicas[name] = Replica(name, service, pod, self._context)
 
-    def _create_objects(self) -> None:
-        api, objects = self._api, list(self._manifests.adapt_to_run(self._context.helper_image))
-        self._check_permissions(objects)
+    async def _start_pods(self) -> int:
+        awaited, stage = [], Stage.CONFIGURATION
+        for one in self._objects:
+            name, previous, stage = one["metadata"]["name"], stage, self._manifests.get_stage(one)
+            if previous < stage == Stage.POST_INSTALL:
+                await poll(lambda: not self._explain_not_ready(math.inf), _HOOK_SECONDS)
+            if is_job := one["kind"] == "Job":
+                self._jobs.expect(name)
+            await run_on_thread(self._create, one)
+            if is_job and (one["spec"].get("suspend") or one["spec"].get("parallelism") == 0):
+                self._add_note(f"the Job {name} is suspended, so the run does not wait for it")
+            elif is_job:
+                awaited.append(name)
+                if stage != Stage.INSTALL:
+                    await self._await_jobs([name])
+        await self._await_jobs(awaited)
+        # A service may exit again and again until a Job has migrated its schema.
+        found = (
+            pods.get_statuses(pod, "initContainer", "container") for pod in self._pods.values() if awaited
+        )
+        return max((status["restartCount"] for statuses in found for status in statuses.values()), default=0)
+
+    async def _await_jobs(self, names: Sequence[str]) -> None:
+        pending = [*names]
+
+        async def explain() -> str:
+            self._explain_not_ready(math.inf)  # raises if a replica will never be ready
+            pending[:] = [name for name in pending if not await self._jobs.fetch_is_complete(name)]
+            return f"the Job {pending[0]} is not complete" if pending else ""
+
+        await self._await_start(explain, _JOB_POLL_SECONDS)
+
+    def _update_pod(self, pod: Any, is_gone: bool) -> None:
+        super()._update_pod(pod, is_gone)
+        if not self._closed.is_set():
+            self._jobs.update_pod(pod, is_gone=is_gone)
+
+    async def _apply_network_faults(self) -> None:
+        await super()._apply_network_faults()
+        if self._manifests.is_closed:
+            await self._close_network()
+
+    async def _close_network(self) -> None:
+        """Let each pod reach the run's present pods and Services. A new pod's gate opens only afterwards."""
+        members: list[Replica | JobPod] = [*self._replicas.values(), *self._jobs.pods.values()]
+
+        async def send(member: Replica | JobPod) -> None:
+            addresses = [*self._service_addresses, *(address for one in members for address in one.addresses)]
+            await member.request({"op": "close network", "addresses": addresses})
+
+        await asyncio.gather(*map(send, members))
+
+    def _create_namespace(self) -> None:
+        api, self._objects = self._api, list(self._manifests.adapt_to_run(self._context.helper_image))
+        self._check_permissions(self._objects)
         # No other level of Pod Security allows the helper's NET_ADMIN.
         labels = {"splitbrain/run": self.run_name, "pod-security.kubernetes.io/enforce": "privileged"}
         removal = [sys.executable, "-P", "-m", Api.__module__, api.context, api.namespace]
@@ -60,15 +128,20 @@ class ManifestCluster(PodCluster):
                 self._guard.communicate(b"\n")
                 self._guard = None
             raise
-        for note in (f"namespace {api.namespace} in the context {api.context}", *self._manifests.notes):
+        place = f"namespace {api.namespace} in the context {api.context}"
+        for note in (place, *self._manifests.notes, *self._manifests.warnings):
             self._add_note(note)
-        for one in objects:
-            version, resource = one["apiVersion"], RESOURCES[one["apiVersion"], one["kind"]]
-            path = resource if version == "v1" else f"/apis/{version}/namespaces/{api.namespace}/{resource}"
-            try:
-                api.request("POST", path, one, fieldValidation="Strict")
-            except ApiError as error:
-                raise SetupError(f"{self._locate(one)}: {error}") from error
+
+    def _create(self, one: Any) -> None:
+        api, version, resource = self._api, one["apiVersion"], RESOURCES[one["apiVersion"], one["kind"]]
+        path = resource if version == "v1" else f"/apis/{version}/namespaces/{api.namespace}/{resource}"
+        try:
+            created = api.request("POST", path, one, fieldValidation="Strict")
+            if one["kind"] == "Service" and self._manifests.is_closed:
+                created = created or api.request("GET", f"{path}/{one['metadata']['name']}")
+                self._service_addresses += set(created["spec"].get("clusterIPs", ())) - {"None"}
+        except ApiError as error:
+            raise SetupError(f"{self._locate(one)}: {error}") from error
 
     def _check_permissions(self, objects: Sequence[Any]) -> None:
         needed = [*permissions.BASIC, permissions.DELETION]
@@ -76,6 +149,8 @@ class ManifestCluster(PodCluster):
         for one in objects:
             version, kind = one["apiVersion"], one["kind"]
             needed.append(Permission(version.rpartition("/")[0], RESOURCES[version, kind], "create"))
+            needed += [Permission("batch", "jobs", "get")] * (kind == "Job")
+            needed += [Permission("", "services", "get")] * (kind == "Service" and self._manifests.is_closed)
             try:
                 needed += permissions.list_for_grant(self._api, one, objects)
                 if kind in WORKLOADS:
@@ -91,6 +166,7 @@ class ManifestCluster(PodCluster):
         if self._guard is None:
             return
         try:
+            await self._jobs.close()
             await run_on_thread(self._api.delete_namespace)
         except ApiError as error:
             raise SetupError(f"delete the namespace {self._api.namespace} yourself: {error}") from error
@@ -101,13 +177,18 @@ class ManifestCluster(PodCluster):
 class AdoptedPodCluster(PodCluster):
     """Pods that ran before the run, and their replacements."""
 
-    def __init__(self, selector: str, *arguments: Any) -> None:
+    def __init__(self, selector: str, *arguments: Any, shares_memory: bool = False) -> None:
         super().__init__(*arguments)
+        self._shares_memory = shares_memory
         self._selector = selector
         self._uids: set[str] = set()
 
     async def _acquire_pods(self, needed: frozenset[str]) -> None:
         found = await asyncio.to_thread(self._check_pods, needed)
+        check = partial(memory.check_room_for_helper, self._api, is_shared=self._shares_memory)
+        checks = (asyncio.wrap_future(call_in_background(partial(check, pod))) for pod in found)
+        for warning in filter(None, await asyncio.gather(*checks)):
+            self._add_note(warning)
         self._replace_pods(found)
         for node, pod in zip(self.nodes, found, strict=True):
             name = pod["metadata"]["name"]

@@ -1,7 +1,6 @@
-"""Carries many TCP connections over one stream of frames (`node.framing`). Both ends use this module.
+"""Carries many TCP connections over the frames of one `session`. Both ends use this module.
 
-Channel 0 has JSON requests and responses, and an empty frame there is a heartbeat. Every other channel is a
-connection, which an empty frame closes.
+Channel 0 has JSON requests and responses. Every other channel is a connection, which an empty frame closes.
 """
 
 from __future__ import annotations
@@ -9,10 +8,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from typing import cast
-
-LEASE_SECONDS = 20
-"""How long faults last after the harness's last frame."""
-HEARTBEAT_SECONDS = 2.0
 
 
 class Tunnel:

@@ -12,9 +12,10 @@ from typing import Any, TypeVar
 from splitbrain.harness.worlds import SetupError, fast_loop
 from splitbrain.harness.worlds.endpoints import Endpoints, parse_endpoints
 from splitbrain.harness.worlds.kubernetes import helper, pods
-from splitbrain.harness.worlds.kubernetes.api import MISSING_LIBRARY, Api
+from splitbrain.harness.worlds.kubernetes.api import Api
 from splitbrain.harness.worlds.kubernetes.cluster import CAPABILITIES, SIGNAL_CAPABILITIES, PodCluster
-from splitbrain.harness.worlds.kubernetes.manifests import read_manifests
+from splitbrain.harness.worlds.kubernetes.credentials import MISSING_LIBRARY
+from splitbrain.harness.worlds.kubernetes.manifests import Manifests, read_manifests
 from splitbrain.harness.worlds.kubernetes.replica import NO_SIGNALS
 from splitbrain.harness.worlds.kubernetes.sources import AdoptedPodCluster, ManifestCluster, find_pods
 
@@ -25,7 +26,7 @@ class Kubernetes:
     """The `kubernetes` world.
 
     Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `WorldWithExistingNodes`,
-    `WorldWithHostSpecificCapabilities` and `WorldWithPrivateCopies`.
+    `WorldWithHostSpecificCapabilities`, `WorldWithPrivateCopies` and `WorldWithWarnings`.
     """
 
     name = "kubernetes"
@@ -70,8 +71,12 @@ class Kubernetes:
         """Return the replicas of the manifests that are nodes, or the selected pods."""
         given = self._check_options()
         if "manifests" in given:
-            return read_manifests(given["manifests"]).select_nodes(given.get("services"))
+            return _read_manifests(given, "splitbrain").select_nodes(given.get("services"))
         return [pod["metadata"]["name"] for pod in self._find_pods()]
+
+    def list_warnings(self) -> Sequence[str]:
+        given = self._check_options()
+        return _read_manifests(given, "splitbrain").warnings if "manifests" in given else []
 
     def detect_extra_capabilities(self) -> frozenset[str]:
         return SIGNAL_CAPABILITIES.difference(self.explain_missing_capabilities())
@@ -96,14 +101,14 @@ class Kubernetes:
         arguments = (api, run_name, nodes, directory, given.get("helper-image", helper.DEFAULT_IMAGE))
         cluster: PodCluster
         if "manifests" in given:
-            manifests = read_manifests(given["manifests"], api.namespace)
+            manifests = _read_manifests(given, api.namespace)
             if (found := manifests.select_nodes(given.get("services"))) != list(nodes):
                 raise SetupError(
                     f"{manifests.source} now has the nodes {', '.join(found)}, not {', '.join(nodes)}"
                 )
             cluster = ManifestCluster(manifests, *arguments)
         else:
-            cluster = AdoptedPodCluster(given["pods"], *arguments)
+            cluster = AdoptedPodCluster(given["pods"], *arguments, shares_memory="share" in given)
         cluster.tell, cluster.endpoints = self.tell, self._parse_endpoints()
         try:
             await cluster.boot(self.needed)
@@ -127,6 +132,10 @@ class Kubernetes:
         for name, needed in (("kube-namespace", "pods"), ("services", "manifests")):
             if name in given and needed not in given:
                 raise SetupError(f"--{name}: it has no effect without --{needed}")
+        if "pods" in given and given.get("egress") == "deny":
+            raise SetupError("--egress=deny would cut running pods off from what they need; use --manifests")
+        if "pods" in given and given.get("share", "memory") != "memory":
+            raise SetupError("--share: with --pods, it takes only `memory`")
         self._parse_endpoints()
         return given
 
@@ -135,3 +144,8 @@ class Kubernetes:
             return parse_endpoints(self.options["ports"], self.options["tls"])
         except ValueError as error:
             raise SetupError(str(error)) from error
+
+
+def _read_manifests(given: Mapping[str, str], namespace: str) -> Manifests:
+    share = [*filter(None, map(str.strip, given.get("share", "").split(",")))]
+    return read_manifests(given["manifests"], namespace, share, is_closed=given.get("egress") == "deny")

@@ -1,6 +1,7 @@
 import pytest
 
 from tests.harness.worlds.kubernetes import private_cluster
+from tests.harness.worlds.kubernetes.namespaces import Namespace
 
 
 @pytest.fixture(scope="module")
@@ -14,3 +15,11 @@ def kubernetes(tmp_path_factory):
         patch.setenv("no_proxy", "127.0.0.1")
         yield config
         assert "Active" not in private_cluster.kubectl("get", "namespaces", "--selector=splitbrain/run")
+
+
+@pytest.fixture
+def shop(kubernetes):
+    namespace = Namespace()
+    private_cluster.kubectl("create", "namespace", namespace.name)
+    yield namespace
+    private_cluster.kubectl("delete", "namespace", namespace.name, "--wait=false")

@@ -48,3 +48,19 @@ def create_world(**options):
         name.replace("_", "-"): one for name, one in options.items()
     }
     return world
+
+
+def describe_object(kind, name, version="v1", annotations=(), labels=(), **fields):
+    metadata = {"name": name, "annotations": dict(annotations), "labels": dict(labels)}
+    return {"apiVersion": version, "kind": kind, "metadata": metadata, **fields}
+
+
+def describe_job(name, script, hook=None, weight=0, image="busybox:1.37", **spec):
+    pod = {
+        "containers": [{"name": "main", "image": image, "command": ["sh", "-c", script]}],
+        "restartPolicy": "Never",
+    }
+    annotations = {"helm.sh/hook": hook, "helm.sh/hook-weight": str(weight)} if hook else {}
+    return describe_object(
+        "Job", name, "batch/v1", annotations, spec={"backoffLimit": 0, "template": {"spec": pod}, **spec}
+    )

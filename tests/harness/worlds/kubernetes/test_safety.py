@@ -6,13 +6,11 @@ import signal
 import subprocess
 import sys
 import time
-import uuid
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from random import Random
 
 import pytest
-import yaml
 
 from splitbrain import Operation
 from splitbrain.harness.hunt.space import build_trial_space
@@ -23,6 +21,7 @@ from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES, ProbeClient
 from splitbrain.nemesis.pause import PauseNemesis
+from tests.harness.worlds.kubernetes.namespaces import RBAC, describe_rbac
 from tests.harness.worlds.kubernetes.objects import create_world, describe_workload, write_manifests
 from tests.harness.worlds.kubernetes.private_cluster import CONTEXT, HERE, kubectl, wait_until
 from tests.support.commands import SPLITBRAIN, run
@@ -46,15 +45,6 @@ async def main():
 
 asyncio.run(main())
 """
-ECHO = """
-import socket, sys
-try:
-    peer = socket.create_connection((sys.argv[1], 7002), 1)
-    peer.send(b"echo")
-    print(peer.recv(4).decode())
-except OSError:
-    pass
-"""
 ERASE_MARKS = """
 sed 's/agent.main()/agent.Nftables().run(sys.argv[1])/' /splitbrain/tools/agent >/splitbrain/nft
 sh /splitbrain/nft 'table ip wipe { chain out { type filter hook postrouting priority 0; ip dscp set 0; }; }'
@@ -66,66 +56,6 @@ for process in /proc/[0-9]*; do
 done
 kill -STOP $own; kill -KILL $own; true
 """
-RBAC = "rbac.authorization.k8s.io"
-
-
-class Namespace:
-    """A user's namespace, with the StatefulSet `db` and a pod that is not selected."""
-
-    def __init__(self):
-        self.name = f"shop-{uuid.uuid4().hex[:8]}"
-        self.kubectl = partial(kubectl, f"--namespace={self.name}")
-        self.options = {"pods": "app=db", "kube_namespace": self.name}
-
-    def deploy(self, **pod):
-        objects = [describe_workload("db", replicas=3, **pod), describe_workload("other")]
-        self.kubectl("create", "--filename=-", stdin=yaml.safe_dump_all(objects))
-        self.kubectl("rollout", "status", "statefulset", "--timeout=120s")
-
-    def get_pod(self, name):
-        return json.loads(self.kubectl("get", "pod", name, "--output=json"))
-
-    def can_reach(self, sender, receiver):
-        address = self.get_pod(receiver)["status"]["podIP"]
-        return "echo" in self.kubectl("exec", sender, "--", sys.executable, "-c", ECHO, address)
-
-    def have_helpers_ended(self):
-        return "running" not in self.kubectl("get", "pods", "-o=jsonpath={..ephemeralContainerStatuses}")
-
-    def create_tester(self, kubeconfig, file):
-        """Write the kubeconfig of an account without rights."""
-        self.kubectl("create", "serviceaccount", "tester")
-        config = json.loads(kubeconfig.read_text())
-        config["users"][0]["user"] = {"token": self.kubectl("create", "token", "tester").strip()}
-        file.write_text(json.dumps(config))
-
-    def grant(self, kind, refusal):
-        """Give the tester the rules that an error names, and return them."""
-        name, rules = uuid.uuid4().hex, yaml.safe_load(str(refusal).partition("\n")[2])
-        self.kubectl("create", "--filename=-", stdin=json.dumps(describe_rbac(kind, name, rules=rules)))
-        options = f"--{kind.lower()}={name}", f"--serviceaccount={self.name}:tester"
-        self.kubectl("create", f"{kind.lower()}binding", name, *options)
-        return rules
-
-    @asynccontextmanager
-    async def adopt(self, directory):
-        cluster = await create_world(**self.options).open(NODES, directory)
-        try:
-            yield cluster
-        finally:
-            await cluster.close()
-
-
-def describe_rbac(kind, name, **fields):
-    return {"apiVersion": f"{RBAC}/v1", "kind": kind, "metadata": {"name": name}, **fields}
-
-
-@pytest.fixture
-def shop():
-    namespace = Namespace()
-    kubectl("create", "namespace", namespace.name)
-    yield namespace
-    kubectl("delete", "namespace", namespace.name, "--wait=false")
 
 
 @contextmanager

@@ -22,7 +22,7 @@ def describe_status(text, name="main"):
 
     def describe_state(part):
         container, _, code = part.partition("=")
-        state = {"containerID": name + container, "startedAt": f"T{container}"}
+        state = {"containerID": name + container, "startedAt": f"2026-01-01T00:0{container}:00Z"}
         if not code:
             return {"running": state} if container.isdigit() else {"waiting": {}}
         if code == "early":
@@ -44,7 +44,7 @@ class Script:
     def __init__(self, directory):
         self.exits, self.notes, self.tasks = [], [], []
         self.events = [{"reason": "Scheduled", "involvedObject": {}}]
-        self.metadata, self.main = {"name": "p", "uid": "u"}, {"name": "main"}
+        self.metadata, self.main, self.limits = {"name": "p", "uid": "u"}, {"name": "main"}, {}
         self.texts = {"main": "1", "side": "1"}
         server = Mock(namespace="shop", request=Mock(return_value={"items": self.events}))
         run = replica.RunContext(server, directory, "h", "i", None, self.record, self.notes.append)
@@ -52,7 +52,7 @@ class Script:
         self.replica._attach = self.attach
 
     async def attach(self):
-        self.replica.agent = AsyncMock(ended=asyncio.Future())
+        self.replica.agent = AsyncMock(ended=asyncio.Future(), reconnections=0)
 
     def record(self, one):
         self.exits.append("lost" if one.lost else f"{'expected' if one.expected else 'crash'} {one.status}")
@@ -75,7 +75,9 @@ class Script:
                 self.main["livenessProbe"] = {}
             case ["event", container]:
                 about = {"involvedObject": {"fieldPath": "spec.containers{main}"}}
-                self.events.append({"reason": "Killing", "lastTimestamp": f"T{container}.5", **about})
+                self.events.append(
+                    {"reason": "Killing", "lastTimestamp": f"2026-01-01T00:0{container}:30Z", **about}
+                )
             case ["annotation"]:
                 self.metadata["annotations"] = {"kubectl.kubernetes.io/default-container": "main"}
             case ["lag"]:
@@ -85,6 +87,10 @@ class Script:
                 ]
             case ["flood"]:
                 self.events.append({"reason": "Unhealthy", "count": 25, "involvedObject": {}})
+            case ["later"]:
+                self.replica._held = {one: at - 100 for one, at in self.replica._held.items()}
+            case ["limit"]:
+                self.limits["memory"] = "1Gi"
             case ["expiry"]:
                 self.events.clear()
             case ["outage"]:
@@ -108,6 +114,7 @@ class Script:
         self.texts |= texts
         statuses = [describe_status(text, name) for name, text in self.texts.items()]
         spec = {"shareProcessNamespace": True, "containers": [self.main, {"name": "side"}]}
+        spec["resources"] = {"limits": self.limits}
         status = {"podIPs": [{"ip": "a"}], "containerStatuses": statuses}
         self.replica.update({"metadata": self.metadata, "spec": spec, "status": status})
 
@@ -157,6 +164,8 @@ def play(tmp_path, monkeypatch):
         # Probes
         ("probe 1 pause 1=137", [KILLED]),
         ("probe 1 pause resume 1=143", ["expected killed by SIGTERM"]),
+        ("probe 1 pause resume later 1=143", ["lost"]),
+        ("limit 1 1=oom", ["lost"]),
         ("probe 1 pause 1=2", [CRASHED]),
         ("probe 1 pause 1=oom", ["crash killed by SIGKILL, out of memory"]),
         ("probe 1 1=137", ["lost"]),
@@ -190,7 +199,7 @@ def test_a_malformed_binding_is_refused_with_its_place(tmp_path):
     binding = {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "metadata": {"name": "b"}}
     cluster = ManifestCluster(Manifests("m", [binding]), Mock(), "r", ["n"], tmp_path, "i")
     with pytest.raises(SetupError, match=r"m: RoleBinding b: .* lacks 'roleRef'"):
-        cluster._create_objects()
+        cluster._create_namespace()
 
 
 def test_a_sidecars_own_exit_is_noted_once(play):
@@ -236,7 +245,7 @@ def test_a_namespace_is_deleted_unless_its_creation_was_refused(tmp_path, monkey
     server = Mock(context="c", namespace="n", request=Mock(side_effect=api.ApiError("no", status)))
     cluster = ManifestCluster(Manifests("m"), server, "r", ["n"], tmp_path, "i")
     with pytest.raises(api.ApiError):
-        cluster._create_objects()
+        cluster._create_namespace()
     asyncio.run(cluster.close())
     assert server.delete_namespace.called == is_deleted
 
