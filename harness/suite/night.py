@@ -17,6 +17,7 @@ from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.suite.run import explain_failure, record_outcome
+from splitbrain.harness.terminal import make_lines_printable
 from splitbrain.harness.workers.local import LocalPool
 
 
@@ -84,16 +85,16 @@ class PlannedRun:
         """Wait for the entry's result, and fail the test unless the system kept every promise."""
         planned = self._night.tests[self._name]
         if planned.state == "skipped":
-            pytest.skip(f"skipped: {planned.reason}")
+            pytest.skip(make_lines_printable(f"skipped: {planned.reason}"))
         try:
             entry = self._night.run_until_entry_finishes(planned, self._request.session)
         except StoreError as error:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
         if entry.state == "skipped":
-            pytest.skip(f"skipped: {entry.reason}")
+            pytest.skip(make_lines_printable(f"skipped: {entry.reason}"))
         matching = [run for run in entry.runs if run.folder and run.outcome == entry.outcome]
         if entry.outcome is None or not matching:
-            pytest.fail(f"{self._name}: {entry.state}: {entry.reason}", pytrace=False)
+            pytest.fail(make_lines_printable(f"{self._name}: {entry.state}: {entry.reason}"), pytrace=False)
         directory = (self._night.root / str(matching[0].folder)).resolve()
         record_outcome(
             self._request.node.user_properties, self._name, directory, store.read_results(directory)
@@ -101,7 +102,7 @@ class PlannedRun:
         if entry.failures:
             self._fail_test(entry, directory)
         if entry.outcome != "valid":
-            pytest.xfail(entry.summary)
+            pytest.xfail(make_lines_printable(entry.summary))
 
     def keep(self) -> None:
         """Wait for the entry's result, and fail the test if a promise was broken. This is an older name of

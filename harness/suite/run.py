@@ -17,6 +17,7 @@ from splitbrain.harness.options import read_options, resolve
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.coverage import format_coverage_lines, format_log_findings
+from splitbrain.harness.terminal import make_lines_printable
 from splitbrain.harness.worlds import node_logs
 
 if TYPE_CHECKING:
@@ -64,14 +65,14 @@ class PromiseTestRun:
         try:
             directory, results = self._execute_run()
         except execution.MissingDependency as missing:
-            pytest.fail(f"{self._record.name}: setup failed: {missing}", pytrace=False)
+            pytest.fail(make_lines_printable(f"{self._record.name}: setup failed: {missing}"), pytrace=False)
         except (store.StoreError, UnwritableHistory) as error:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
         record_outcome(self._properties, self._record.name, directory, results)
         if any(problem.kind == "interrupted" for problem in results.problems):
             pytest.exit(f"interrupted; {self._record.name} so far: {results.outcome}, see {directory}")
         if results.outcome == "allowed":
-            pytest.xfail(results.summary)
+            pytest.xfail(make_lines_printable(results.summary))
         if results.outcome not in store.KEPT:
             pytest.fail(explain_failure(self._record, directory, results), pytrace=False)
 
@@ -128,6 +129,7 @@ def record_outcome(
         *_format_disk_usage_warning(directory),
         *cuts,
     ]
+    lines = [*map(make_lines_printable, lines)]
     properties += [(DIRECTORY, str(directory)), (OUTCOME, [name, results.outcome, lines])]
 
 
@@ -156,7 +158,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     lines = [f"{record.name}: {results.outcome}: {headline}"]
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {command}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
-        return "\n".join(lines + again)
+        return make_lines_printable("\n".join(lines + again))
     if explanation := _read_explanation(directory):
         lines += ["", *explanation]
     if stored is not None:
@@ -178,7 +180,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
         lines.append(
             f"shrink: {shlex.join(['splitbrain', 'shrink', *suggest_trust_flag(scenario), str(scenario)])}"
         )
-    return "\n".join(lines)
+    return make_lines_printable("\n".join(lines))
 
 
 def _read_explanation(directory: Path) -> list[str]:
