@@ -11,6 +11,7 @@ from typing import Any
 
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker.engine import BRIDGE_NAME, Engine, format_bridge_name
+from splitbrain.harness.worlds.docker.labels import WATCHED_VARIABLES
 from splitbrain.harness.worlds.outside_hosts import describe_outside_hosts, find_hosts, parse_address
 
 _Subnet = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -46,9 +47,11 @@ def warn_of_outside_hosts(model: Mapping[str, Any], *, is_closed: bool) -> list[
     warnings = []
     for name, service in model["services"].items():
         hooks = [hook for key in ("pre_start", "post_start", "pre_stop") for hook in service.get(key, ())]
+        inside = partial(is_inside, _read_extra_hosts(service))
         for part in (service, *hooks):
-            inside = partial(is_inside, _read_extra_hosts(service))
-            warnings += describe_outside_hosts(name, part.get("environment", {}), inside, is_closed=is_closed)
+            variables = part.get("environment", {})
+            targets = {key: value for key, value in variables.items() if key not in WATCHED_VARIABLES}
+            warnings += describe_outside_hosts(name, targets, inside, is_closed=is_closed)
     return warnings
 
 

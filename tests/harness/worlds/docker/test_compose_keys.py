@@ -134,7 +134,7 @@ def test_what_an_image_passes_on_is_emptied():
 
 
 def test_only_hosts_outside_the_project_are_named():
-    Path("real.env").write_text("DATABASE_URL=postgres://u:hunter2@db.example/x")
+    Path("real.env").write_text("DATABASE_URL=postgres://u:hunter2@db.example/x\nVIRTUAL_HOST=own.example")
     inside = ("B", "box", "alias.example.com", "link", "10.9.0.7", "self", "near")
     outside = ("10.9.0.1", "far", "stranger")
     hosts = ",".join(f"{one}:1" for one in (*inside, *outside))
