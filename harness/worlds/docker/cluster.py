@@ -425,7 +425,7 @@ class DockerCluster(ContainerCluster):
                 "node", self.get_home_directory(node), *(["disk"] if self._supports_disk_faults else [])
             ),
             hostname=node,
-            labels=masked_labels | labels.OPT_OUT,
+            labels=masked_labels,
             environment={**masked_variables, "PATH": self._image.environment.get("PATH", os.defpath)},
             networking_config={"EndpointsConfig": {self._network: place}},
             # SYS_PTRACE lets the init skew the clocks of other users' processes too.

@@ -23,9 +23,8 @@ from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker.compose_config import run_with_limits
 from splitbrain.harness.worlds.docker.compose_networks import close_networks, warn_of_outside_hosts
 from splitbrain.harness.worlds.docker.compose_sources import Sources, find_sources
-from splitbrain.harness.worlds.docker.engine import IMAGE, RUN
+from splitbrain.harness.worlds.docker.engine import IMAGE, OPT_OUT, RUN
 from splitbrain.harness.worlds.docker.isolation import Isolation
-from splitbrain.harness.worlds.docker.labels import OPT_OUT
 from splitbrain.harness.worlds.node.assertion_files import build_sdk_environment
 from splitbrain.harness.worlds.services import ALL_SERVICES, name_replicas
 

@@ -28,6 +28,8 @@ ADOPTED = "splitbrain.adopted"
 """The label on the hub of adopted containers. Its value lists their ids."""
 IMAGE = "splitbrain.image"
 """The label on all images that splitbrain builds."""
+OPT_OUT = {"traefik.enable": "false"}
+"""The label that hides a container from Traefik, which by default also routes to one without labels."""
 HUB = "hub"
 """The role of the hub, which is the first container of a run to start and the last to exit."""
 BRIDGE_NAME = "com.docker.network.bridge.name"
@@ -216,7 +218,7 @@ class Engine:
         When the streams are closed, the container exits and is removed. `settings` are passed to the SDK's
         `create_container`, and `settings["host"]` to `create_host_config`.
         """
-        labels = {RUN: run, **settings.pop("labels", {})}
+        labels = {RUN: run, **settings.pop("labels", {}), **OPT_OUT}
         host = {"auto_remove": True, "log_config": {"type": "none", "config": {}}, **settings.pop("host", {})}
         name = format_resource_name(run, role)
         with self.translate_errors(f"start the container {name}"):

@@ -11,10 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.docker.engine import RUN, Engine
-
-OPT_OUT = {"traefik.enable": "false"}
-"""By default, Traefik also routes to a container without labels, often by the name of its service."""
+from splitbrain.harness.worlds.docker.engine import OPT_OUT, RUN, Engine
 
 WATCHED_VARIABLES = frozenset(
     ("VIRTUAL_HOST", "VIRTUAL_HOST_MULTIPORTS", "LETSENCRYPT_HOST", "ACME_HOST", "DNSDOCK_ALIAS")

@@ -90,15 +90,15 @@ def run_script(engine, directory, script, **options):
 # --- Labels
 
 USERS_REQUESTS = f"""
-import json, time, urllib.request, uuid
+import json, subprocess, urllib.request, uuid
 
 def ask(path, port={PROXY_PORT}, **request):
     request = urllib.request.Request(f"http://127.0.0.1:{{port}}{{path}}", **request)
     return urllib.request.build_opener(urllib.request.ProxyHandler({{}})).open(request).read()
 
-def is_routed(address):
+def is_routed(text):
     try:
-        return address in ask("/api/rawdata", port={PROXY_PORT + 1}).decode()
+        return text in ask("/api/rawdata", port={PROXY_PORT + 1}).decode()
     except OSError:
         return False
 
@@ -112,6 +112,10 @@ def test_requests(cluster):
         ask(key, method="PUT", data=b"1")
     taken = [key for key in keys if cluster.request("web", "GET", key, port=8080).status == 200]
     print(f"the run took {{len(taken)}} of 20")
+    docker = lambda *words: subprocess.check_output(["docker", *words], text=True).strip()
+    web = docker("ps", "--quiet", "--filter=name=splitbrain-.*-web-1")
+    (network,) = json.loads(docker("inspect", web))[0]["NetworkSettings"]["Networks"].values()
+    print("it has a route:", is_routed(f"//{{network['IPAddress']}}:"))
 """
 
 
@@ -149,13 +153,13 @@ def test_traefik_sends_the_run_none_of_the_users_requests(
         labels = "".join(f"LABEL {name}={json.dumps(value)}\n" for name, value in ROUTE.items())
         (tmp_path / "Dockerfile").write_text(f"FROM {web.pop('image')}\n{labels}")
         web["build"] = "."
-    else:  # of equal rules, Traefik takes the router whose name sorts last, which is the run's
+    else:
         traefik.append("--providers.docker.defaultRule=PathPrefix(`/`)")
     write_project(tmp_path, {"web": web})
     with start_users_stack(tmp_path), start_on_engines_machine(engine, *traefik):
         (tmp_path / "compose.override.yaml").write_text(json.dumps({"services": {"beacon": beacon}}))
         output = run_script(engine, tmp_path, USERS_REQUESTS, share=f"beacon.labels{share}")
-    assert f"the run took {taken} of 20" in output
+    assert f"the run took {taken} of 20\nit has a route: {bool(share)}" in output
     notes = (tmp_path / "store/latest/nodes/isolation.txt").read_text()
     assert ("web: the run drops the labels" in notes) == (not share and source != "default rule")
 
