@@ -71,3 +71,11 @@ def test_a_mistake_gets_its_line(command, mistake, tmp_path, capsys):
         (error,) = capsys.readouterr().err.splitlines()
     assert f"{FILE}:3: " in error
     assert not store.list_runs(Path("store"))
+
+
+def test_a_plans_text_reaches_the_terminal_escaped(tmp_path):
+    FILE.write_text('[[faults]]\nkind="pause"\nduration=0.5\ntimeout=1\nat={log="\\u001b]0;title\\u0007"}\n')
+    suite = str(ROOT / "harness/test_promises.py")
+    done = sessions.run(suite, "--world=sim", f"--nemesis={FILE}", *SMALL, cwd=tmp_path)
+    assert "The moment never came: log:\\x1b]0;title\\x07" in done.stdout
+    assert "\x1b]" not in done.stdout + done.stderr

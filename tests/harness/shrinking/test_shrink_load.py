@@ -29,6 +29,7 @@ def machine(monkeypatch):
 
     def serve(channel):
         with channel, suppress(EOFError, OSError):
+            os.read(channel.fileno(), 1)  # it carries the file of the worker's expectation
             while (message := channel.recv()) != child.INTERRUPT:
                 if message == child.CONFIRM:
                     channel.send(None)
@@ -38,7 +39,7 @@ def machine(monkeypatch):
 
     def start_thread(module, channel, output):
         Thread(target=serve, args=(Connection(os.dup(channel.fileno())),)).start()
-        return SimpleNamespace(wait=lambda: 0)
+        return SimpleNamespace(pid=0, send_signal=lambda number: None, wait=lambda timeout: 0)
 
     monkeypatch.setattr(child, "start_interpreter", start_thread)
     monkeypatch.setattr(script_runs.capacity, "count_usable_cores", lambda: 2)
