@@ -15,6 +15,7 @@ from rich.text import Text
 from splitbrain.harness.faults.timeline import meant
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.run.loop import Observer
+from splitbrain.harness.terminal import make_lines_printable, make_printable
 from splitbrain.harness.test import FaultChartStyle
 
 _PLAIN_SECONDS = 5.0
@@ -53,7 +54,7 @@ class ProgressDisplay:
 
     def print_line(self, line: str) -> None:
         """Print a line that stays on the screen, unlike the status line, which is redrawn."""
-        self._console.print(line, soft_wrap=True, markup=False)
+        self._console.print(make_lines_printable(line), soft_wrap=True, markup=False)
 
     def on_event(self, event: Op) -> None:
         if event.process == NEMESIS:
@@ -76,7 +77,7 @@ class ProgressDisplay:
             self._orders[event.f] = True
             return
         if event.f in self._starts:
-            self._faults[self._starts[event.f]] = meant(event.value) or ""
+            self._faults[self._starts[event.f]] = make_printable(meant(event.value) or "")
         elif self._faults.pop(self._stops.get(event.f, ""), None) is None:
             return  # a precautionary stop changes nothing
         self._print_status()
