@@ -105,8 +105,9 @@ class TriggeredSchedule(msgspec.Struct, frozen=True):
         steps = [compute_delayed_step(track.source, context, track.late_ns) for track in self.tracks]
         ready: dict[int, tuple[Operation, Generator]] = {}
         waiting: dict[int, Operation] = {}
+        active = [track for track in self.tracks if track.is_active]
         for number, (track, step) in enumerate(zip(self.tracks, steps, strict=True)):
-            if not isinstance(step, tuple) or (is_fault_start(step[0].f) and self._is_blocked(track)):
+            if not isinstance(step, tuple) or (is_fault_start(step[0].f) and self._is_blocked(track, active)):
                 continue
             if track.has_moment_come:
                 return self._emit(number, *step)
@@ -139,8 +140,8 @@ class TriggeredSchedule(msgspec.Struct, frozen=True):
         is_planned = isinstance(event.value, Mapping) and PLANNED_FAULT in event.value
         return TriggeredSchedule(tuple(tracks), is_planned and is_fault_start(event.f))
 
-    def _is_blocked(self, track: Track) -> bool:
-        rivals = [other.name for other in self.tracks if other.is_active and other.kind == track.kind]
+    def _is_blocked(self, track: Track, active: list[Track]) -> bool:
+        rivals = [other.name for other in active if other.kind == track.kind]
         may_join = bool(track.trigger.during) and track.trigger.during in rivals
         return not (track.is_active or (track.may_start and track.starts_left and (may_join or not rivals)))
 
