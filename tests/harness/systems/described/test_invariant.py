@@ -296,6 +296,7 @@ within = "200ms"
 stored = {{ service = "api", command = "cat {{data}}/orders", exactly_once = "order" }}
 mailed = {{ service = "api", command = "cat {{data}}/orders-mailed", exactly_once = "order" }}
 shipped = {{ {LIST} }}
+count = {{ service = "api", command = "grep -c . {{data}}/orders", grows = true }}
 """
 SYMPTOMS = {
     "The check “mailed” failed: missing IDs",
