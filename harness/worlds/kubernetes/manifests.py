@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.kubernetes import keys, labels, memory, outside
+from splitbrain.harness.worlds.kubernetes import keys, labels, memory, outside, pods, variables
 from splitbrain.harness.worlds.kubernetes.agent import GATE_FILE, PROBE_PORT
 from splitbrain.harness.worlds.kubernetes.credentials import MISSING_LIBRARY
 from splitbrain.harness.worlds.kubernetes.pods import GATE, SERVICE_LABEL, is_name
@@ -136,12 +136,7 @@ class Manifests:
             weight = re.fullmatch(r"[-+]?\d+", str(annotations.get("helm.sh/hook-weight")))
             stage = Stage.PRE_INSTALL if "pre-install" in hooks else Stage.POST_INSTALL
             self._hooks[name] = stage, int(weight[0]) if weight else 0, name
-        if kind in (*WORKLOADS, "Job"):
-            if not one["spec"]["template"]["spec"]["containers"]:
-                raise SetupError("it has no container")
-            _add_gate(
-                copy.deepcopy(one["spec"]["template"]["spec"]), ""
-            )  # fails here, where the place is known
+        _check_form(one)
         if kind in WORKLOADS:
             taken = {
                 replica for service in self.services for replica in (service, *self.list_replicas(service))
@@ -280,6 +275,20 @@ def _drop_nulls(value: Any) -> Any:
             if one is not None
         }
     return [*map(_drop_nulls, value)] if isinstance(value, list) else value
+
+
+def _check_form(one: Any) -> None:
+    """Read what later steps read, so that an error in it is reported with the object's place."""
+    if one["kind"] in (*WORKLOADS, "Job"):
+        if not (pod := copy.deepcopy(one["spec"]["template"]["spec"]))["containers"]:
+            raise SetupError("it has no container")
+        _add_gate(pod, "")
+        for container in pods.list_containers(pod):
+            variables.compute_variables({}, container, lambda *_: {})
+    elif one["kind"] == "NetworkPolicy":
+        _describe_probe_policy(0, one)
+    elif one["kind"] in ("ConfigMap", "Secret"):
+        variables.decode_data(one)
 
 
 def _add_gate(spec: Any, image: str) -> None:

@@ -19,7 +19,7 @@ def list_outside_hosts(objects: Sequence[Any], namespace: str, *, is_closed: boo
     by_name = {(f"{one['kind'].lower()}s", one["metadata"]["name"]): one for one in objects}
     services = {name for resource, name in by_name if resource == "services"}
     pod_names = [name for resource, name in by_name if resource == "statefulsets"]
-    addresses = {by_name["services", name]["spec"].get("clusterIP") for name in services}
+    addresses = {by_name["services", name].get("spec", {}).get("clusterIP") for name in services}
 
     def is_inside(host: str) -> bool:
         name, is_qualified = re.subn(r"\.svc(\..*)?$", "", host)

@@ -92,6 +92,8 @@ def test_each_run_has_its_own_nodes_and_a_stored_one_needs_trust():
         ),
         (describe_with_capabilities("CHOWN", "SYS_TIME"), "SYS_TIME"),
         (describe_with_capabilities("ALL"), "ALL"),
+        ({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "data": {"k": "a"}}, "Secret s: "),
+        (describe_workload("web", container={"env": [{"value": "a"}]}), "web: .* lacks 'name'"),
         ({"services": {}}, "lacks 'kind'"),
     ],
 )
