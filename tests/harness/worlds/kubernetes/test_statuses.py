@@ -67,7 +67,7 @@ class Script:
 
     def take_step(self, step):
         match step.split(":"):
-            case ["kill" | "pause" | "start" | "resume"]:
+            case ["kill" | "pause" | "start" | "resume" | "await_restart_by_probe"]:
                 self.tasks.append(asyncio.create_task(getattr(self.replica, step)()))
             case ["delete"]:
                 self.tasks.append(asyncio.create_task(self.replica.delete_pod(1)))
@@ -166,6 +166,8 @@ def play(tmp_path, monkeypatch):
         ("probe 1 pause resume 1=143", ["expected killed by SIGTERM"]),
         ("probe 1 pause resume later 1=143", ["lost"]),
         ("limit 1 1=oom", ["lost"]),
+        ("probe 1 event:1 await_restart_by_probe pending 1=0 pending 2", ["expected exit status 0"]),
+        ("probe 1 await_restart_by_probe", []),
         ("probe 1 pause 1=2", [CRASHED]),
         ("probe 1 pause 1=oom", ["crash killed by SIGKILL, out of memory"]),
         ("probe 1 1=137", ["lost"]),
