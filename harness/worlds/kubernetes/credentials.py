@@ -61,10 +61,19 @@ class Credentials:
         self._loader.load_and_set(settings)
         settings.refresh_api_key_hook = None  # it runs the plugin for each request of a token's last minutes
         pool = RESTClientObject(settings).pool_manager
-        if settings.verify_ssl and settings.host.startswith("https"):
-            # On Python 3.13, urllib3's own context rejects older clusters' CAs, which lack key identifiers.
-            context = pool.connection_pool_kw["ssl_context"] = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            if not settings.ssl_ca_cert:
-                context.load_default_certs()
+        if settings.verify_ssl and settings.ssl_ca_cert:
+            _allow_old_authorities(pool)
         headers = {one["key"]: one["value"] for one in settings.auth_settings().values() if one["value"]}
         return Login(settings, headers, pool)
+
+
+def _allow_old_authorities(manager: Any) -> None:
+    """Accept a CA without key identifiers, as kubectl does, and urllib3 on Python 3.13 does not."""
+    base = manager.pool_classes_by_scheme["https"]
+
+    def create_connection(*arguments: Any, **options: Any) -> Any:
+        # urllib3 loads the certificates into a context at each use, which crashes if threads share it.
+        return base.ConnectionCls(*arguments, **options, ssl_context=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+
+    pool_class = type(base.__name__, (base,), {"ConnectionCls": staticmethod(create_connection)})
+    manager.pool_classes_by_scheme = {**manager.pool_classes_by_scheme, "https": pool_class}

@@ -3,12 +3,14 @@
 import asyncio
 import json
 import sys
-from contextlib import asynccontextmanager, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, closing, suppress
 
 import pytest
 
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES, ProbeClient
+from splitbrain.harness.worlds.kubernetes.api import Api
 from tests.harness.worlds.kubernetes.namespaces import ECHO
 from tests.harness.worlds.kubernetes.objects import (
     create_world,
@@ -18,7 +20,7 @@ from tests.harness.worlds.kubernetes.objects import (
     describe_workload,
     write_manifests,
 )
-from tests.harness.worlds.kubernetes.private_cluster import kubectl, wait_until
+from tests.harness.worlds.kubernetes.private_cluster import CONTEXT, kubectl, wait_until
 from tests.support.commands import require_programs
 
 pytestmark = [pytest.mark.nightly, pytest.mark.usefixtures("kubernetes")]
@@ -283,3 +285,9 @@ def test_faults_and_clients_outlast_dropped_api_connections(shop, kubernetes, tm
     assert "the connection to n1 broke" in (tmp_path / "isolation.txt").read_text()
     assert shop.can_reach("db-0", "db-1")
     wait_until(shop.have_helpers_ended)
+
+
+def test_threads_can_connect_at_once_with_a_client_certificate():
+    for _ in range(10):
+        with closing(Api(CONTEXT, "default")) as api, ThreadPoolExecutor(16) as threads:
+            assert all(threads.map(api.request, ["GET"] * 16, ["/version"] * 16))
