@@ -11,8 +11,8 @@ Rules
 3. A socket or a pipe is left out, because it leads to a program outside the run.
 4. An existing file, socket or pipe is shared if `--share` names it, or a process's arguments or environment.
    It is a symbolic link, which the node can still remove in order to create its own.
-5. Entries that the machine gains during the run appear when the node next starts a process. They never
-   replace what the node has created.
+5. What the machine creates, changes or removes during the run reaches the node when it next starts a
+   process. That never replaces what the node has created or changed.
 
 An overlay file system would do most of this. A user namespace cannot mount one over a directory that has
 mounts below it, as /run does.
@@ -95,11 +95,12 @@ class _PrivateDirectory:
     def __init__(self, path: str) -> None:
         self._path = path
         self._machine = os.path.join(path, MACHINE)
-        self._seen: dict[str, int] = {}
-        """The inode of each of the machine's entries when it was last examined."""
+        self._seen: dict[str, tuple[int, ...]] = {}
+        """The version of each of the machine's entries when it was last examined."""
         self._imported: dict[str, tuple[int, int, int]] = {}
         """The identity that each imported entry had in the node's directory, which shows a later change."""
-        self._copied_bytes = 0
+        self._copied_bytes: dict[str, int] = {}
+        """The size of each copy."""
         # A recursive bind mount of the covered directory would include its cover. So the tmpfs gets that
         # mount while it is at /proc, a directory that every machine has, and is then moved.
         mode = stat.S_IMODE(os.stat(path).st_mode)
@@ -109,17 +110,26 @@ class _PrivateDirectory:
         linux.mount("/proc", path, None, linux.MS_MOVE)
 
     def update(self, named: set[str]) -> None:
-        """Import the machine's new and replaced entries, and link those whose paths are in `named`."""
-        with os.scandir(self._machine) as entries:
-            for entry in entries:
-                target = f"{self._path}/{entry.name}"
+        """Follow the machine's changes, and link the entries whose paths are in `named`."""
+        entries = {entry.name: entry for entry in os.scandir(self._machine) if entry.name != MACHINE}
+        for name in self._seen.keys() - entries:
+            del self._seen[name]
+            with suppress(OSError):
+                self._remove_earlier_import(f"{self._path}/{name}")
+        for name, entry in entries.items():
+            target = f"{self._path}/{name}"
+            with suppress(OSError):  # it has vanished, or is another user's mount
                 is_link_due = target in named and not entry.is_dir() and not os.path.islink(target)
-                if (self._seen.get(entry.name) != entry.inode() or is_link_due) and entry.name != MACHINE:
-                    self._seen[entry.name] = entry.inode()
-                    with suppress(OSError):  # it has vanished, or is another user's mount
-                        if self._remove_earlier_import(target):
-                            self._import(entry, target, is_named=target in named)
-                            self._imported[target] = _identify(target)
+                if self._seen.get(name) != (version := _get_version(entry)) or is_link_due:
+                    self._seen[name] = version
+                    is_shared = target in named or self._is_linked(entry, target)
+                    if self._remove_earlier_import(target):
+                        self._import(entry, target, is_named=is_shared)
+                        self._imported[target] = _identify(target)
+
+    def _is_linked(self, entry: os.DirEntry[str], target: str) -> bool:
+        """Return whether an earlier process has named the entry. That process may still use the link."""
+        return os.path.islink(target) and os.readlink(target) == entry.path
 
     def _remove_earlier_import(self, target: str) -> bool:
         """Return whether `target` is free now. It is not if the node has created or changed it."""
@@ -130,6 +140,7 @@ class _PrivateDirectory:
         if os.lstat(target).st_dev != os.lstat(self._path).st_dev:
             linux.unmount(target)
         (os.rmdir if stat.S_ISDIR(os.lstat(target).st_mode) else os.unlink)(target)
+        self._copied_bytes.pop(target, None)
         return True
 
     def _import(self, entry: os.DirEntry[str], target: str, *, is_named: bool) -> None:
@@ -142,13 +153,20 @@ class _PrivateDirectory:
             os.symlink(entry.path, target)
         elif entry.is_file():
             size = entry.stat().st_size
-            if size <= min(_COPY_BYTES_MAX, _COPIES_BYTES_MAX - self._copied_bytes) and os.access(
-                entry, os.R_OK
-            ):
+            room = _COPIES_BYTES_MAX - sum(self._copied_bytes.values())
+            if size <= min(_COPY_BYTES_MAX, room) and os.access(entry, os.R_OK):
                 shutil.copy2(entry, target)
-                self._copied_bytes += size
+                self._copied_bytes[target] = size
             else:
                 _mount_read_only(entry.path, target)
+
+
+def _get_version(entry: os.DirEntry[str]) -> tuple[int, ...]:
+    """Return a value that differs when an import is out of date. A new file may reuse an inode."""
+    if entry.is_dir(follow_symlinks=False):
+        return (entry.inode(),)
+    found = entry.stat(follow_symlinks=False)
+    return found.st_ino, found.st_ctime_ns, found.st_size
 
 
 def _identify(path: str) -> tuple[int, int, int]:

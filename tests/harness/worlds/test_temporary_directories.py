@@ -113,6 +113,26 @@ def test_a_later_process_sees_what_the_machine_has_created_or_replaced(open_node
     assert nodes.sh("n1", f"cat {directory}/file {file} {own}") == "machine\nmachine\nnode\n"
 
 
+def test_a_later_process_sees_what_the_machine_has_rewritten_or_removed(open_nodes, name):
+    rewritten, removed, own = (Path(f"/tmp/{name}-{kind}") for kind in ("rewritten", "removed", "own"))
+    for path in (rewritten, removed, own):
+        path.write_text("old\n")
+    nodes = open_nodes()
+    nodes.sh("n1", f"echo node >{own}")
+    rewritten.write_text("newer\n")
+    removed.unlink()
+    own.unlink()
+    assert nodes.sh("n1", f"test ! -e {removed}; cat {rewritten} {own}") == "newer\nnode\n"
+
+
+def test_a_named_file_stays_shared_after_it_changes(open_nodes, name):
+    (file := Path(f"/tmp/{name}")).touch()
+    nodes = open_nodes()
+    nodes.run("n1", "sh", "-c", f"echo one >>{file}")
+    nodes.sh("n1", f"echo two >>{file}")
+    assert file.read_text() == "one\ntwo\n"
+
+
 def test_a_socket_of_the_machine_is_reachable_only_if_it_is_named(open_nodes, name):
     path = f"/tmp/{name}.sock"
     call = f"{sys.executable} -c 'import socket; socket.socket(socket.AF_UNIX).%s(\"{path}\")'"
