@@ -6,7 +6,8 @@ Rules
    address, or as a domain name with a port or a common ending.
 2. Any other name counts only if its variable or option is called a host, as `PGHOST` and `--redis-addr` are.
 3. Only hosts are returned, never other parts of a value. In a variable or an option that is called a
-   password, only URLs and connection strings count.
+   password, only URLs and connection strings count. Some URLs have a token in the place of the host, so a
+   name that ends like a token is none.
 """
 
 from __future__ import annotations
@@ -20,6 +21,9 @@ _SCHEME = re.compile(r"(?<![a-z0-9+.-])([a-z][a-z0-9+.-]*)://", re.IGNORECASE)
 _FILE_SCHEME = re.compile("file|unix|sqlite|classpath|memory", re.IGNORECASE)
 _WEB_SCHEMES = ("http", "https", "ws", "wss")
 _PARAMETERS = re.compile(r"[?&;][\w.]+=")
+_LOGIN = re.compile(r"[^\s/?#@:;\[]*:(?!\d+[;,])[^\s/?#]*@")
+"""`USER:PASSWORD@`. The password may contain `&` and `;`, which otherwise start a parameter."""
+_TOKEN = re.compile(r"(?=[a-z]*\d)[a-z\d]{16}[^.]*$")
 _AFTER_LOGIN = re.compile(r"@tcp[46]?\(([^()]+)\)|oracle:\w+:\S{0,200}@/{0,2}([\w.-]+)", re.IGNORECASE)
 """The connection strings of Go's MySQL driver, and of Oracle."""
 _ASSIGNMENT = re.compile(
@@ -32,8 +36,8 @@ _SERVER_KEY = re.compile(
     re.IGNORECASE,
 )
 """Names whose value is often an address, but may be a plain word or a number."""
-_SECRET_KEY = re.compile("pass|pwd|secret|token|key|auth|credential|salt|cookie|login", re.IGNORECASE)
-_IGNORED_KEY = re.compile("allowed|cors|no_?proxy|version|netmask", re.IGNORECASE)
+_SECRET_KEY = re.compile("pass|pwd|pw$|secret|token|jwt|key|auth|credential|salt|cookie|login", re.IGNORECASE)
+_IGNORED_KEY = re.compile("allowed|cors|no_?proxy|(version|netmask|(?<![a-z])vhost)$", re.IGNORECASE)
 _COMMON_ENDING = re.compile(r"\.(com|net|org|io|cloud|internal|local|lan|corp|example|test|invalid)$")
 
 
@@ -81,7 +85,10 @@ def _find_in_urls(value: str) -> Iterator[str]:
     for scheme, rest in zip(pieces[1::2], pieces[2::2], strict=True):
         if _FILE_SCHEME.search(scheme):
             continue
-        url = _PARAMETERS.split(re.split(r"\s", rest)[0])[0]
+        url = re.split(r"\s", rest)[0]
+        login = _LOGIN.match(url)
+        if parameter := _PARAMETERS.search(url, login.end() if login else 0):
+            url = url[: parameter.start()]
         authority = re.split("[/?#]", url)[0]
         # Many drivers accept a password with a bare `/` or `@`. On the web, an `@` is often in the path.
         if not (scheme.lower() in _WEB_SCHEMES and _ENDPOINT.fullmatch(authority.lower())):
@@ -93,6 +100,10 @@ def _find_in_setting(key: str, value: str) -> Iterator[str]:
     """Yield the hosts in a value that is an address, or a list of addresses."""
     if _is_secret(key) or _IGNORED_KEY.search(key):
         return
+    if not re.search("=|://", value) and (login := _LOGIN.match(value)):
+        # Only a port tells USER:PASSWORD@HOST from `mailto:`.
+        address = value[login.end() :].partition("/")[0]
+        value = address if ":" in address and value.count("@") == login[0].count("@") else ""
     for word in re.split(r"[\s,;]+", value.lower()):
         if re.search(r'^-|[={]|://|":', word):
             return  # the rest of a command line, a connection string or a document may be a password
@@ -107,6 +118,8 @@ def _find_in_setting(key: str, value: str) -> Iterator[str]:
 
 def _is_host_name(key: str, name: str, *, has_port: bool) -> bool:
     if not re.search("[a-z][^.]*$", name) or name in ("true", "false", "yes", "no", "none", "auto"):
+        return False
+    if _TOKEN.search(name):
         return False
     if _HOST_KEY.search(key) or _COMMON_ENDING.search(name):
         return True

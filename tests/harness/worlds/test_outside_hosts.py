@@ -34,6 +34,18 @@ from splitbrain.harness.worlds.outside_hosts import describe_outside_hosts, find
         ("PRIMARY", "192.0.2.7", "192.0.2.7"),
         ("DB", "shop.rds.example.com", "shop.rds.example.com"),
         ("API", "http://host.docker.internal:8080", "host.docker.internal"),
+        ("DATABASE_URL", "postgres://app:p@ssw0rd&x=1@db.example.com/app", "db.example.com"),
+        ("DATABASE_URL", "postgres://app:hun;ter=2@db.example.com/app", "db.example.com"),
+        ("DSN", "app:a,hunter2.com,b@tcp(sql.example:3306)/app", "sql.example"),
+        ("DSN", "app:hunter2@db.example:5432/app", "db.example"),
+        ("CONVERSION_DB", "postgres://db.example.com/app", "db.example.com"),
+        ("DB_HOST", "c9akciq32z7hd4xk1b.rds.example.com", "c9akciq32z7hd4xk1b.rds.example.com"),
+        ("NOTIFY_URL", "pbul://o.aaaa1111bbbb2222cccc3333", ""),
+        ("NOTIFY_URL", "pushover://app:hunter2@aaaa1111BBBB2222cccc3333", ""),
+        ("NODE_JWT", "eyJhbGciOi.eyJzdWIiOiIx.signature", ""),
+        ("DB_SERVER_PW", "hunter.two", ""),
+        ("VAPID_SUBJECT", "mailto:ann@example.com", ""),
+        ("RABBITMQ_DEFAULT_VHOST", "shop", ""),
         ("DB_PASSWORD", "hunter2.com:1234", ""),
         ("REDIS_ARGS", "--requirepass hunter2.com", ""),
         ("API_KEY", "a=hunter2.com", ""),
@@ -54,7 +66,7 @@ def test_hosts_are_found_in_the_usual_forms(name, value, hosts):
     assert find_hosts(name, value) == hosts.split()
 
 
-@given(st.text("az09.:/@#%,!$'()*+-_", min_size=1))
+@given(st.text("az09.:/@#%,!$'()*+-_", min_size=1) | st.from_regex(r"a[az0.:@&;=]*", fullmatch=True))
 def test_no_part_of_a_password_in_a_url_is_taken_for_a_host(password):
     if "://" not in f":{password}":
         assert find_hosts("DATABASE_URL", f"postgres://app:{password}@db:5432/app") == ["db"]
