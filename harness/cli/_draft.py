@@ -10,6 +10,7 @@ from pathlib import Path
 from string import Template
 
 from splitbrain.harness.cli._choices import Choices
+from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker.compose_file import Project
 
 _TEMPLATE = Path(__file__).with_name("examples") / "application.toml"
@@ -36,17 +37,22 @@ def draft_system_file(project: Project, directory: Path, named: str | None = Non
 
 
 def describe_draft(project: Project) -> list[str]:
-    """Return a line for each choice that `draft_system_file` makes."""
-    choices = Choices(project)
+    """Return a line for each choice that `draft_system_file` makes, and for what would stop its run."""
+    choices, closed = Choices(project), replace(project, is_closed=True)
     port = choices.port or f"{_DEFAULT_PORT} (a guess: the Compose file names none)"
-    return [
+    lines = [
         f"requests:  {choices.entry}, port {port}",
         f"faults:    {', '.join(choices.services)}",
         *(f"no faults: {name} {why}" for name, why in choices.left_out.items()),
         f"check:     {f'a query in {choices.database}' if choices.database else 'a request'}",
         "egress:    denied",
-        *(f"           {one}" for one in replace(project, is_closed=True).list_warnings()),
+        *(f"           {one}" for one in closed.list_warnings()),
     ]
+    try:
+        closed.isolate()
+    except SetupError as error:
+        lines.append(f"refused:   {error}")
+    return lines
 
 
 def _draft_check(project: Project, database: str | None) -> str:
@@ -56,7 +62,8 @@ def _draft_check(project: Project, database: str | None) -> str:
     variables = project.services[database].get("environment", {})
     user = variables.get("POSTGRES_USER") or "postgres"
     command = ["psql", "-U", user, "-d", variables.get("POSTGRES_DB") or user, "-Atc", _QUERY]
-    return f"service = {_quote(database)}\ncommand = {_quote(shlex.join(command))}"
+    text = shlex.join(command).replace("$$", "$")  # Compose doubles each `$`
+    return f"service = {_quote(database)}\ncommand = {_quote(text)}"
 
 
 def _quote(text: str) -> str:

@@ -168,19 +168,21 @@ class ComposeCluster(AdoptedCluster):
             await self._run_compose(model, "pull", "--", *pulled)
         await run_on_thread(self._mask_images, isolation)
         for service in services.values():
-            if service.get("pull_policy") != "never":
+            if service.get("pull_policy") in ("always", "build") or "build" in service:
                 service.pop("pull_policy", None)  # or Compose would get the image again
         await self._run_compose(model, "up", "--detach")
 
     def _list_services_to_pull(self, services: Mapping[str, Any]) -> list[str]:
-        """Return the services whose image is missing, or may have to be refreshed."""
+        """Return the services whose image is missing, or is always pulled.
+
+        `docker compose pull` ignores a period such as `daily`, so that refresh is left to `up`.
+        """
         built = {service["image"] for service in services.values() if "build" in service}
         return [
             name
             for name, service in services.items()
             if "image" in service and service["image"] not in built
-            if service.get("pull_policy", "missing") not in ("missing", "if_not_present", "never", "build")
-            or not self._engine.has_image(service["image"])
+            if service.get("pull_policy") == "always" or not self._engine.has_image(service["image"])
         ]
 
     def _mask_images(self, isolation: Isolation) -> None:

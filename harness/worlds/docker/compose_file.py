@@ -101,7 +101,8 @@ class Project:
             if not _count_replicas(service):
                 reasons[name] = "has no replicas"
             for other, dependency in service.get("depends_on", {}).items():
-                if dependency.get("condition") == "service_completed_successfully":
+                # An optional dependency may be absent, because of its profile.
+                if other in self.services and dependency.get("condition") == "service_completed_successfully":
                     reasons[other] = "runs once"
         return reasons
 

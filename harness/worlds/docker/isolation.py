@@ -155,7 +155,7 @@ class Isolation:
 
     def _refuse_if_closed(self, user: str, what: str, name: str) -> None:
         if self._is_closed:
-            share = "" if name in self.shared else f" --share={name}"
+            share = "" if name in self.shared else f" --share={','.join([*self._share, name])}"
             raise SetupError(
                 f"{self._file}: egress cannot be denied, because {user} uses {what}. Remove that in an "
                 f"override file, or open the run's network with --egress=allow{share}"
@@ -232,7 +232,8 @@ class Isolation:
             if self._take_share(f"network {name}", key, name, kind="network"):
                 self._refuse_if_closed("the project", f"your network {name}", self.shared[-1])
                 return
-            self._check_has_no_fixed_address(key, name)
+            if not (network.get("ipam") or {}).get("config"):
+                self._check_has_no_fixed_address(key, name)
             self.notes.append(f"network {name}: the run gets its own, without your containers")
             del network["external"]
         network.pop("name", None)

@@ -22,6 +22,8 @@ _INERT = re.compile(
     r"org\.opencontainers\.|org\.label-schema\.|com\.docker\.compose\.|splitbrain\.|maintainer$"
 )
 """Labels that only describe an image, and those that Compose and the harness set."""
+_ROUTE = re.compile(r"traefik\.\w+\.(routers|services)\.|VIRTUAL_HOST")
+"""Labels and variables by which a proxy groups containers. One in common is enough to mix requests."""
 
 
 def mask_image(image: Mapping[str, Any]) -> tuple[dict[str, str], dict[str, str]]:
@@ -57,7 +59,8 @@ def check_labels_are_unused(engine: Engine, file: str, services: Mapping[str, An
         theirs = _list_announcements(config.get("Labels") or {}, variables)
         for name, service in services.items():
             ours = _list_announcements(service.get("labels", {}), service.get("environment", {}))
-            if ours and {(key, value.replace("$$", "$")) for key, value in ours} <= theirs:
+            common = {(key, value.replace("$$", "$")) for key, value in ours} & theirs
+            if (ours and len(common) == len(ours)) or any(_ROUTE.match(key) for key, _ in common):
                 raise SetupError(
                     f"{file} reads labels through the engine's socket, and the container {container} has the "
                     f"same as {name}, so a proxy would mix their requests: stop that container, or add "

@@ -286,3 +286,29 @@ def test_an_image_that_cannot_be_had_is_named(engine, web, tmp_path):
     found = run_on_engine(engine, tmp_path, *SHORT)
     assert found["outcome"] == "setup failed"
     assert "127.0.0.1:1" in found["summary"]
+
+
+def test_a_fresh_image_with_a_periodic_pull_policy_is_not_pulled(engine, web, tmp_path):
+    name = "127.0.0.1:1/fresh:1"
+    assert engine.docker("tag", web["image"], name).returncode == 0
+    write_project(tmp_path, {"web": {**web, "image": name, "pull_policy": "daily"}})
+    found = run_on_engine(engine, tmp_path, *SHORT)
+    assert found["outcome"] == "valid", found["summary"]
+
+
+def test_a_fixed_address_works_on_an_external_network_whose_subnet_the_file_has(engine, web, tmp_path):
+    web["networks"] = {"outer": {"ipv4_address": "198.51.100.5"}}
+    outer = {"external": True, "ipam": {"config": [{"subnet": "198.51.100.0/24"}]}}
+    write_project(tmp_path, {"web": web}, networks={"outer": outer})
+    found = run_on_engine(engine, tmp_path, *SHORT)
+    assert found["outcome"] == "valid", found["summary"]
+
+
+def test_one_different_label_does_not_hide_that_the_users_copy_has_the_same_route(engine, web, tmp_path):
+    socket = engine.url.removeprefix("unix://")
+    write_project(tmp_path, {"web": {**web, "labels": {**ROUTE, "release": "1"}}})
+    with start_users_stack(tmp_path):
+        logs = {**web, "volumes": [*web["volumes"], f"{socket}:/var/run/docker.sock"]}
+        write_project(tmp_path, {"web": {**web, "labels": {**ROUTE, "release": "2"}}, "logs": logs})
+        found = run_on_engine(engine, tmp_path, *SHORT, f"--share={socket}")
+    assert "the container shop-web-1 has the same as web" in found["summary"]

@@ -214,3 +214,9 @@ def test_variables_that_expand_too_far_are_refused():
     Path(".env").write_text("V0=x\n" + "".join(f"V{n + 1}={f'$V{n}' * 9}\n" for n in range(12)))
     with pytest.raises(SetupError, match=r"\.env expands to more than"):
         read("")
+
+
+def test_the_remedy_for_denied_egress_keeps_what_is_already_shared():
+    project = read("extra_hosts: ['h:host-gateway'], volumes: ['./d:/d']", share="./d", egress="deny")
+    with pytest.raises(SetupError, match=r"--egress=allow --share=\./d,a\.extra_hosts$"):
+        project.isolate()

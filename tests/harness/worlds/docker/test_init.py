@@ -95,3 +95,21 @@ def test_a_draft_closes_the_network_and_names_what_that_cuts_off(capsys):
     output = capsys.readouterr().out
     assert "web names the outside host db.example in DATABASE_URL: egress is denied" in output
     assert "hunter2" not in output
+
+
+@pytest.mark.parametrize("web", ["ports: [80]", "network_mode: host"])
+def test_an_optional_job_whose_profile_is_off_is_ignored(capsys, web):
+    needs = "depends_on: {job: {condition: service_completed_successfully, required: false}}"
+    draft(f"web: {{image: a, {web}, {needs}}}", "job: {image: a, profiles: [tools]}", "seed: {image: a}")
+    assert "no faults: job" not in capsys.readouterr().out
+    assert ('services = ["web"]' in Path("splitbrain.toml").read_text()) == ("ports" in web)
+
+
+def test_init_says_why_its_draft_would_be_refused(capsys):
+    draft("web: {image: a, extra_hosts: ['host.docker.internal:host-gateway']}")
+    assert "--egress=allow --share=web.extra_hosts" in capsys.readouterr().out
+
+
+def test_the_query_has_a_dollar_sign_only_once():
+    draft("web: {image: a, ports: [80]}", "db: {image: postgres, environment: [POSTGRES_USER=a$$b]}")
+    assert "-U 'a$b'" in Path("splitbrain.toml").read_text()
