@@ -20,7 +20,7 @@ allowance for systems that document eventual consistency without a bound."""
 
 def is_lone_server(options: Options) -> bool:
     """Return whether the system has one server. An adopted node may have peers that the run does not know."""
-    return options.servers == 1 and not options.adopted
+    return options.servers == options.datacenters == 1 and not options.adopted
 
 
 def require_fresh_reads_of_lone_server(
@@ -33,7 +33,7 @@ def require_fresh_reads_of_lone_server(
     fresh = {
         name: replace(
             one,
-            sentence=f"{one.sentence}. One server has no stale replica",
+            sentence=f"{one.sentence.removesuffix('.')}. One server has no stale replica",
             # A counter's default bounds are already fresh, and need no search.
             model=None if name == "counter" else "linearizable",
             staleness=None,

@@ -81,7 +81,10 @@ def test_a_client_of_an_adopted_store_does_not_log_in():
 
 @pytest.mark.parametrize(("reads", "model"), [("consistent", "linearizable"), ("stale", "consistent-prefix")])
 def test_the_promise_of_revisions_follows_the_reads(reads, model):
-    assert Etcd().promises(Options(("n1",), servers=1, reads=reads))["revisions"].model == f"{model},dense"
+    assert (
+        Etcd().promises(Options(("n1", "n2", "n3"), servers=3, reads=reads))["revisions"].model
+        == f"{model},dense"
+    )
 
 
 @pytest.mark.parametrize("end", [b"", b"0\r\n\r\n", b'd\r\n{"error":{}}\n\r\n', b"not a chunk\r\n"])
