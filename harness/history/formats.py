@@ -157,7 +157,7 @@ def _read_any_format(path: Path, options: ReadOptions, keep: bool, on_progress: 
         and not options.has_field_or_value_overrides
         and (history := native.read_run(path, keep)) is not None
     ):
-        return history
+        return _add_transactions_as_column(history, path, on_progress)
     with files.open_seekable(path) as file:
         records = _parse_in_chunks(path, file, options, on_progress)
         if records is None:
@@ -166,6 +166,20 @@ def _read_any_format(path: Path, options: ReadOptions, keep: bool, on_progress: 
         file.seek(0)
         records.is_encoded_by_splitbrain = is_run or bool(_ENCODED_EVENT.match(file.read(200)))
     return events.build_history(records, options)
+
+
+def _add_transactions_as_column(run: History, path: Path, on_progress: Progress) -> History:
+    """Return a large stored run of transactions with its values in a column, and any other run as it is.
+
+    A second pass over the file takes a fraction of the time of converting each event's lists.
+    """
+    if "txn" not in run.fs or isinstance(run.ops, list):
+        return run
+    with files.open_seekable(path) as file:
+        records = _parse_in_chunks(path, file, ReadOptions(), on_progress)
+    if records is None or len(records.maps) != len(run) or "value" not in records.list_fields():
+        return run
+    return run._copy_with_value_column(records.read_field("value"))
 
 
 def _parse_in_chunks(

@@ -267,8 +267,12 @@ class History:
 
     @property
     def has_value_column(self) -> bool:
-        """Whether the events' values are held as a column, as after reading a large file of another tool."""
+        """Whether the events' values are held as a column, as after reading most large files."""
         return self._events.value_column is not None
+
+    def _copy_with_value_column(self, values: Column) -> History:
+        events = replace(self._events, partner=self._partner, value_column=values)
+        return History(events, source=self.source, warnings=self.warnings)
 
     def _build_value_column(self, events: NDArray[np.int64]) -> Column:
         """Return `list_event_values` as a column with a pool of its own."""

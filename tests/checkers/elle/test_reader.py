@@ -10,6 +10,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from benchmarks.elle import generate
 from splitbrain.checkers.elle import reader
 from splitbrain.checkers.elle.transactions import (
     NotTransactions,
@@ -17,7 +18,7 @@ from splitbrain.checkers.elle.transactions import (
     from_history,
     validate_workload,
 )
-from splitbrain.harness.history import BrokenHistory, History, Op, OpType, edn, formats
+from splitbrain.harness.history import BrokenHistory, History, Op, OpType, edn, encode, formats, stored
 from tests.harness.history.large_files import read_as_large
 
 Event = dict[str, Any]
@@ -344,3 +345,18 @@ def test_nothing_cannot_be_written(tmp_path: Path) -> None:
     file.write_text('{"index":0,"time":0,"type":"invoke","process":0,"f":"txn","value":[["w","x",null]]}\n')
     with pytest.raises(BrokenHistory, match="key x is written nothing"):
         validate_workload(reader.read(file), "rw-register")
+
+
+@pytest.mark.parametrize("tail", [b"", b'{"index":'], ids=["whole", "torn"])
+def test_a_large_stored_run_has_its_transactions_in_a_column(tmp_path, monkeypatch, tail):
+    ops = list(generate(50, workload="list-append", crash_rate=0.1, bad=False, seed=1))
+    (tmp_path / "test.json").write_text('{"world": "sim", "workload": "append"}')
+    (tmp_path / "history.jsonl").write_bytes(b"".join(map(encode, ops)) + tail)
+    small = formats.read(tmp_path)
+    read_as_large(monkeypatch)
+    monkeypatch.setattr(stored, "_SCAN_BYTES", 0)
+    for _ in ("without the cache", "with it"):
+        large = formats.read(tmp_path, keep=True)
+        assert large.has_value_column
+        assert (list(large.ops), large.warnings) == (ops, small.warnings)
+        assert told(from_history(large)) == told(from_history(small))
