@@ -5,7 +5,8 @@ Verifies
 
 Does not verify
     the absent results (`History.absent_results`). A client saw them, and any of them may show a violation, so
-    a pass becomes unknown. Kafka's pass stays, because it needs other polls to show each message.
+    a pass becomes unknown. That of plain `kafka` stays if only polls lack results, because it needs other
+    polls to show each message.
 
 Algorithm and source
     `harness.history.absent_results` has already taken the unknown results out of the history.
@@ -21,9 +22,12 @@ from dataclasses import dataclass
 import msgspec
 
 from splitbrain.checkers import Checker
-from splitbrain.harness.history import History
+from splitbrain.harness.history import INFO, History
 from splitbrain.harness.history.absent_results import describe_absent_results
 from splitbrain.harness.verdict import Verdict
+
+_POLLING = frozenset({"poll", "drain", "txn", "commit"})
+"""Plain `kafka` does not use the result of a commit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +35,11 @@ class AbsentResultWrapper:
     """A wrapper of a checker that withholds its pass if the history lacks results."""
 
     checker: Checker
+    tolerates_polls: bool = False
+    """Whether a pass stays if only polls lack results."""
+    by_process: bool = False
+    """Whether the model tells processes apart. Then a violation does not stand after an operation became
+    `info`, because the process went on under a new number."""
 
     @property
     def name(self) -> str:
@@ -38,11 +47,14 @@ class AbsentResultWrapper:
 
     def check(self, history: History) -> Verdict:
         verdict = self.checker.check(history)
-        if not len(history.absent_results) or verdict.valid == "invalid":
+        events = history.absent_results
+        is_renumbered = self.by_process and (history.type[events] == INFO).any()
+        if not len(events) or (verdict.valid == "invalid" and not is_renumbered):
             return verdict
-        absent, details = describe_absent_results(history), {"absent results": len(history.absent_results)}
-        if verdict.valid == "unknown" or self.name == "kafka":
+        absent, details = describe_absent_results(history), {"absent results": len(events)}
+        are_polls = {history.fs[f] for f in set(history.f[events].tolist())} <= _POLLING
+        if verdict.valid == "unknown" or (self.tolerates_polls and are_polls):
             summary = f"{verdict.summary} Note that {absent}."
             return msgspec.structs.replace(verdict, summary=summary, details=verdict.details | details)
-        summary = f"Not decided: {absent}. The other operations pass."
+        summary = f"Not decided: {absent}." + " The other operations pass." * (verdict.valid != "invalid")
         return Verdict(checker=verdict.checker, valid="unknown", summary=summary, details=details)

@@ -233,8 +233,10 @@ def _build_checker(
                 f"--initial={options.initial[:80]}: neither EDN nor JSON: {error.why}"
             ) from error
     checker: Checker | None = build_checker_by_name(name, options.elle_command, initial)
+    by_process = False
     if checker is None:
         model = build_model_by_name(name)
+        by_process = model.by_process
         if options.initial is not None:
             try:
                 model.with_initial_value(initial)
@@ -246,7 +248,9 @@ def _build_checker(
             holding(name, initial)
         except ValueError as error:
             raise ValueError(f"--initial={options.initial}: {error}") from error
-    return AbsentResultWrapper(TiedTimestampWrapper(checker))
+    return AbsentResultWrapper(
+        TiedTimestampWrapper(checker), tolerates_polls=name == "kafka", by_process=by_process
+    )
 
 
 def _list_supported_operations(model: str) -> Collection[str]:

@@ -3,11 +3,13 @@
 Rules
 -----
 1. A result is absent if its record lacks the field, or if a step of a transaction lacks its last item, as in
-   `["r", "x"]` and `["poll"]`. An explicit nil is an empty result.
+   `["r", "x"]` and `["poll"]`. An explicit nil is an empty result. If clients write plain values, only a txn
+   or a poll has steps: a set may hold the pair `["r", 1]`.
 2. A read without a result constrains nothing, so it becomes `fail`, and its process goes on. An operation
-   that may have an effect, such as a dequeue, becomes `info`.
+   that may have an effect, such as a dequeue or any call of a custom model, becomes `info`.
 3. A transaction stays `ok`, and loses the reads without a result. A poll stays, for the Kafka checker.
-4. An update needs no result, unless a custom model gets one from other calls of its function.
+4. An update needs no result, unless a custom model gets one from other calls of its function. An acquire
+   stays `ok`, but its token is absent if other acquires have one.
 5. With `--missing=''`, an absent result is empty. So it is in splitbrain's own JSON, which leaves out nil.
 """
 
@@ -30,6 +32,8 @@ _WITHOUT_EFFECT = READS | {
     *("observe", "members", "events", "discover", "coordinates"),
 }
 _WITH_RESULT = _WITHOUT_EFFECT | QUERIES | {"poll", "watch", "next", "take", "receive"}
+_WITH_RESULT_IF_BUILT_IN = {"send", "resume", "access", "grant"}
+"""A custom model may have functions of these names that return nothing."""
 _ARGUMENTS = {"r": 1, "read": 1, "poll": 0}
 """The number of items between the name and the result of each step that has a result."""
 _STEPS = {*_ARGUMENTS, "w", "write", "append", "send", "abort"}
@@ -43,19 +47,27 @@ def mark_absent_results(table: EventTable, invocations: Integers, options: ReadO
     is_ok = (invocations >= 0) & table.type.is_in("ok")
     is_bare = is_ok & table.lacks_result[table.source]
     is_empty = "" in options.missing
-    has_steps = _has_steps(table.value[invocations], is_bare) if is_bare.any() else is_bare
+    has_steps = _has_steps(table.value[invocations], is_bare) if is_bare.any() else is_bare.copy()
+    is_short = _has_short_step(table.value, is_ok)
+    if (has_steps | is_short).any() and _has_plain_updates(table, invocations):
+        is_transaction = table.f.is_in("txn", "poll")
+        has_steps &= is_transaction
+        is_short &= is_transaction
     if has_steps.any():
         table.value[has_steps] = table.value[invocations[has_steps]].map(_remove_results)
-    is_short = _has_short_step(table.value, is_ok)
+        is_short |= _has_short_step(table.value, has_steps)
     if is_empty:
         table.value = table.value.map(_add_empty_results, is_short)
         return np.empty(0, np.int64)
     is_bare &= ~has_steps
-    is_bare &= _needs_result(table, invocations, is_ok & ~is_bare, is_bare, options)
-    _set_outcome(table, invocations, is_bare & table.f.is_in(*_WITHOUT_EFFECT), "fail")
-    _set_outcome(table, invocations, is_bare & ~table.f.is_in(*_WITHOUT_EFFECT), "info")
+    is_custom = bool(options.model_functions) and not options.is_model_built_in
+    lacks_token = _lacks_token(table, invocations, is_ok & ~is_bare, is_bare)
+    is_bare &= _needs_result(table, invocations, is_ok & ~is_bare, is_bare, is_custom)
+    may_have_effect = ~table.f.is_in(*_WITHOUT_EFFECT) | is_custom  # a cache's get changes what it evicts
+    _set_outcome(table, invocations, is_bare & ~may_have_effect, "fail")
+    _set_outcome(table, invocations, is_bare & may_have_effect, "info")
     _drop_short_reads(table, invocations, np.flatnonzero(is_short))
-    return np.flatnonzero(is_bare | is_short)
+    return np.flatnonzero(is_bare | is_short | lacks_token)
 
 
 def describe_absent_results(history: History) -> str:
@@ -91,17 +103,24 @@ def has_results_of(other: History, history: History) -> bool:
 
 
 def _needs_result(
-    table: EventTable, invocations: Integers, has_result: Mask, where: Mask, options: ReadOptions
+    table: EventTable, invocations: Integers, has_result: Mask, where: Mask, is_custom: bool
 ) -> Mask:
     """Return which events have a function that returns something. Only those in `where` are decided."""
-    is_custom = bool(options.model_functions) and not options.is_model_built_in
-    unsure = set(table.f[where].list_distinct()) - _WITH_RESULT - (set() if is_custom else UPDATES)
+    known = _WITH_RESULT if is_custom else _WITH_RESULT | _WITH_RESULT_IF_BUILT_IN
+    unsure = set(table.f[where].list_distinct()) - known - (set() if is_custom else UPDATES)
     rows = np.flatnonzero(has_result & table.f.test(unsure.__contains__) & ~table.value.is_in(None))
     results, arguments = table.value[rows], table.value[invocations[rows]]
     is_echo = results.equals(arguments) & (results.is_in(False, True) == arguments.is_in(False, True))
     rows = rows[~is_echo]
-    needed = _WITH_RESULT | set(table.f[rows].list_distinct())
+    needed = known | set(table.f[rows].list_distinct())
     return table.f.test(needed.__contains__, where)
+
+
+def _lacks_token(table: EventTable, invocations: Integers, has_result: Mask, is_bare: Mask) -> Mask:
+    """Return which events are acquires without a result, if another acquire has a fencing token."""
+    is_acquire = table.f.is_in("acquire")
+    rows = np.flatnonzero(is_acquire & has_result & table.value.is_natural())
+    return is_acquire & is_bare & (not table.value[rows].equals(table.value[invocations[rows]]).all())
 
 
 def _set_outcome(table: EventTable, invocations: Integers, where: Mask | Integers, outcome: str) -> None:
@@ -134,6 +153,14 @@ def _has_steps(values: Column, where: Mask) -> Mask:
         found[found] = where
     found[found] = values[where].test(lambda name: _parse_step_name(name) in _STEPS)
     return found
+
+
+def _has_plain_updates(table: EventTable, invocations: Integers) -> bool:
+    """Return whether a client writes a value that is no list of steps like ["w", key, value]."""
+    written = table.value[invocations[(invocations >= 0) & table.f.is_in(*UPDATES - {"txn"})]]
+    has_value = ~written.is_in(None)
+    is_transaction = written.get_item(0, _has_steps(written, has_value)).count_items() == 3
+    return bool((has_value & ~is_transaction).any())
 
 
 def _has_short_step(values: Column, where: Mask) -> Mask:

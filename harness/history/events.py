@@ -190,7 +190,10 @@ def _build_table(fields: FieldRoles) -> EventTable:
         lacks_result=_find_events_without_value(fields, f, type_, warnings),
         codes=_read_error_codes(fields, type_),
     )
-    join_old_and_new_values(fields, f, table.value)
+    is_cas, is_false = f.is_in("cas"), table.value.is_in(False)
+    if not (is_cas & is_false & type_.is_in("invoke")).any():  # then false is a result, and no half
+        is_cas &= ~is_false
+    join_old_and_new_values(fields, table.value, is_cas)
     if is_text:
         has_text = np.where(f.is_in("get"), type_.is_in("ok"), type_.is_in("invoke"))
         table.value[has_text & table.value.is_in(None)] = ""

@@ -355,7 +355,7 @@ def _extract_arguments_and_results(
             is_read & ~arguments.is_in(None)
         )
         has_result |= fields.find_recorded("value", f) & ~is_argument
-    join_old_and_new_values(fields, f, arguments)
+    join_old_and_new_values(fields, arguments, f.is_in("cas"))
     is_overwrite = f.is_in("write", "put", "cas") & ~results.is_in(False)
     if kv:
         arguments[is_overwrite & arguments.is_in(None)] = ""

@@ -147,14 +147,13 @@ def read_string_column(fields: FieldRoles, role: str) -> Column:
     return column.map(lambda cell: cell or None) if fields.records.untyped else column
 
 
-def join_old_and_new_values(fields: FieldRoles, f: Column, values: Column) -> None:
-    """Make the value of each cas `[old, new]`, in place, if the file has a field for either half."""
+def join_old_and_new_values(fields: FieldRoles, values: Column, is_cas: Mask) -> None:
+    """Make the values in `is_cas` `[old, new]`, in place, if the file has a field for either half."""
     if fields.has_role("old") or fields.has_role("new"):
         olds, news = (
             read_and_parse_column(fields, role) if fields.has_role(role) else values
             for role in ("old", "new")
         )
-        is_cas = f.is_in("cas") & ~values.is_in(False)  # that is a result
         values[is_cas] = olds[is_cas].pair_with(news[is_cas])
 
 

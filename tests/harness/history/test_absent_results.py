@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain import IMPOSSIBLE, Model
 from splitbrain.checkers.elle.cli import main as elle_py
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness import cli
@@ -146,6 +147,81 @@ def test_a_function_of_a_custom_model_has_a_result_if_another_call_has_one(save)
     assert [op.type for op in history.ops[1::2]] == ["ok", "info", "ok"]
 
 
+class Cache(Model):
+    """It has room for two keys, and evicts the one that was used longest ago."""
+
+    functions = frozenset({"put", "get"})
+    initial = ()
+
+    def step(self, state, call):
+        is_hit = call.argument in state
+        if call.f == "get" and not call.may_have_returned(is_hit):
+            return IMPOSSIBLE
+        others = [key for key in state if key != call.argument]
+        return (*others, call.argument)[-2:] if is_hit or call.f == "put" else state
+
+
+class OwnedLock(Model):
+    functions = frozenset({"lock", "get", "unlock"})
+    initial = None
+    by_process = True
+
+    def step(self, state, call):
+        if call.f == "unlock":
+            return None if state == call.process else IMPOSSIBLE
+        return call.process if call.f == "lock" else state
+
+
+@pytest.mark.parametrize(("result", "code"), [(True, VALID), (ABSENT, UNKNOWN)])
+def test_a_custom_model_is_not_blamed_for_a_read_without_a_result(check, save, result, code):
+    read = ("get", 1, result)
+    path = save(("put", 1, 1), ("put", 2, 2), read, ("put", 3, 3), ("get", 1, True))
+    assert check(path, f"--model={__name__}:Cache")[0] == code
+    path = save(("lock", None, None), read, ("unlock", None, None))
+    assert check(path, f"--model={__name__}:OwnedLock")[0] == code
+
+
+@pytest.mark.parametrize("model", ["locks:fencing", "fenced-mutex"])
+@pytest.mark.parametrize(("token", "code"), [(6, VALID), (4, INVALID), (ABSENT, UNKNOWN)])
+def test_an_absent_fencing_token_is_unknown(check, save, model, token, code):
+    holds = [one for held in (5, token, 7) for one in (("acquire", None, held), ("release", None, None))]
+    assert check(save(*holds), f"--model={model}")[0] == code
+
+
+def test_an_access_without_a_result_is_named(check, tmp_path):
+    events = list_events([("access", {"user": "u", "mode": "r"}, ABSENT)])
+    (path := tmp_path / "history").write_text(format_json(one | {"key": "k"} for one in events))
+    code, output = check(path, "--model=permissions")
+    assert (code, "the access on line 2 is ok without a result" in output) == (UNKNOWN, True)
+
+
+@pytest.mark.parametrize("form", FORMATS)
+def test_a_written_value_that_resembles_a_step_is_a_value(check, save, form):
+    rights, pairs = [["read", "docs"]], [["r", 1], ["g", 1]]
+    assert check(save(("write", rights, rights), ("read", None, rights), form=form))[0] == VALID
+    for model, add, read in (("set-final", "add", "read"), ("delivery", "enqueue", "drain")):
+        path = save(*((add, one, one) for one in pairs), (read, None, pairs), form=form)
+        assert check(path, f"--model={model}")[0] == VALID
+
+
+def test_false_may_be_the_new_value_of_a_cas(check, tmp_path):
+    operations = [
+        {"f": "write", "value": True},
+        {"f": "cas", "expected": True, "value": False},
+        {"f": "read", "value": False},
+    ]
+    (path := tmp_path / "history").write_text(
+        format_json(
+            one | {"client": 0, "start": 2 * at + 1, "end": 2 * at + 2} for at, one in enumerate(operations)
+        )
+    )
+    assert check(path)[0] == VALID
+    path.write_text(
+        format_json(one | {"process": 0, "type": type_} for one in operations for type_ in ("invoke", "ok"))
+    )
+    assert check(path, "--field=old=expected")[0] == VALID
+
+
 @pytest.mark.parametrize(
     ("text", "code"),
     [
@@ -239,6 +315,29 @@ def test_a_poll_without_a_result_excuses_only_what_it_could_have_read(check, sav
     ):
         assert check(save(*operations), "--model=kafka")[0] == INVALID
     assert check(save(*SENDS, blind, ASSIGN, poll(0, 1, 2)), "--model=kafka")[0] == VALID
+
+
+def test_a_poll_without_a_result_may_have_broken_a_promise_of_delivery(check, save):
+    assert check(save(*SENDS, poll(0, 1, 2)), "--model=kafka:exactly-once")[0] == VALID
+    path = save(*SENDS, poll(0, 1, 2), ("poll", [["poll"]], [["poll"]]))
+    assert check(path, "--model=kafka:exactly-once")[0] == UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("operations", "code"),
+    [
+        ([("send", 1, [0, 1]), ("poll", None, ABSENT)], VALID),
+        ([("send", 1, [0, 1]), ("send", 2, ABSENT)], UNKNOWN),
+        ([("send", 1, [0, 1]), ("resume", None, ABSENT)], UNKNOWN),
+        ([("send", 1, ABSENT)], UNKNOWN),
+    ],
+    ids=["poll", "lost-send", "resume", "only-send"],
+)
+def test_a_keyed_log_passes_only_without_the_results_of_polls(check, tmp_path, operations, code):
+    events = list_events([*operations, ("drain", None, {"from": 0, "records": [[0, 1]]}, 1)])
+    (path := tmp_path / "history").write_text(format_json(one | {"key": "a"} for one in events))
+    found, output = check(path, "--model=kafka")
+    assert (found, f"the {operations[-1][0]} on line" in output) == (code, True)
 
 
 def test_a_final_poll_without_a_result_shows_no_loss(check):
