@@ -237,8 +237,9 @@ def test_a_default_workload_that_the_time_limit_cannot_decide_is_skipped(tmp_pat
     )
 
 
-def test_a_named_workload_stays_unknown_if_the_time_limit_is_too_short(tmp_path: Path) -> None:
-    done = run(*SHORT, "--nemesis=partition", "--workload=gossip", store=tmp_path / "results", expect=1)
+@pytest.mark.parametrize("naming", ["--workload=gossip", "-kgossip"])
+def test_a_named_workload_stays_unknown_if_the_time_limit_is_too_short(tmp_path: Path, naming: str) -> None:
+    done = run(*SHORT, "--nemesis=partition", naming, store=tmp_path / "results", expect=1)
     assert "gossip-partition: unknown" in done.stdout
 
 
