@@ -63,7 +63,7 @@ from splitbrain.harness.store import StoreError, calls
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.declared import get_log_patterns, get_packages
+from splitbrain.harness.systems.declared import get_command_words, get_log_patterns, get_packages
 from splitbrain.harness.test import OnlineChecker, Test, get_traits
 from splitbrain.harness.workers.pace import RunPace
 from splitbrain.harness.worlds import (
@@ -83,6 +83,7 @@ from splitbrain.harness.worlds.errors import InvariantReport
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.harness.worlds.services import WorldWithServices
 from splitbrain.harness.worlds.skew import ClusterTimeScale
+from splitbrain.harness.worlds.world import WorldWithNamedPaths
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,6 +222,9 @@ class _TestRunner:
                 self.world.packages = get_packages(self.test.system)
             if isinstance(self.world, WorldWithSystemOptions):
                 self.world.system_options = self.test.options
+            if isinstance(self.world, WorldWithNamedPaths):
+                options, words = self.test.options, get_command_words(self.test.system)
+                self.world.user_words = [*(options.agent or ()), *(options.extra or {}).values(), *words]
             if self.test.options.roles.services and isinstance(self.world, WorldWithServices):
                 self.world.services = self.test.options.roles.services
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)

@@ -30,6 +30,11 @@ def get_packages(system: object) -> tuple[str, ...]:
     return _get_items(system, "packages", str)
 
 
+def get_command_words(system: object) -> tuple[str, ...]:
+    """Return the arguments and environment values that a system file gives its nodes."""
+    return _get_items(system, "command_words", str)
+
+
 def get_default_workloads(system: object) -> tuple[str, ...]:
     return _get_items(system, "default_workloads", str)
 
@@ -113,7 +118,7 @@ def _get(system: object, name: str, kind: type[_Value]) -> _Value | None:
 def _get_items(system: object, name: str, kind: type) -> tuple[Any, ...]:
     value: Any = getattr(system, name, None)
     is_declared = isinstance(value, _LISTS) and all(isinstance(one, kind) for one in value)
-    return tuple(value if is_declared else getattr(System, name))
+    return tuple(value if is_declared else getattr(System, name, ()))
 
 
 # The names in earlier releases.

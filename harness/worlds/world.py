@@ -131,6 +131,14 @@ class WorldWithWarnings(Protocol):
         ...
 
 
+@runtime_checkable
+class WorldWithNamedPaths(Protocol):
+    """A world that shares the paths which a run names. The harness sets them before it opens a cluster."""
+
+    user_words: Sequence[str]
+    """The words of the user's commands, and the values of the settings. Any of them may have a path."""
+
+
 class SystemOptions(Protocol):
     """The part of `systems.Options` that a world needs if it starts the system itself, as Compose does."""
 

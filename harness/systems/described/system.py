@@ -71,6 +71,11 @@ class DescribedSystem(System):
             moments=description.hunt.moments,
             events=description.hunt.events,
         )
+        self.command_words = (
+            *(description.command or ()),
+            *(word for one in description.services.values() for word in (*one.command, *one.env.values())),
+            *(values[0] for values in description.settings.values() if values),
+        )
         self.log_patterns = description.logs
         self._service_by_host = {host: one for one in description.services.values() for host in one.hosts}
         self.invariant = description.invariant

@@ -84,7 +84,7 @@ class Netns(metaclass=KeepsOldNames):
     """The `netns` world.
 
     Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `TrafficShapingWorld`,
-    `WorldWithServices` and `WorldWithHostSpecificCapabilities`.
+    `WorldWithServices`, `WorldWithNamedPaths` and `WorldWithHostSpecificCapabilities`.
     """
 
     name = "netns"
@@ -96,6 +96,7 @@ class Netns(metaclass=KeepsOldNames):
         self.services: Mapping[str, Sequence[str]] = {}
         self.options: dict[str, str | None] = dict.fromkeys(("share", "egress"))
         self.tell: Callable[[str], None] = lambda line: None
+        self.user_words: Sequence[str] = ()
 
     def list_configured_hosts(self) -> None:
         """Check the options. Raises SetupError."""
@@ -104,20 +105,30 @@ class Netns(metaclass=KeepsOldNames):
         self._list_shared_entries()
 
     def _list_shared_entries(self) -> list[str]:
-        """Return the temporary directories, and their entries, that `--share` names. Raises SetupError."""
-        shared = []
+        """Return the temporary directories, and their entries, that the run names. Raises SetupError."""
+        entries = []
         for path in filter(None, map(str.strip, (self.options["share"] or "").split(","))):
-            entry = temporary.find_entry(os.path.expanduser(path))
-            if entry is None and not os.path.exists(os.path.expanduser(path)):
+            expanded = os.path.expanduser(path)
+            entry = temporary.find_entry(expanded)
+            if not os.path.lexists(expanded) and (entry is None or os.sep not in path):
                 raise SetupError(
                     f"--share={path}: there is no such path. Without --compose or --manifests, it takes "
                     f"absolute paths in {', '.join(temporary.list_temporary_directories())}"
                 )
-            if entry is not None and not os.path.lexists(entry):
+            entries += [entry] if entry else []
+        # A word with spaces is a script, in which a new path is usually the node's own file.
+        entries += sorted(temporary.find_named_entries(one for one in self.user_words if " " not in one))
+        shared = []
+        for entry in entries:
+            if os.path.lexists(entry):
+                shared.append(entry)
+            elif (directory := os.path.dirname(entry)) not in shared:
                 # Only an existing path can be mounted, and this one may become a file or a directory.
-                entry = os.path.dirname(entry)
-                self.tell(f"{path} does not exist yet, so the nodes share all of {entry}")
-            shared += [entry] if entry else []
+                shared.append(directory)
+                self.tell(
+                    f"the run names {entry}, which does not exist yet, so its nodes share all of "
+                    f"{directory}; create it first, or use a path in each node's own directory"
+                )
         return shared
 
     def find_setup_problem(self) -> str | None:

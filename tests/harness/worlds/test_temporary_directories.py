@@ -185,6 +185,28 @@ def test_paths_are_found_in_options_scripts_and_urls():
     assert temporary.find_named_entries(texts) == {"/tmp/a.sock", "/var/tmp/b", "/tmp/d", "/tmp/e"}
 
 
+@pytest.mark.parametrize(
+    ("argument", "setting", "is_shared"),
+    [("--db=PATH", "", True), ("{DB}", "PATH", True), ("'touch PATH'", "", False)],
+)
+def test_a_new_path_that_a_system_file_names_stays_shared(tmp_path, name, argument, setting, is_shared):
+    path = f"/tmp/{name}"
+    (tmp_path / "node.sh").write_text(f"mkdir {path}; exit 1")
+    (tmp_path / "s.toml").write_text(
+        f"""command = "sh node.sh {argument.replace("PATH", path)} {{DB}}"
+        nodes = 1
+        port = 80
+        promises = ["register"]
+        settings = {{ DB = "none" }}
+        http.read = {{ request = "GET /{{key}}" }}
+        http.write = {{ request = "PUT /{{key}}", body = "{{value}}" }}
+        """
+    )
+    done = run_test(tmp_path, "--system=s.toml", *[f"--setting=DB={path}"] * bool(setting))
+    assert os.path.isdir(path) == is_shared, done["text"]
+    assert ("share all of /tmp" if is_shared else f"{path} is private to each node") in done["text"]
+
+
 FAILING = """
 from splitbrain import Verdict
 from splitbrain.workloads.register import Register
