@@ -298,10 +298,15 @@ def _describe_declines(name: str, served: Sequence[_Submission], is_grouped: boo
 
 
 def _describe_unlisted_operation(name: str, queries: Sequence[Query]) -> Iterator[Finding]:
-    if not queries or any(query.expect == "growth" for query in queries):
+    if not queries:
         return
     empty = [query for query in queries if query.expect == "nothing"]
-    if len(empty) == len(queries) or any(name in query.writes for query in empty):
+    if count := next((query for query in queries if query.expect == "growth"), None):
+        if name in count.writes:
+            doubt = f", nor that {name} raised it" * (len(count.writes) > 1)
+            why = f"No check lists the IDs of {name}, and a count does not show that none was lost{doubt}."
+            yield Finding("untested", "effects", why)
+    elif len(empty) == len(queries) or any(name in query.writes for query in empty):
         yield Finding(
             "missing",
             "effects",

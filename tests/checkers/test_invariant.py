@@ -153,6 +153,17 @@ def test_a_count_must_grow_with_the_last_operations(before, after, expected):
     assert find_effects(submit(7), *counts) == "missing"
 
 
+@pytest.mark.parametrize("writes", [["order"], ["order", "refund"]])
+def test_a_count_shows_neither_a_loss_nor_which_operation_raised_it(writes):
+    first, last = (ask(poll("growth", [], count=count), operations=[], writes=writes) for count in (3, 4))
+    sent = [submit(number, name=name) for number, name in enumerate(["look", *writes])]
+    findings = EffectsAreSeen().check(ObservedRun(build_history(*sent, first, submit(8), last), 1))
+    notes = [one.sentence for one in findings if one.status == "untested"]
+    for name, note in zip(writes, notes, strict=True):
+        assert f"the IDs of {name}" in note and "lost" in note
+        assert ("raised it" in note) == (len(writes) > 1)
+
+
 def test_a_count_from_before_the_last_operations_is_not_final():
     count = poll("growth", [], count=3)
     slow = ask(count, within=1.5)
