@@ -52,6 +52,7 @@ from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.exits import CrashTracker
+from splitbrain.harness.run.final_phase import HasLongFinalPhase
 from splitbrain.harness.run.phases import PhaseRunner
 from splitbrain.harness.run.probe_restarts import report_probe_restarts
 from splitbrain.harness.run.problems import Problem as Problem
@@ -158,6 +159,17 @@ def run_synchronously(
         return (Problem("harness", f"{type(error).__name__}: {error}"),)
 
 
+def _compute_longest_wait_seconds(test: Test) -> float:
+    """Return the longest time for which a healthy run may wait in one phase after its main phase."""
+    waits, workload = [test.long_fault_seconds], test.workload
+    with suppress(Exception):  # the phase that needs the time reports a bug in these methods
+        waits.append(recovery := test.system.get_max_recovery_seconds(test.options))
+        waits.append(recovery + workload.get_seconds_to_run_after_heal(test))
+        if isinstance(workload, HasLongFinalPhase):
+            waits.append(workload.get_final_seconds(test))
+    return max(waits)
+
+
 class _TestRunner:
     """The runner of one test: it starts the cluster, runs the phases, and collects the problems."""
 
@@ -194,6 +206,7 @@ class _TestRunner:
             len(test.nodes),
             is_foreign=getattr(world, "foreign", False),
             is_virtual=isinstance(asyncio.get_running_loop(), VirtualTimeLoop),
+            wait_seconds=_compute_longest_wait_seconds(test),
         )
 
     async def run(self) -> RunLoopResult:

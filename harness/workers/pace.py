@@ -13,7 +13,7 @@ _FOREIGN_SETUP_SECONDS = 7200.0
 _CLOSE_SECONDS = 1800.0
 """From the cluster's shutdown to the report, with the checkers and their compilation."""
 _PHASE_SECONDS_MAX = 3600.0
-"""How long a phase may outlast three time limits on the run's clock, before its events are no progress."""
+"""How long a phase may outlast three time limits and waits, before its events are no progress."""
 _SIMULATED_NODES_AT_REAL_TIME = 10
 """A simulation of this many nodes is faster than real time. Its cost grows with the number of links."""
 
@@ -21,10 +21,16 @@ _SIMULATED_NODES_AT_REAL_TIME = 10
 class RunPace:
     """The announcer of one run's progress to the pool, if the run is in a worker."""
 
-    def __init__(self, seconds: float, nodes: int, *, is_foreign: bool, is_virtual: bool) -> None:
-        """`seconds` is the run's time limit plus its operation timeout."""
+    def __init__(
+        self, seconds: float, nodes: int, *, is_foreign: bool, is_virtual: bool, wait_seconds: float = 0.0
+    ) -> None:
+        """`seconds` is the run's time limit plus its operation timeout.
+
+        `wait_seconds` is the longest wait that the system or the workload declares for a later phase.
+        """
         self._main_seconds = seconds
-        self._other_seconds = seconds + (60.0 if is_virtual else ORDINARY_SECONDS)
+        self._other_seconds = seconds + (60.0 if is_virtual else ORDINARY_SECONDS + wait_seconds)
+        self._phase_seconds = 3 * (seconds + wait_seconds) + _PHASE_SECONDS_MAX
         self._scale = max(1.0, nodes / _SIMULATED_NODES_AT_REAL_TIME) ** 2 if is_virtual else 1.0
         self._is_foreign = is_foreign
         self._phase = ""
@@ -43,7 +49,7 @@ class RunPace:
         elif seconds < self._next_announcement:
             return
         self._next_announcement = seconds + 1
-        self._phase_end = self._phase_end or seconds + 3 * self._main_seconds + _PHASE_SECONDS_MAX
+        self._phase_end = self._phase_end or seconds + self._phase_seconds
         if seconds < self._phase_end:
             self._announce()
 

@@ -34,3 +34,13 @@ def test_events_are_progress_unless_the_clock_stands_still_or_the_phase_never_en
         before = read()
         pace.on_event(seconds, is_fault=False)
         assert (read() != before) == is_progress
+
+
+def test_a_declared_wait_is_no_stall(read):
+    pace = RunPace(35, 5, is_foreign=False, is_virtual=False, wait_seconds=7200)
+    pace.on_phase("final")
+    assert read().seconds > 7200
+    pace.on_event(40, is_fault=False)
+    before = read()
+    pace.on_event(7000, is_fault=False)
+    assert read() != before
