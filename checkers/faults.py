@@ -88,6 +88,8 @@ class FaultEffectiveness:
     """Whether a partition must drop a packet. False if working without messages is a correct solution."""
     requests_to: Sequence[str] = ()
     """The hosts that get the requests, if the nodes are unlike services. Those have no majority."""
+    has_via: bool = False
+    """Whether all requests go to the service that a system file names, so that more clients do not help."""
 
     @property
     def name(self) -> str:
@@ -148,7 +150,7 @@ class FaultEffectiveness:
             advice = " Raise --concurrency, so that each node has a client." * (
                 unserved.kind == "majority-unasked"
             )
-            if self._list_proxies(clients):
+            if self.has_via or self._list_proxies(clients):
                 advice = " If the nodes are unlike services, name those that get requests in `requests_to`."
             return self._build_inadequate_test_verdict(
                 "No operation succeeded during the faults, although a majority of the servers was connected: "

@@ -506,6 +506,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         servers=test.nodes[: test.options.servers],
         nodes=test.nodes,
         requests_to=() if test.options.roles.has_majority else test.options.client_nodes,
+        has_via=bool(test.options.roles.requests_to),
         datacenters={
             test.options.get_datacenter_of(one.nodes[0]): one.nodes
             for one in (test.options.split_by_datacenter() if test.options.datacenters > 1 else ())

@@ -259,6 +259,12 @@ def test_a_majority_without_requests_is_no_evidence() -> None:
     assert (verdict.valid, "--concurrency" in verdict.summary) == ("unknown", True)
 
 
+@pytest.mark.parametrize("host", ["n1", "n2"])
+def test_requests_through_one_of_the_nodes_get_the_advice_for_services(host: str) -> None:
+    summary = judge_requests_to(host, has_via=True).summary
+    assert ("`requests_to`" in summary, "--concurrency" in summary) == (True, False)
+
+
 def test_faults_too_brief_for_any_success_are_reported() -> None:
     verdict = judge_requests_to("n2", seconds=9)
     assert (verdict.valid, "No operation succeeded during" in verdict.details["untested"]) == ("valid", True)

@@ -246,6 +246,15 @@ class Description:
     """The likely mistakes that do not keep the file from running."""
 
 
+def _are_unlike_services(services: Mapping[str, Service], nodes: Sequence[str], via: str | None) -> bool:
+    """Return whether `via` is one of the nodes, and no two of the others run the same program."""
+    if via is None or via not in services or services[via].hosts[0] not in nodes:
+        return False
+    others = [one for name, one in services.items() if name != via]
+    programs = [tuple(one.command[:1]) for one in others for host in one.hosts if host in nodes]
+    return 1 < len(programs) == len(set(programs))
+
+
 def read_description(file: str) -> Description:
     """Read and validate a system file. Raises InvalidSystemFile."""
     try:
@@ -323,7 +332,8 @@ class _Reader:
             hunt=self._convert(top.hunt, HuntTable, "hunt."),
             options=self._list_options(top),
             logs=self._read_log_patterns(top.logs) if top.logs else None,
-            is_application=bool(top.requests_to or (invariant and (shared.via or services))),
+            is_application=bool(top.requests_to or (invariant and (shared.via or services)))
+            or _are_unlike_services(services, node_names, shared.via),
         )
         self._check_settings(top)
         limits.NODES.check(description.nodes, f"{self._file}: nodes")

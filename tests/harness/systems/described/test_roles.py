@@ -1,5 +1,7 @@
 """Which services get requests and faults. Nothing here starts a process."""
 
+from dataclasses import replace
+
 import msgspec
 import pytest
 
@@ -7,10 +9,12 @@ from splitbrain.harness import assembly
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.options import WrongOption, parse_run_options, resolve, validate
+from splitbrain.harness.run.loop import _compute_longest_wait_seconds
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.systems.described.file import read_description
 from splitbrain.nemesis.planned import fit_plan_to_run
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
+from splitbrain.workloads.invariant import InvariantWorkload
 
 SERVICES = """
 service.db = { command = "true", grace = "2s" }
@@ -68,10 +72,18 @@ INVARIANT = (
         ('http.via = "cache"\nservices = ["api"]\nport = 80\nleader.request = "GET /"', True),
         (INVARIANT + 'http.via = "api"', False),
         (API, False),
+        ('http.via = "api"\nservice.queue.command = "sleep 9"\nservices = ["api", "db", "queue"]', False),
+        ('http.via = "api"\nservice.queue.command = "sleep 9"\nservices = ["db", "queue"]', True),
+        ('http.via = "api"\nservice.queue.command = "sleep 9"', True),
     ],
 )
 def test_a_proxy_alone_does_not_drop_the_majority_rule(build, text, has_majority):
     assert build(text).options.roles.has_majority == has_majority
+
+
+def test_a_worker_may_wait_as_long_as_the_checks_need(build):
+    test = build(INVARIANT + API + 'checks.within = "60min"')
+    assert _compute_longest_wait_seconds(replace(test, workload=InvariantWorkload())) > 7200
 
 
 def test_a_service_overrides_the_grace_period(build):
