@@ -61,6 +61,8 @@ class Replica:
         self._run = run
         self._container: str | None = None
         """The id of the main container, while the node counts as running."""
+        self._running_state: Any = {}
+        """That container's `running` state. The kubelet may remove a container before it reports the exit."""
         self._ended: set[str] = set()
         """The containers whose end a status has shown."""
         self._endings: dict[str, Any] = {}
@@ -384,12 +386,12 @@ class Replica:
         # A probe's count of failures outlives a killed container, so it may explain one early failure.
         early = self._early_failures.get(name, 0) + 1 if pods.is_early_failure(ending, probes) else 0
         self._early_failures[name] = early
-        events = await self._fetch_events()
+        events, state = await self._fetch_events(), ending or self._running_state
         is_likely = self._was_held_lately(container, probes) and pods.was_signalled(ending, SIGKILL, SIGTERM)
-        if not (is_likely or pods.find_stop_time(events, name, ending)):
+        if not (is_likely or pods.find_stop_time(events, name, state)):
             await asyncio.sleep(_EVENT_SECONDS)
             events = await self._fetch_events()
-        if (stop_time := pods.find_stop_time(events, name, ending)) or is_likely:
+        if (stop_time := pods.find_stop_time(events, name, state)) or is_likely:
             self._run.add_note(f"the kubelet restarted {self.name}, because a probe failed")
             times = self._compute_failing_times(probes, stop_time) if stop_time else None
             return Exit(self.name, how, expected=True, was_unhealthy=True, unhealthy_between=times)
@@ -453,7 +455,7 @@ class Replica:
         await self.request({"op": "pause" if self._is_paused else "resume"})
         container = pods.get_running_id(self._status)
         if container and not (self._endings or container in self._killed or container in self._ended):
-            self._container = container
+            self._container, self._running_state = container, self._status["state"]["running"]
             self._changed.set()
 
     async def _attach(self) -> None:

@@ -163,6 +163,8 @@ def play(tmp_path, monkeypatch):
         ("1 2", ["crash removed"]),
         # Probes
         ("probe 1 pause 1=137", [KILLED]),
+        ("probe 1 pause event:1 2", ["expected removed"]),
+        ("probe 1 event:1 1=0 2 3", ["expected exit status 0", "lost"]),
         ("probe 1 pause resume 1=143", ["expected killed by SIGTERM"]),
         ("probe 1 pause resume later 1=143", ["lost"]),
         ("limit 1 1=oom", ["lost"]),
