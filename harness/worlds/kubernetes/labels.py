@@ -48,7 +48,7 @@ def drop_labels(objects: Sequence[Any], is_shared: Callable[..., bool]) -> list[
     """Apply the rules to the objects, and return notes. `is_shared` says whether `--share` has a name."""
     selected = {key for one in objects for key in _list_selected_keys(one)}
     can_ask = any(one["kind"] == "RoleBinding" for one in objects)
-    words = set(re.findall(r"[\w./-]+", "\n".join(_list_texts(objects)))) if can_ask else set()
+    words = _split_words("\n".join(_list_texts(objects))) if can_ask else set()
     dropped: dict[str, set[str]] = {"labels": set(), "annotations": set()}
     for one in objects:
         name, template = one["metadata"]["name"], one.get("spec", {}).get("template", {})
@@ -95,6 +95,15 @@ def _list_selected_keys(one: Any) -> Iterator[str]:
         yield from (expression["key"] for expression in expressions)
 
 
+def _split_words(text: str) -> set[str]:
+    """Return what could be a key, also in kubectl's `-lKEY` and in a JSONPath, which escapes dots."""
+    text = re.sub(r"\\+\.", ".", text)
+    return {
+        *re.findall(r"[\w./-]+", text),
+        *re.findall(r"(?:\B-l|\.labels\.|\.annotations\.)([\w./-]+)", text),
+    }
+
+
 def _list_texts(objects: Sequence[Any]) -> Iterator[str]:
     for one in objects:
         if one["kind"] in ("ConfigMap", "Secret"):
@@ -102,7 +111,8 @@ def _list_texts(objects: Sequence[Any]) -> Iterator[str]:
         elif template := one.get("spec", {}).get("template"):
             for container in pods.list_containers(template["spec"]):
                 values = (variable.get("value", "") for variable in container.get("env", ()))
-                yield from map(str, (*container.get("command", ()), *container.get("args", ()), *values))
+                commands = (word for command in _find_values(container, "command") for word in command)
+                yield from map(str, (*commands, *container.get("args", ()), *values))
 
 
 def _find_values(value: Any, key: str) -> Iterator[Any]:

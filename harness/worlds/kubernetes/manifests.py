@@ -64,8 +64,8 @@ class Manifests:
     share: Sequence[str] = ()
     is_closed: bool = False
     """Whether egress is denied."""
-    _hooks: dict[str, tuple[Stage, int, str]] = field(default_factory=dict)
-    """The place of each Job that is a hook in the order of creation."""
+    _hooks: dict[tuple[str, str], tuple[Stage, int, str]] = field(default_factory=dict)
+    """The place of hooks in the order of creation, by kind and name."""
     _shared: set[str] = field(default_factory=set)
     """The entries of `share` that have matched."""
 
@@ -132,10 +132,12 @@ class Manifests:
         if metadata.setdefault("namespace", namespace) != namespace:
             raise SetupError("each run has a new namespace; remove `namespace`, and every address within it")
         self._confine(one)
-        if kind == "Job" and "helm.sh/hook" in annotations:
+        if (kind == "Job" and "helm.sh/hook" in annotations) or (
+            kind in WORKLOADS and "pre-install" in hooks
+        ):
             weight = re.fullmatch(r"[-+]?\d+", str(annotations.get("helm.sh/hook-weight")))
             stage = Stage.PRE_INSTALL if "pre-install" in hooks else Stage.POST_INSTALL
-            self._hooks[name] = stage, int(weight[0]) if weight else 0, name
+            self._hooks[kind, name] = stage, int(weight[0]) if weight else 0, name
         _check_form(one)
         if kind in WORKLOADS:
             taken = {
@@ -157,8 +159,8 @@ class Manifests:
             self.notes.append(f"shared, so the run may act outside its namespace: {', '.join(self.share)}")
 
     def _get_position(self, one: Any) -> tuple[Stage, int, str]:
-        if one["kind"] == "Job" and one["metadata"]["name"] in self._hooks:
-            return self._hooks[one["metadata"]["name"]]
+        if position := self._hooks.get((one["kind"], one["metadata"]["name"])):
+            return position
         return Stage.INSTALL if one["kind"] in (*WORKLOADS, "Job") else Stage.CONFIGURATION, 0, ""
 
     def _is_shared(self, *names: str) -> bool:
@@ -206,6 +208,8 @@ def read_manifests(
         manifests.finish(namespace)
     except OSError as error:
         raise SetupError(f"--manifests: {error.filename}: {error.strerror}") from error
+    except yaml.MarkedYAMLError as error:
+        raise SetupError(f"{place}: {_explain_syntax_error(error)}") from None
     except (SetupError, yaml.YAMLError) as error:
         raise SetupError(f"{place}: {error}") from error
     except (LookupError, TypeError, ValueError, AttributeError, ArithmeticError, RecursionError) as error:
@@ -218,6 +222,16 @@ def read_manifests(
 def explain_malformed(error: Exception) -> str:
     """Describe an error that was raised while an object's fields were read."""
     return f"this is no valid Kubernetes object: {'it lacks ' * isinstance(error, KeyError)}{error}"
+
+
+def _explain_syntax_error(error: Any) -> str:
+    """Describe a YAML error without the file's text, which may be a password that lacks its quotes."""
+    parts = (
+        text + (f" (line {mark.line + 1}, column {mark.column + 1})" if mark else "")
+        for text, mark in ((error.context, error.context_mark), (error.problem, error.problem_mark))
+        if text
+    )
+    return re.sub(r"""(alias|anchor|handle|tag) ['"]\S*""", r"\1", ", ".join(parts))
 
 
 @cache
@@ -266,13 +280,16 @@ def _read_texts(paths: Sequence[Path], namespace: str) -> Iterator[tuple[Path, b
             yield file, file.read_bytes()
 
 
-def _drop_nulls(value: Any) -> Any:
-    """Return a copy without the empty fields that templates leave behind, and without YAML's aliases."""
+def _drop_nulls(value: Any, parent: object = None) -> Any:
+    """Return a copy without the empty fields that templates leave behind, and without YAML's aliases.
+
+    An empty entry of a Secret or a ConfigMap is an empty string, as for the API server.
+    """
     if isinstance(value, dict):
         return {
-            key if isinstance(key, str) else json.dumps(key): _drop_nulls(one)
+            key if isinstance(key, str) else json.dumps(key): "" if one is None else _drop_nulls(one, key)
             for key, one in value.items()
-            if one is not None
+            if one is not None or parent in ("data", "stringData", "binaryData")
         }
     return [*map(_drop_nulls, value)] if isinstance(value, list) else value
 

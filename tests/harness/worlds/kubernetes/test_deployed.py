@@ -136,6 +136,28 @@ def test_hooks_complete_in_their_order_before_the_run(tmp_path):
     assert times == sorted(times)
 
 
+def test_a_pre_install_hook_reaches_a_database_that_is_an_earlier_hook(tmp_path):
+    async def check():
+        async with start(tmp_path, db, describe_service("db", 80, clusterIP="None"), job):
+            pass
+
+    db = describe_workload("db", ["httpd", "-f", "-h", "/etc"], container={"image": "busybox:1.37"})
+    db["metadata"]["annotations"] = {"helm.sh/hook": "pre-install", "helm.sh/hook-weight": "-1"}
+    job = describe_job("migrate", "", "pre-install", image="python:test")
+    pod = job["spec"]["template"]["spec"]
+    pod["containers"][0]["command"] = [
+        sys.executable,
+        "-IS",
+        "-c",
+        f"{CONNECT}; print('migrated')",
+        "db",
+        "80",
+    ]
+    pod["restartPolicy"], job["spec"]["backoffLimit"] = "OnFailure", 100
+    asyncio.run(check())
+    assert (tmp_path / "Job-migrate/log").read_text().endswith("migrated\n")
+
+
 def test_no_annotation_reaches_the_cluster_and_pods_read_theirs(tmp_path):
     async def check():
         async with start(tmp_path, workload, service, secret, policy) as cluster:

@@ -2,6 +2,7 @@
 
 import base64
 import re
+import traceback
 from unittest.mock import Mock
 
 import pytest
@@ -147,6 +148,16 @@ FINDER = {"command": ["db", "--peers=role=db"]}
         (read_field("metadata.labels"), [], [], "role team zone"),
         (FINDER, [], [], ""),
         (FINDER, [BINDING], [], "role"),
+        ({"command": ["kubectl", "get", "pods", "-lrole=db"]}, [BINDING], [], "role"),
+        ({"command": ["kubectl", "-o", "jsonpath={.metadata.labels.zone}"]}, [BINDING], [], "zone"),
+        (
+            {"command": [r"{.metadata.annotations.prometheus\.io/scrape}"]},
+            [BINDING],
+            [],
+            "prometheus.io/scrape",
+        ),
+        ({"container": {"lifecycle": {"postStart": {"exec": FINDER}}}}, [BINDING], [], "role"),
+        ({"container": {"readinessProbe": {"exec": FINDER}}}, [BINDING], [], "role"),
         ({}, [], ["db.labels"], "role team zone"),
         ({}, [], ["annotations"], "prometheus.io/scrape"),
         ({}, [], ["team", "prometheus.io/*"], "team prometheus.io/scrape"),
@@ -251,6 +262,31 @@ def test_hooks_are_ordered_by_stage_weight_and_name(read):
         DB, *(describe_job(name, "", *hook) for name, *hook in jobs), describe_object("Secret", "s")
     )
     assert [one["metadata"]["name"] for one in manifests.adapt_to_run("helper")] == [*"szbcd", "db", "e"]
+
+
+@pytest.mark.parametrize(("hook", "order"), [("pre-install", "a db z"), ("post-install", "a z db")])
+def test_a_database_that_is_a_hook_precedes_the_hooks_that_need_it(read, hook, order):
+    annotations = {"helm.sh/hook": hook, "helm.sh/hook-weight": "2"}
+    jobs = describe_job("z", "", "pre-install", 3), describe_job("a", "", "pre-install", 1)
+    manifests = read(*jobs, {**DB, "metadata": {"name": "db", "annotations": annotations}})
+    assert [one["metadata"]["name"] for one in manifests.adapt_to_run("helper")] == order.split()
+
+
+def test_an_empty_entry_of_a_secret_or_a_config_map_stays(read):
+    secret = describe_object("Secret", "s", data={"password": None}, stringData={"user": None})
+    _, secret, settings = read(DB, secret, describe_object("ConfigMap", "c", data={"flags": None})).objects
+    assert variables.decode_data(secret) == {"password": "", "user": ""}
+    assert settings["data"] == {"flags": ""}
+
+
+@pytest.mark.parametrize(
+    "password", ["hunter2: x", "*hunter2", "!hunter2", "!hunter2!x", "@hunter2", '"hunter2']
+)
+def test_a_syntax_error_has_its_line_and_not_the_password(tmp_path, password):
+    (tmp_path / "s.yaml").write_text(f"kind: Secret\nstringData:\n  password: {password}")
+    with pytest.raises(SetupError, match=r"s\.yaml: .*line 3, column") as raised:
+        read_manifests(str(tmp_path))
+    assert "hunter2" not in "".join(traceback.format_exception(raised.value, limit=0))
 
 
 def limit(size, **container):
