@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.checkers.membership._membership import SEEN_ALIVE, MembershipHistory, StablePeriod
-from splitbrain.harness.faults.timeline import is_fault_start
+from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.history import History, Op
 
 OBSERVATION_SECONDS = 0.5
@@ -67,7 +68,9 @@ class FailureOutlastsBound(Requirement):
             return None
         begins = {period.begin_ns for period, _, _ in outages}
         starts = (done for _, done in reversed(faults.nemesis) if done is not None and is_fault_start(done.f))
-        return next((start for start in starts if start.time in begins), None)
+        # In the simulator, a fault of another kind may complete at the same instant.
+        isolating = (one for one in starts if get_fault_kind(parse_fault_name(one.f)).isolates_nodes)
+        return next((start for start in isolating if start.time in begins), None)
 
 
 def _list_outages(membership: MembershipHistory) -> list[_Outage]:
