@@ -51,8 +51,8 @@ class SharedExpectation:
 
 def create_memory() -> IO[bytes]:
     """Return a file without a name for a `SharedExpectation`. Raises OSError."""
-    has_memfd = hasattr(os, "memfd_create")  # it works on a full disk too
-    file = open(os.memfd_create("expectation"), "r+b") if has_memfd else tempfile.TemporaryFile()  # noqa: SIM115
+    in_memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # it works on a full disk too
+    file = tempfile.TemporaryFile(dir=in_memory)  # noqa: SIM115
     os.write(file.fileno(), bytes(_BYTES))
     return file
 

@@ -180,6 +180,7 @@ MOVED = {
     "harness.worlds.fuse": "harness.worlds.disk.fuse",
     "harness.worlds.netem": "harness.worlds.links.netem",
     "harness.worlds.netns": "harness.worlds.netns.cluster",
+    "harness.worlds.netns.interfaces": "harness.worlds.netns.hub",
     "harness.worlds.netns_control": "harness.worlds.real.control",
     "harness.worlds.netns_init": "harness.worlds.netns.hub",
     "harness.worlds.netns_node": "harness.worlds.node.init",

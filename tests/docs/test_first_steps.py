@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import store
+from tests.support.privileges import require_real_processes
 
 ROOT = Path(__file__).parents[2]
-REAL = [pytest.mark.nightly, pytest.mark.usefixtures("real_processes")]
+REAL = pytest.mark.nightly
 
 
 def read_page(name):
@@ -39,6 +40,8 @@ def read_outcome(directory):
     [pytest.param(0, "valid", marks=REAL), pytest.param(1, "allowed", marks=REAL), (2, "invalid")],
 )
 def test_the_first_runs_end_as_the_tutorial_says(step, outcome, tmp_path):
+    if step < 2:
+        require_real_processes()
     page = "tutorials/first-run.md"
     assert re.findall(r"^The outcome is `(\w+)`", read_page(page), re.M)[step] == outcome
     output = run(list_commands(page)[step], tmp_path)
@@ -56,6 +59,7 @@ def test_the_example_workload_runs(tmp_path):
     ("serializable", "outcome"),
     [pytest.param(False, "valid", marks=REAL), pytest.param(True, "invalid", marks=REAL)],
 )
+@pytest.mark.usefixtures("real_processes")
 def test_the_model_of_etcd_ends_as_the_page_says(serializable, outcome, tmp_path):
     code = read_page("how-to/model.md").split("```python\n")[1].split("```")[0]
     (tmp_path / "etcd_model.py").write_text(

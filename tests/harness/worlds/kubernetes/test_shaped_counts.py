@@ -48,4 +48,4 @@ def test_a_network_fault_needs_a_packet_or_is_unverified(tmp_path, before, after
 
     verdict = FaultEffectiveness([frozenset({"network"})], NODES, NODES).check(asyncio.run(inject()))
     assert verdict.valid == validity
-    assert verdict.summary.endswith(words)
+    assert verdict.summary.removesuffix(" No operation began during a fault.").endswith(words)
