@@ -55,6 +55,11 @@ class FaultSpan:
     kind: str = ""
     is_at_request: bool = False
     """Whether it hit one request, at whose arrow the diagram of calls marks it."""
+    sentence: str = ""
+    """What happened, for a reader who does not know splitbrain: a clause in the past tense, without the start
+    time and the final full stop. Paths and calls are in backticks."""
+    has_missed: bool = False
+    """Whether it did nothing to the system, such as a fault at a call that the system never made."""
 
     @property
     def observed_until(self) -> float:
@@ -141,6 +146,7 @@ def _build_span(fault: Fault, nodes: Sequence[str]) -> FaultSpan:
         nodes=frozenset(filter(None, (*hit, *ends, record.killed_leader))),
         victim=victims[0] if len(victims) == 1 else None,
         text=text,
+        sentence=f"there was a {text}",
         is_action=kind.operator_action,
         was_aimed_at_leader=record.target in _LEADER_TARGETS and record.note is None,
         leaders=tuple((at / 1e9, node) for at, node in fault.leaders),
