@@ -33,12 +33,14 @@ NIGHT = 4
 """night.json. Format 1 has no hunts, format 2 no codes, and format 3 no `--egress` or `role`."""
 CALLS = 1
 """calls.json."""
+REPEATS = 1
+"""repeats.json."""
 PLACES = 1
 """A table in places/."""
 EMBEDDED_RUN = 1
 """The archive in report.html. Its first member, format.json, holds the version."""
 
-_BY_FILE = {"test.json": TEST, "verdicts.json": VERDICTS, "night.json": NIGHT}
+_BY_FILE = {"test.json": TEST, "verdicts.json": VERDICTS, "night.json": NIGHT, "repeats.json": REPEATS}
 
 
 class _FormatHeader(msgspec.Struct):

@@ -1,0 +1,130 @@
+"""The record of how often a run's failure repeated, and with which of its faults.
+
+A hunt, `shrink` and `replay` write it into the directory of the original run, and into that of the rerun
+that failed with the fewest faults. Only runs that passed or failed are counted, and the original is not.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Literal
+
+import msgspec
+
+from splitbrain.harness.store import formats, run_directory
+
+FILE = "repeats.json"
+
+ControlResult = Literal["same failure", "other failure", "passed", "no verdict", "not run"]
+"""What a failed trial does without faults."""
+
+_Count = Annotated[int, msgspec.Meta(ge=0)]
+_RunLink = Annotated[str, msgspec.Meta(pattern=r"\A(\.\./\.\.(/[^/.\x00][^/\x00]*){2})?\Z")]
+"""The path from one run's directory to another's in the same store, or "" for the run itself."""
+
+
+class FaultSet(msgspec.Struct, frozen=True, kw_only=True):
+    """Some of the original run's faults, and the results of the reruns that had only those."""
+
+    size: _Count
+    kinds: tuple[str, ...] = ()
+    """The distinct kinds of fault, such as "kill", in the order of their first use."""
+    runs: _Count = 0
+    failures: _Count = 0
+    """How many of the `runs` had the symptom."""
+    is_looped: bool = False
+    """Whether a run injects the faults again and again, so that its history may have more than `size`."""
+    key: str = ""
+    """Tells the set from others with the same size and kinds."""
+
+
+class Repeats(msgspec.Struct, frozen=True, kw_only=True):
+    """The contents of repeats.json."""
+
+    format: int = formats.REPEATS
+    symptom: str
+    fault_count: _Count
+    """How many faults the original run had."""
+    sets: tuple[FaultSet, ...] = ()
+    """The sets that were tried, in that order."""
+    smallest: _Count | None = None
+    """The position in `sets` of the smallest one that failed, or None if the failure never repeated."""
+    run: _RunLink = ""
+    """A run that failed with the smallest set. It is empty if that is this run, or if there is none."""
+    original: _RunLink = ""
+    """The run in which the failure was found. It is empty if that is this run."""
+    without_faults: ControlResult = "not run"
+    is_out_of_time: bool = False
+    """Whether the budget or Ctrl-C ended the search while it had more to try."""
+    is_simulated: bool = False
+    """Whether the runs were simulated, so that each one repeats exactly."""
+
+    def __post_init__(self) -> None:
+        if self.smallest is not None and self.smallest >= len(self.sets):
+            raise ValueError("`smallest` is not a position in `sets`")
+
+    @property
+    def smallest_set(self) -> FaultSet | None:
+        return None if self.smallest is None else self.sets[self.smallest]
+
+    def describe(self) -> list[str]:
+        """Return up to three sentences on the reruns, for a reader who does not know splitbrain."""
+        sentences = self.describe_smallest(), self.describe_others(), _CONTROLS[self.without_faults]
+        return [one for one in sentences if one]
+
+    def describe_smallest(self) -> str:
+        """Say with which faults the failure repeated, and how often."""
+        best, runs = self.smallest_set, sum(one.runs for one in self.sets)
+        if best is None and runs:
+            return f"The failure did not repeat in {_count(runs, 'rerun')}, so it may be rare."
+        if best is None:
+            return "" if self.without_faults == "same failure" else "The failure has not been rerun."
+        counts = f"The failure repeated in {best.failures} of {_count(best.runs, 'rerun')}"
+        if not best.size:
+            return f"{counts} without faults."
+        kinds = f" ({', '.join(best.kinds)})" * bool(best.kinds) + ", injected in a loop" * best.is_looped
+        share = f"only {best.size} of " * (best.size < self.fault_count)
+        return f"{counts} with {share}the original run's {_count(self.fault_count, 'fault')}{kinds}."
+
+    def describe_others(self) -> str:
+        """Say what the reruns with other faults have shown, and what is still unknown."""
+        best = self.smallest_set
+        if self.without_faults == "same failure" or not (self.fault_count if best is None else best.size):
+            return ""
+        if best is None:
+            return "It is unknown which faults it needs" + ": the time ran out" * self.is_out_of_time + "."
+        others, parts = [one for one in self.sets if one is not best], []
+        if runs := sum(one.runs for one in others if one.failures):
+            parts.append(f"other sets of faults failed in {sum(one.failures for one in others)} of {runs}")
+        if runs := sum(one.runs for one in others if not one.failures):
+            doubt = ", which does not rule them out" * (not self.is_simulated)
+            parts.append(f"{_count(runs, 'rerun')} with other faults did not show it{doubt}")
+        if self.is_out_of_time and best.size > 1:
+            parts.append("the time ran out, so fewer faults may be enough")
+        return f"{'; '.join(parts).capitalize()}." if parts else ""
+
+
+_CONTROLS: dict[ControlResult, str] = {
+    "same failure": "It also fails without faults.",
+    "other failure": "A run without faults failed in another way.",
+    "passed": "One run without faults passed.",
+    "no verdict": "A run without faults had no verdict.",
+    "not run": "",
+}
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'s' * (number != 1)}"
+
+
+def write(directory: Path, record: Repeats) -> None:
+    """Write the record into a run's directory. Raises StoreError."""
+    run_directory.write(directory / FILE, record)
+
+
+def read(directory: Path) -> Repeats | None:
+    """Return the run's record, or None if it has none. Raises StoreError if it is damaged or too new."""
+    try:
+        return run_directory.read(directory / FILE, Repeats)
+    except FileNotFoundError:
+        return None
