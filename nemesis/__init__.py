@@ -38,6 +38,7 @@ Completions can have further fields:
 
     leaders      in a stop: [seconds since the run began, node or None] for each change of leader
     fell         the nodes that reached a crash point
+    losses       by node, what a power cut or crash point discarded (`harness.faults.kinds.losses`)
     fired        by node, the system call or the functions at which its fault fired (`worlds.cluster`)
     lacked       the nodes that hit a limit of memory or descriptors
     unwritten    the nodes of a disk fault that have never written to their disks

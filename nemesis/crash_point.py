@@ -17,10 +17,11 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness.errors import describe_exception
+from splitbrain.harness.faults.kinds.losses import collect_losses
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import try_fetch_leader
 from splitbrain.harness.test import Environment, Package
-from splitbrain.harness.worlds import InjectionError, SetupError
+from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.effects import restart_nodes
 from splitbrain.nemesis.factory import build_package_of_kind
@@ -52,8 +53,10 @@ class CrashPointNemesis:
     def __init__(self) -> None:
         self._restarts: dict[asyncio.Task[None], bool] = {}
         """The pending restart of each crashed node, and whether that restart has begun."""
-        self._crashed: set[str] = set()
-        """The nodes that have reached the current crash points."""
+        self._crashed: dict[str, float] = {}
+        """The nodes that have reached the current crash points, each with the event loop's time."""
+        self._armed_at = 0.0
+        self._killed_peers: set[str] = set()
         self._failed: str | None = None
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
@@ -68,6 +71,7 @@ class CrashPointNemesis:
                 await self._set_crash_point(environment, node, plan)
         if plan["record"] != "any":
             await self._kill_leader(environment, plan)
+        self._armed_at = asyncio.get_running_loop().time()
         return plan
 
     async def _kill_leader(self, environment: Environment, plan: Mapping[str, Any]) -> None:
@@ -78,7 +82,7 @@ class CrashPointNemesis:
 
     async def _set_crash_point(self, environment: Environment, node: str, plan: Mapping[str, Any]) -> None:
         def record_crash_and_schedule_restart() -> None:
-            self._crashed.add(node)
+            self._crashed.setdefault(node, asyncio.get_running_loop().time())
             self._schedule_restart(environment, node, plan["boot"], plan)
 
         await environment.cluster.set_crash_point(
@@ -99,6 +103,8 @@ class CrashPointNemesis:
             if plan.get("heirless") and node != plan.get("leader"):
                 for one in await _find_possible_record_holders(environment, plan):
                     self._restarts[task] = True
+                    if cluster.is_process_running(one):
+                        self._killed_peers.add(one)
                     await cluster.kill(one)
             if cluster.is_process_running(node) or node in environment.taken:
                 return
@@ -123,8 +129,8 @@ class CrashPointNemesis:
     async def _stop_fault(self, environment: Environment) -> Any:
         """Clear all crash points and restart the dead nodes.
 
-        Return the fields for the history: the restarted nodes (`nodes`), and those that reached a crash point
-        (`fell`). Raises InjectionError if an earlier restart failed.
+        Return the fields for the history: the restarted nodes (`nodes`), and those of
+        `CrashPointRecord.FROM_STOP`. Raises InjectionError if an earlier restart failed.
         """
         while True:
             for task in list(self._restarts):
@@ -140,11 +146,19 @@ class CrashPointNemesis:
                 await environment.cluster.clear_crash_points(node)
             if not self._restarts:  # a crash point may have triggered meanwhile
                 break
-        fell, self._crashed = self._crashed, set()
-        started = await restart_nodes(environment)
+        outcome = await self._take_outcome(environment.cluster)
+        return {"nodes": await restart_nodes(environment), **outcome}
+
+    async def _take_outcome(self, cluster: Cluster) -> dict[str, Any]:
+        crashed, self._crashed = self._crashed, {}
+        killed, self._killed_peers = self._killed_peers, set()
+        if not (fell := [node for node in cluster.nodes if node in crashed]):
+            return {"fell": []}
         return {
-            "nodes": started,
-            "fell": [node for node in environment.cluster.nodes if node in fell],
+            "fell": fell,
+            "fell_after": round(max(0.0, min(crashed.values()) - self._armed_at), 9),
+            "killed_peers": [node for node in cluster.nodes if node in killed],
+            **await collect_losses(cluster, fell, at_crash_points=True),
         }
 
 

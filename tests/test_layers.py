@@ -45,7 +45,7 @@ LAYERS = {
         cluster.py
         fast_loop.py file_calls.py seccomp.py
         attempts.py capabilities.py catalogue.py endpoints.py services.py errors.py guarded.py instants.py
-        linux.py node_logs.py outside_hosts.py resources.py shapes.py skew.py
+        linux.py losses.py node_logs.py outside_hosts.py resources.py shapes.py skew.py
     """,
     "impl/": """
         bugs

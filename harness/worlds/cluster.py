@@ -397,6 +397,18 @@ class ClusterWithSparedServices(Protocol):
 
 
 @runtime_checkable
+class ClusterWithDiskLosses(Protocol):
+    """A cluster that can tell what its power cuts have discarded."""
+
+    async def take_disk_loss(self, node: str, *, at_crash_points: bool) -> Mapping[str, Any] | None:
+        """Return the summary of a `losses.LossTally` for the cuts since the last call, or None if unknown.
+
+        Crash points and calls of `power_off` are counted apart, because their faults may overlap.
+        """
+        ...
+
+
+@runtime_checkable
 class SyscallFaultCluster(Protocol):
     """A cluster that can delay or fail a system call on a node's file, or kill the node at that call.
 

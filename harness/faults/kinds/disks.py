@@ -6,7 +6,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+import msgspec
+
 from splitbrain.harness.faults.kinds.base import FaultKind
+from splitbrain.harness.faults.kinds.losses import LOSSES, DiskLoss
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
     Nodes,
@@ -43,13 +46,18 @@ def _choose_disk(record: DiskRecord) -> FaultKind:
 
 
 class CrashPointRecord(FaultRecord, frozen=True, kw_only=True):
-    FROM_STOP = frozenset({"fell"})
+    FROM_STOP = frozenset({"fell", "fell_after", "killed_peers", LOSSES})
 
     step: str | None = None
     record: str | None = None
     leader: str | None = None
     fell: Nodes | None = None
     """The nodes that reached the crash point."""
+    fell_after: float | None = None
+    """The seconds from the start until the first of them did."""
+    killed_peers: Nodes | None = None
+    """The nodes that were killed before those restarted, because they may have had a copy of the record."""
+    losses: dict[str, DiskLoss] = msgspec.field(default_factory=dict)
 
     @property
     def has_taken_effect(self) -> bool:

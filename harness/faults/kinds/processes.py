@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any
+
+import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultContext, FaultKind, act_on_each
+from splitbrain.harness.faults.kinds.losses import LOSSES, DiskLoss, collect_losses
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
 )
@@ -16,8 +20,16 @@ async def _kill(context: FaultContext, nodes: Sequence[str]) -> None:
     await act_on_each(nodes, context.cluster.kill)
 
 
-async def _cut_power(context: FaultContext, nodes: Sequence[str]) -> None:
+async def _cut_power(context: FaultContext, nodes: Sequence[str]) -> dict[str, Any]:
     await act_on_each(nodes, context.cluster.power_off)
+    return await collect_losses(context.cluster, nodes, at_crash_points=False)
+
+
+class PowerRecord(FaultRecord, frozen=True, kw_only=True):
+    OBSERVED = FaultRecord.OBSERVED | {LOSSES}
+
+    losses: dict[str, DiskLoss] = msgspec.field(default_factory=dict)
+    """What the cut discarded on each node, if the world could tell."""
 
 
 class PauseRecord(FaultRecord, frozen=True, kw_only=True):
@@ -54,6 +66,7 @@ POWER = replace(
     needs_files=True,
     needs=frozenset({"power"}),
     inject=_cut_power,
+    record_type=PowerRecord,
     noun="power cut",
     colour="#8c510a",
 )

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
+from typing import Any
 
 from splitbrain.harness.worlds import CrashStep, InjectionError, Skew
+from splitbrain.harness.worlds.cluster import ClusterWithDiskLosses
 from splitbrain.harness.worlds.conformance import suite
 from splitbrain.harness.worlds.conformance.suite import (
     ALL_LINKS,
@@ -42,6 +45,7 @@ async def a_powered_off_node_is_silent_until_restarted(probes: ProbeClient) -> N
 @check("power")
 async def a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not(probes: ProbeClient) -> None:
     lost = 0
+    await _forget_losses(probes)
     await probes.start("n1")
     for number in range(POWER_CUTS):
         await probes.ask("n1", "append", f"{number} ")
@@ -53,7 +57,29 @@ async def a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not(prob
         left = await probes.ask("n1", "read") or ""
         assert left.startswith(kept), "synced data are gone"
         lost += left != kept + "unsynced"
+        if loss := await _take_loss(probes, at_crash_points=False):
+            intact = sum(map(str.__eq__, left.removeprefix(kept), "unsynced"))
+            assert loss.get("bytes", 0) == len("unsynced") - intact, (
+                f"{left!r} is left, but it reports {loss}"
+            )
     assert lost, "no power cut lost any unsynced data"
+
+
+async def _forget_losses(probes: ProbeClient) -> None:
+    """Drop the losses of earlier checks, which may have used the same cluster."""
+    if isinstance(probes.cluster, ClusterWithDiskLosses):
+        for at_crash_points in (False, True):
+            await probes.cluster.take_disk_loss("n1", at_crash_points=at_crash_points)
+
+
+async def _take_loss(probes: ProbeClient, *, at_crash_points: bool) -> Mapping[str, Any] | None:
+    """Return what the only power cut since the last call discarded on n1, if the world can tell."""
+    if not isinstance(probes.cluster, ClusterWithDiskLosses):
+        return None
+    assert not await probes.cluster.take_disk_loss("n1", at_crash_points=not at_crash_points)
+    loss = await probes.cluster.take_disk_loss("n1", at_crash_points=at_crash_points)
+    assert loss is None or loss.get("cuts") == 1, f"one power cut is reported as {loss}"
+    return loss
 
 
 # --- Crash points
@@ -62,10 +88,13 @@ async def a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not(prob
 @check("flush trap", name="a_trap_cuts_the_power_exactly_at_its_step")
 async def a_crash_point_cuts_power_at_the_given_sync_step(probes: ProbeClient) -> None:
     kept: dict[CrashStep, set[str]] = {"written": set(), "synced": set(), "sent": set()}
+    await _forget_losses(probes)
     await probes.start("n1")
     for step, left in kept.items():
         for _ in range(RANDOM_OUTCOME_ATTEMPTS if step == "written" else 1):
-            left.add(await _crash_during_sync(probes, step))
+            left.add(text := await _crash_during_sync(probes, step))
+            if loss := await _take_loss(probes, at_crash_points=True):
+                assert bool(text) != ("bytes" in loss or "undone" in loss), f"{text!r} is left after {loss}"
             if len(left) == 2:
                 break
     assert kept["synced"] == kept["sent"] == {"y"}, f"a power cut lost a synced write: {kept}"

@@ -20,6 +20,7 @@ from random import Random
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.disk.fuse import Request
 from splitbrain.harness.worlds.disk.unsynced import DirectoryJournal, UnsyncedWrites
+from splitbrain.harness.worlds.losses import Change, LossTally
 
 REMOVED_DIRECTORY = "unsynced"
 
@@ -40,7 +41,7 @@ _ALLOCATE = struct.Struct("<8xQQI4x")
 class _File:
     """One file or directory of the FUSE file system, with its links, open handle and unsynced writes."""
 
-    __slots__ = ("content", "handle", "hidden_links", "last", "names", "number", "opened")
+    __slots__ = ("content", "former_path", "handle", "hidden_links", "last", "names", "number", "opened")
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -49,6 +50,8 @@ class _File:
         deleted."""
         self.hidden_links = 0
         """How many of `names` are hidden links, which exist only so that a removal can be undone."""
+        self.former_path = ""
+        """The path of the link that was removed last."""
         self.handle = -1
         self.opened = 0
         self.content = UnsyncedWrites()
@@ -67,6 +70,11 @@ class _File:
             raise OSError(errno.ESTALE, "the file was deleted")
         directory, name = self.names[0]
         return f"{directory.get_backing_path()}/{name}"
+
+    def get_visible_path(self) -> str:
+        """Return the path by which programs know the file, or knew it before its removal."""
+        is_linked = self.number == fuse.ROOT or len(self.names) > self.hidden_links
+        return self.get_backing_path() if is_linked else self.former_path
 
     def read_status(self) -> os.stat_result:
         return os.fstat(self.handle) if self.handle >= 0 else os.lstat(self.get_backing_path())
@@ -129,15 +137,30 @@ class FileSystem:
             file.handle, file.opened = -1, 0
         self._listings.clear()
 
-    def lose_unsynced_changes(self, random: Random) -> None:
-        """Roll the directory back to a state that a power cut could leave. No file may be open."""
+    def lose_unsynced_changes(self, random: Random, tally: LossTally | None = None) -> None:
+        """Roll the directory back to a state that a power cut could leave, and add the losses to `tally`.
+
+        No file may be open.
+        """
+        tally, contents = tally or LossTally(), []
         may_keep_some = random.random() < 0.5
         for file in self._files.values():
             if file.content and file.names:
                 with self._open_backing_file(file) as handle:
-                    file.content.lose_unsynced_changes(handle, random, may_keep_some)
-        self._names.lose_unsynced_changes(random, may_keep_some)
+                    lost = file.content.lose_unsynced_changes(handle, random, may_keep_some)
+                contents.append((file, file.get_visible_path(), lost))
+        tally.cuts += 1
+        tally.undone += self._names.lose_unsynced_changes(random, may_keep_some)
+        for file, path, lost in contents:
+            if file.names:  # otherwise its removal has survived
+                tally.files[path] += lost.byte_count
+                if lost.was_resized:
+                    tally.undone.append(("resize", path))
         self._invalidate_node_ids()
+
+    def get_visible_path(self, inode: int) -> str:
+        """Return the path of the file with this FUSE node id, or "" if it is unknown."""
+        return self._files[inode].get_visible_path() if inode in self._files else ""
 
     def make_all_durable(self) -> None:
         """Treat all pending changes as durable, and drop the cached inodes.
@@ -215,13 +238,17 @@ class FileSystem:
             os.lchown(path, request.uid, request.gid)
         remove = os.rmdir if stat.S_ISDIR(os.lstat(path).st_mode) else os.unlink
         file, entry = self._find_entry(directory, name)
-        self._record_directory_operation(lambda: remove(path), directory, file)
+        self._record_directory_operation(("create", path), lambda: remove(path), directory, file)
         return file, entry
 
     def _record_directory_operation(
-        self, undo: Callable[[], object], *files: _File, commit: Callable[[], object] | None = None
+        self,
+        change: Change,
+        undo: Callable[[], object],
+        *files: _File,
+        commit: Callable[[], object] | None = None,
     ) -> None:
-        number = self._names.add(undo, commit)
+        number = self._names.add(undo, commit, change)
         for file in files:
             file.last = number
 
@@ -245,13 +272,13 @@ class FileSystem:
         (number,) = _LINK.unpack_from(request.body)
         os.link(self._get_file(number).get_backing_path(), path, follow_symlinks=False)
         file, entry = self._find_entry(directory, name)
-        self._record_directory_operation(lambda: os.unlink(path), directory, file)
+        self._record_directory_operation(("create", path), lambda: os.unlink(path), directory, file)
         return entry
 
     def _remove_file(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request)
         undo, commit = self._unlink_undoably(directory, name, path)
-        self._record_directory_operation(undo, directory, commit=commit)
+        self._record_directory_operation(("remove", path), undo, directory, commit=commit)
         return b""
 
     def _unlink_undoably(
@@ -271,6 +298,7 @@ class FileSystem:
         file.names.remove((directory, name))
         file.names.append(hidden_link)
         file.hidden_links += 1
+        file.former_path = path
 
         def commit() -> None:
             os.unlink(hidden_path)
@@ -284,7 +312,7 @@ class FileSystem:
 
     def _remove_directory(self, request: Request) -> bytes:
         directory, _, path = self._parse_directory_entry(request)
-        self._record_directory_operation(self._rmdir_undoably(path), directory)
+        self._record_directory_operation(("remove", path), self._rmdir_undoably(path), directory)
         return b""
 
     def _rmdir_undoably(self, path: str) -> Callable[[], object]:
@@ -325,7 +353,9 @@ class FileSystem:
             if back is not None:
                 back()
 
-        self._record_directory_operation(undo, directory, target, moved, commit=commit)
+        self._record_directory_operation(
+            ("rename", path, there), undo, directory, target, moved, commit=commit
+        )
         return b""
 
     def _rename_with_flags(self, request: Request) -> bytes:

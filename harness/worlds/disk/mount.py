@@ -28,6 +28,7 @@ import select
 import threading
 import time
 import traceback
+from collections import defaultdict
 from collections.abc import Callable
 from queue import SimpleQueue
 from random import Random
@@ -37,6 +38,7 @@ from splitbrain.harness.worlds import CrashStep, linux
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.disk.filesystem import FileSystem
 from splitbrain.harness.worlds.disk.fuse import DelayedResponse, Request
+from splitbrain.harness.worlds.losses import LossTally
 
 SLOW_SECONDS = 0.4
 """The longest fsync delay of a slow disk."""
@@ -73,6 +75,10 @@ class Disk:
         """Whether a crash point has cut the power. `lose_unsynced_changes` resets it."""
         self.was_written = False
         """Whether any process on the node has ever created or written a file on the disk."""
+        self._losses: defaultdict[bool, LossTally] = defaultdict(LossTally)
+        """The losses that were not yet taken, by whether a crash point caused them."""
+        self._syncing = ""
+        """The file whose fsync reached the last crash point."""
         self._room = 0
         self._mounted = False
         self._filesystem = FileSystem()
@@ -107,6 +113,10 @@ class Disk:
         The disk must be unmounted, and no process may be running on the node.
         """
         self._call_on_fuse_thread(self._lose_unsynced_changes)
+
+    def take_loss(self, *, at_crash_points: bool) -> LossTally:
+        """Return what the crash points, or else the other power cuts, have discarded since the last call."""
+        return self._losses.pop(at_crash_points, LossTally())
 
     def make_all_durable(self) -> None:
         """Unmount the disk and make all changes durable, leaving a plain directory until the next `boot`.
@@ -197,7 +207,10 @@ class Disk:
             self._filesystem.close()
 
     def _lose_unsynced_changes(self) -> None:
-        self._filesystem.lose_unsynced_changes(self._random)
+        tally = self._losses[self.has_no_power]
+        if self.has_no_power and not tally.cuts:
+            tally.syncing = self._syncing
+        self._filesystem.lose_unsynced_changes(self._random, tally)
         self.has_no_power = False
 
     def _make_all_durable(self) -> None:
@@ -213,10 +226,11 @@ class Disk:
     def _store_crash_point(self, crash_point: _CrashPoint | None) -> None:
         self._crash_point = crash_point
 
-    def _trigger_crash_point(self, crash_point: _CrashPoint) -> None:
+    def _trigger_crash_point(self, crash_point: _CrashPoint, path: str) -> None:
         """Cut the power for `crash_point`. Do nothing if it has already fired or was cleared."""
         if self._crash_point is crash_point:
             self._crash_point = None
+            self._syncing = path
             crash_point.cut()
 
     def _make_fault_injecting_handler(self, opcode: int) -> Callable[[Request], bytes | DelayedResponse]:
@@ -270,17 +284,18 @@ class Disk:
             seconds = math.inf
         if crash_point is not None and crash_point.step == "written":
             seconds += UNDER_WAY_SECONDS
+        path = "" if crash_point is None else self._filesystem.get_visible_path(request.inode)
 
         def finish_fsync() -> bytes:
             if crash_point is not None and crash_point.step == "written":
-                self._trigger_crash_point(crash_point)
+                self._trigger_crash_point(crash_point, path)
             if self.has_no_power:
                 return b""  # the process is already dead
             self._filesystem.sync_file(request.inode, began)
             if crash_point is not None and crash_point.step == "synced":
-                self._trigger_crash_point(crash_point)
+                self._trigger_crash_point(crash_point, path)
             elif crash_point is not None and self._session is not None:
-                self._session.call_later(SENT_SECONDS, lambda: self._trigger_crash_point(crash_point))
+                self._session.call_later(SENT_SECONDS, lambda: self._trigger_crash_point(crash_point, path))
             return b""
 
         return DelayedResponse(seconds, finish_fsync) if seconds else finish_fsync()

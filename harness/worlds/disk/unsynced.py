@@ -26,6 +26,8 @@ from contextlib import suppress
 from random import Random
 from typing import NamedTuple
 
+from splitbrain.harness.worlds.losses import Change
+
 SECTOR_BYTES = 512
 """The unit that a disk writes atomically."""
 
@@ -44,6 +46,15 @@ class _WriteUndoRecord(NamedTuple):
     """The bytes that were overwritten or cut off."""
     size: int
     """The file's size before the change."""
+
+
+class LostContent(NamedTuple):
+    """What a power cut has undone in one file."""
+
+    byte_count: int
+    """A byte that was written several times counts once."""
+    was_resized: bool
+    """Whether a truncation or an allocation was undone."""
 
 
 class UnsyncedWrites:
@@ -109,7 +120,9 @@ class UnsyncedWrites:
     def __bool__(self) -> bool:
         return bool(self._changes or self._dropped)
 
-    def lose_unsynced_changes(self, descriptor: int, random: Random, may_keep_some: bool = True) -> None:
+    def lose_unsynced_changes(
+        self, descriptor: int, random: Random, may_keep_some: bool = True
+    ) -> LostContent:
         """Roll the file back to a state that a power cut could leave.
 
         If `may_keep_some` is true, a random part of the unsynced changes survives. Otherwise all of them are
@@ -117,36 +130,58 @@ class UnsyncedWrites:
         """
         self._write_back_old_changes(time.monotonic())
         survivors = random.randrange(len(self._changes) + 1) if may_keep_some else 0
+        lost: list[range] = []
+        was_resized = False
         while len(self._changes) > survivors:
             change = self._changes.pop()
             written = os.pread(descriptor, change.length, change.offset)
+            was_resized |= not change.length and os.fstat(descriptor).st_size != change.size
             os.ftruncate(descriptor, change.size)
             _write_all_at(descriptor, change.before, change.offset)
             if may_keep_some and len(self._changes) == survivors and random.random() < 0.5:
-                _apply_torn_write(descriptor, change, written, random)
+                lost += _apply_torn_write(descriptor, change, written, random)
+            else:
+                lost.append(range(change.offset, change.offset + change.length))
         self.sync(float("inf"))  # the survivors are durable
         for change in reversed(self._dropped):
             # Later writes stay, and so does the length that they gave the file.
             room = max(0, min(change.length, os.fstat(descriptor).st_size - change.offset))
             _write_all_at(descriptor, change.before.ljust(room, b"\0")[:room], change.offset)
+            lost.append(range(change.offset, change.offset + room))
         self._dropped.clear()
+        return LostContent(_measure_union(lost), was_resized)
 
 
-def _apply_torn_write(descriptor: int, change: _WriteUndoRecord, written: bytes, random: Random) -> None:
+def _measure_union(ranges: list[range]) -> int:
+    total = end = 0
+    for one in sorted(ranges, key=lambda one: one.start):
+        total += max(0, one.stop - max(one.start, end))
+        end = max(end, one.stop)
+    return total
+
+
+def _apply_torn_write(
+    descriptor: int, change: _WriteUndoRecord, written: bytes, random: Random
+) -> list[range]:
     """Simulate a torn write, by writing only a random part of the bytes `written` to the file.
 
     `change` gives the write's offset and the file's previous size. An append keeps a prefix of its bytes. An
-    overwrite keeps a random subset of its sectors.
+    overwrite keeps a random subset of its sectors. Returns the offsets that were not written.
     """
-    if change.offset + len(written) > change.size:
-        _write_all_at(descriptor, written[: random.randrange(len(written) + 1)], change.offset)
-        return
-    begin = 0
+    offsets = range(change.offset, change.offset + len(written))
+    if offsets.stop > change.size:
+        kept = random.randrange(len(written) + 1)
+        _write_all_at(descriptor, written[:kept], change.offset)
+        return [offsets[kept:]]
+    begin, lost = 0, []
     while begin < len(written):
         end = begin + SECTOR_BYTES - (change.offset + begin) % SECTOR_BYTES
         if random.random() < 0.5:
             _write_all_at(descriptor, written[begin:end], change.offset + begin)
+        else:
+            lost.append(offsets[begin:end])
         begin = end
+    return lost
 
 
 def _write_all_at(descriptor: int, data: bytes, offset: int) -> None:
@@ -163,6 +198,7 @@ class _DirectoryUndoRecord(NamedTuple):
     undo: Callable[[], object]
     commit: Callable[[], object] | None
     """The function that frees what was kept for the undo, once the operation is durable."""
+    change: Change | None
 
 
 class DirectoryJournal:
@@ -173,7 +209,12 @@ class DirectoryJournal:
         self.number = 0
         """The sequence number of the latest operation."""
 
-    def add(self, undo: Callable[[], object], commit: Callable[[], object] | None = None) -> int:
+    def add(
+        self,
+        undo: Callable[[], object],
+        commit: Callable[[], object] | None = None,
+        change: Change | None = None,
+    ) -> int:
         """Record a directory operation, and return its sequence number for `sync`.
 
         `undo` is called if a power cut loses the operation. `commit` is called when it becomes durable.
@@ -181,7 +222,7 @@ class DirectoryJournal:
         now = time.monotonic()
         self._write_back_old_changes(now)
         self.number += 1
-        self._steps.append(_DirectoryUndoRecord(now, self.number, undo, commit))
+        self._steps.append(_DirectoryUndoRecord(now, self.number, undo, commit, change))
         return self.number
 
     def _write_back_old_changes(self, now: float) -> None:
@@ -193,16 +234,18 @@ class DirectoryJournal:
         while self._steps and self._steps[0].number <= until:
             self._commit_oldest_change()
 
-    def lose_unsynced_changes(self, random: Random, may_keep_some: bool = True) -> None:
-        """Undo unsynced directory operations, newest first, as a power cut does.
+    def lose_unsynced_changes(self, random: Random, may_keep_some: bool = True) -> list[Change]:
+        """Undo unsynced directory operations as a power cut does, and return them in their original order.
 
         If `may_keep_some` is true, a random number of them is undone. Otherwise all of them are.
         """
         self._write_back_old_changes(time.monotonic())
         survivors = random.randrange(len(self._steps) + 1) if may_keep_some else 0
+        undone = [step.change for step in list(self._steps)[survivors:] if step.change]
         while len(self._steps) > survivors:
             self._steps.pop().undo()
         self.sync(self.number)
+        return undone
 
     def _commit_oldest_change(self) -> None:
         commit = self._steps.popleft().commit

@@ -14,6 +14,7 @@ The others are:
     {"op": "settle"}    unmount the disk with its current contents, until the next boot
     {"op": "disk", "condition": a `worlds.DiskCondition`}
     {"op": "written"}   returns whether any process on the node has ever written to the disk
+    {"op": "loss", "at_crash_points": a bool}   returns what such cuts have discarded since the last request
     {"op": "trap", "step": a `worlds.CrashStep`}    cut the power at that step of the next sync; null clears
 """
 
@@ -67,6 +68,8 @@ class PowerAndDiskFaults:
                 self._disk.cut_power()
             case "lose":
                 self._disk.lose_unsynced_changes()
+            case "loss":
+                return self._disk.take_loss(at_crash_points=request["at_crash_points"]).summarize()
             case "settle":
                 self._disk.make_all_durable()
             case "disk":

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import cast
+from typing import Any, cast
 
 from splitbrain.harness.worlds import BaseCluster, Cluster, CrashStep, DiskCondition, Exit, InjectionError
 from splitbrain.harness.worlds.disk import corruption
@@ -51,6 +51,12 @@ class DiskFaultCluster(RealCluster, BaseCluster):
             await self._disarm_syscall_fault_if_armed(node)
             for step in POWER_CUT_STEPS:
                 await self._hosts[node].request({"op": step})
+
+    async def take_disk_loss(self, node: str, *, at_crash_points: bool) -> Mapping[str, Any] | None:
+        if not self._supports_disk_faults:
+            return None
+        request = {"op": "loss", "at_crash_points": at_crash_points}
+        return dict(await self._hosts[node].send_request_for_result(request))
 
     async def set_crash_point(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None

@@ -42,6 +42,7 @@ from splitbrain.harness.worlds import (
 )
 from splitbrain.harness.worlds.errors import InvariantReport
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
+from splitbrain.harness.worlds.losses import LossTally
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES, ResourceLimits
 from splitbrain.harness.worlds.sim.clock import EPOCH_NS, Clock
 from splitbrain.harness.worlds.sim.departures import IoFaultInjector
@@ -90,6 +91,8 @@ class _Node:
         self.log: LogFile | None = None
         self.traps: list[_CrashPoint] = []
         self.lives = 0
+        self.losses: dict[bool, LossTally] = {}
+        """The losses that were not yet taken, by whether a crash point caused them."""
 
 
 class SimCluster(metaclass=KeepsOldNames):
@@ -300,12 +303,16 @@ class SimCluster(metaclass=KeepsOldNames):
     async def power_off(self, node: str) -> None:
         at = self._nodes[node]
         if at.host.up:
-            self._power_off(at, "power cut")
+            self._power_off(at, "power cut", at_crash_point=False)
 
-    def _power_off(self, node_state: _Node, status: str) -> None:
+    async def take_disk_loss(self, node: str, *, at_crash_points: bool) -> Mapping[str, Any] | None:
+        return self._nodes[node].losses.pop(at_crash_points, LossTally()).summarize()
+
+    def _power_off(self, node_state: _Node, status: str, *, at_crash_point: bool) -> None:
         self._network.power_off(node_state.host)
         if node_state.process is not None:
             self._loop.kill(node_state.process)
+        node_state.disk.tally = node_state.losses.setdefault(at_crash_point, LossTally())
         node_state.disk.cut_power()
         self._end_process(node_state.host.name, status, expected=True)
 
@@ -455,7 +462,8 @@ class SimCluster(metaclass=KeepsOldNames):
     def _trigger_crash_points(self, node_state: _Node, crash_points: Sequence[_CrashPoint]) -> None:
         if crash_points:
             self.traps_sprung += node_state.process is not None
-            self._power_off(node_state, f"power cut when {crash_points[0][1]} was {crash_points[0][0]}")
+            status = f"power cut when {crash_points[0][1]} was {crash_points[0][0]}"
+            self._power_off(node_state, status, at_crash_point=True)
         for _, _, sprung in crash_points:
             if sprung is not None:
                 with self._loop.run_as_harness():

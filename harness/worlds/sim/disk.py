@@ -26,12 +26,14 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import operator
 import os
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from splitbrain.harness.worlds import ORDINARY, CrashStep, DiskCondition, Shape
+from splitbrain.harness.worlds.losses import LossTally
 from splitbrain.harness.worlds.sim.departures import IoFaultInjector
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
@@ -105,6 +107,8 @@ class Disk:
         self.on_step: Callable[[CrashStep, str, bytes], None] | None = None
         """A callback for each step of a sync or replace, with the file's name and the bytes being
         persisted."""
+        self.tally = LossTally()
+        """Where the next power cut adds what it discards."""
         self._loop = loop
         self._departures = departures
         self._random = RandomStream(seed, f"{node} disk")
@@ -234,11 +238,12 @@ class Disk:
 
     def cut_power(self) -> None:
         """Discard a random part of the unsynced changes. The node's process must be dead."""
+        self.tally.cuts += 1
         for name, change in self._replacing.items():
             self._files.setdefault(name, _File()).apply(change)
         self._replacing.clear()
         for name, file in list(self._files.items()):
-            left = self._simulate_power_cut_on_file(file)
+            left = self._simulate_power_cut_on_file(name, file)
             if left is None:
                 del self._files[name]
             else:
@@ -278,7 +283,7 @@ class Disk:
         file.rebuild_content()
         return source_at, target_at
 
-    def _simulate_power_cut_on_file(self, file: _File) -> bytearray | None:
+    def _simulate_power_cut_on_file(self, name: str, file: _File) -> bytearray | None:
         """Return the file's contents after a power cut, or None if the file no longer exists.
 
         A random number of its unsynced changes survive, oldest first. The next one may be torn if it is an
@@ -288,11 +293,18 @@ class Disk:
         left = file.durable
         for change in file.changes[:survivors]:
             left = _apply_change(left, change)
+        for change in file.changes[survivors:]:
+            if change.kind == "append":
+                self.tally.files[name] += len(change.data)
+            else:
+                self.tally.undone.append(("resize" if change.kind == "truncate" else change.kind, name))
         if survivors < len(file.changes):
             change = file.changes[survivors]
             if change.kind == "append" and self._draw_integer_below(2):
                 left = bytearray() if left is None else left
-                left += self._simulate_torn_write(change.data, len(left))
+                torn = self._simulate_torn_write(change.data, len(left))
+                self.tally.files[name] -= sum(map(operator.eq, torn, change.data))
+                left += torn
         return left
 
     def _simulate_torn_write(self, data: bytes, offset: int) -> bytes:
