@@ -15,9 +15,17 @@ ACTIONS: Mapping[str, str] = {
 }
 """Each action, with the sentence that reports it."""
 
-_HOUSEKEEPING = re.compile(r"STARTUP|HELLO|AUTH|CLIENT|INFO|PING|QUIT")
-_READ = re.compile(r"([HM]?GET(ALL)?|HEAD|EXISTS|SELECT|SHOW|BEGIN|MULTI|PREPARE|turn)\b")
+_HOUSEKEEPING = re.compile(r"STARTUP|HELLO|AUTH|CLIENT|INFO|PING|QUIT|gRPC /grpc\..*")
+_READ = re.compile(
+    r"([HM]?GET(ALL)?|HEAD|EXISTS|SELECT|SHOW|BEGIN|START|MULTI|PREPARE|turn)\b"
+    r"|gRPC .*/(Get|List|Describe)(?![a-z])"
+)
 """Requests that seldom change data. The numbered turns of an unknown protocol are mostly its handshake."""
+
+
+def shorten_request_name(name: str) -> str:
+    """Return only the method of a gRPC call, and any other name as it is."""
+    return name.rpartition("/")[2] if name.startswith("gRPC /") else name
 
 
 class RequestPlace(NamedTuple):

@@ -1,15 +1,16 @@
 """Lays out the calls between services around a failed request as a sequence diagram.
 
-The record does not say which request caused a call. So calls are chosen by their time and their caller, and
-some may belong to other requests.
+The diagram follows the operation's ID through all services. If no call carried it, calls are chosen by their
+time and their caller, and some may belong to other requests.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from splitbrain.harness.faults.requests import ACTIONS
+from splitbrain.harness.faults.requests import ACTIONS, shorten_request_name
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import format_seconds
 from splitbrain.harness.report.operation_table import OperationRow
@@ -17,6 +18,7 @@ from splitbrain.harness.store.calls import Call
 from splitbrain.harness.worlds.cluster import CLIENT
 
 CALLS_MAX = 10
+FOLLOWED_CALLS_MAX = 20
 _NEAR_SECONDS = 1.0
 """How far from a request the diagram still shows calls and faults, such as those of a worker."""
 _REQUEST_MARKS = {"delay": "held back", "reset": "connection reset", "kill-caller": "caller killed"}
@@ -36,21 +38,68 @@ class Message(NamedTuple):
 class CallDiagram(NamedTuple):
     lanes: list[str]
     messages: list[Message]
+    followed: str = ""
+    """The ID that the calls carried, or "" if they were chosen only by time."""
+    left_out: int = 0
+    """How many more calls carried the ID."""
+
+
+def list_carrying_calls(calls: Sequence[Call], rows: Sequence[OperationRow]) -> list[Call]:
+    """Return the calls that carried the marked operation's ID, in the order in which it passed."""
+    if (row := _find_followed_row(rows)) is None:
+        return []
+    found = [one for one in calls if row.identifier in (*one.request_ids, *one.response_ids)]
+    return sorted(found, key=lambda call: _get_passing_time(call, row))
+
+
+def _find_followed_row(rows: Sequence[OperationRow]) -> OperationRow | None:
+    return next((row for row in rows if row.is_marked and row.identifier is not None), None)
+
+
+def _get_passing_time(call: Call, row: OperationRow) -> float:
+    """Return when the call first carried the operation's ID. A poll may be much older than its response."""
+    return call.sent if row.identifier in call.request_ids else call.ended or call.sent
 
 
 def find_nearest_faulted_call(calls: Sequence[Call], rows: Sequence[OperationRow]) -> Call | None:
-    """Return the call with a fault that is nearest in time to an operation, preferably at its node."""
-    pairs = [(call, row) for call in calls if call.fault for row in rows]
+    """Return the first call with a fault that carried the operation's ID.
+
+    Without one, return the call with a fault that is nearest in time to an operation or to a call with the
+    ID, preferably at the same node.
+    """
+    carrying = list_carrying_calls(calls, rows)
+    if hit := next((call for call in carrying if call.fault), None):
+        return hit
+    steps = [*rows, *_list_steps(carrying, rows)]
+    pairs = [(call, step) for call in calls if call.fault for step in steps]
     return min(pairs, key=lambda pair: _rank_call(*pair))[0] if pairs else None
+
+
+def _list_steps(carrying: Sequence[Call], rows: Sequence[OperationRow]) -> list[OperationRow]:
+    """Return a row for each time and node at which the followed operation was seen."""
+    if (row := _find_followed_row(rows)) is None:
+        return []
+    return [
+        row._replace(sent=_get_passing_time(call, row), ended=call.ended, node=call.caller)
+        for call in _select_carrying_calls(carrying, row)
+    ]
 
 
 def describe_faulted_call(call: Call, calls: Sequence[Call], rows: Sequence[OperationRow]) -> str:
     """Describe the nearest faulted call, and up to two others that arrived late during the operations.
 
     If it is not at their nodes, add the next two. A worker handles a queued job at an unknown time, so the
-    nearest fault may have hit another job.
+    nearest fault may have hit another job. If the call carried the operation's ID, there is no such doubt,
+    and only other calls with that ID are added.
     """
+    carrying, row = list_carrying_calls(calls, rows), _find_followed_row(rows)
+    if row and call in carrying:
+        hits = [one for one in carrying if one.fault]
+        subject = "A fault hit a call" if len(hits) == 1 else f"Faults hit {len(hits)} calls"
+        return f"{subject} with the ID {row.identifier}: {'; '.join(map(_format_fault, hits[:3]))}."
     text = f"The nearest fault on a call: {_format_fault(call)}."
+    if row and carrying:
+        return f"{text} The ID {row.identifier} was not seen in that call."
     arrivals = [
         f"{_format_fault(one)} until {format_seconds(at)}"
         for one in calls
@@ -66,7 +115,9 @@ def describe_faulted_call(call: Call, calls: Sequence[Call], rows: Sequence[Oper
 
 
 def _format_fault(call: Call) -> str:
-    clause = ACTIONS[call.fault].format(f"{call.request} from {call.caller} to {call.callee}")
+    clause = ACTIONS[call.fault].format(
+        f"{shorten_request_name(call.request)} from {call.caller} to {call.callee}"
+    )
     return f"at {format_seconds(call.sent)}, {clause}"
 
 
@@ -74,6 +125,8 @@ def lay_out_diagram(
     calls: Sequence[Call], rows: Sequence[OperationRow], faults: Sequence[FaultSpan]
 ) -> CallDiagram | None:
     """Return the diagram for a finding's operations, or None if no call near them was recorded."""
+    if (followed := _find_followed_row(rows)) and (carrying := list_carrying_calls(calls, rows)):
+        return _follow_operation(followed, carrying, find_nearest_faulted_call(calls, rows), faults)
     subjects = [row for row in rows if row.is_marked]
     if hit := find_nearest_faulted_call(calls, rows):
         _, nearest = min((_rank_call(hit, row), number) for number, row in enumerate(rows))
@@ -81,13 +134,54 @@ def lay_out_diagram(
             hit = None if faults else hit  # the only kind of fault is worth showing at any distance
         elif rows[nearest] not in subjects:
             subjects.append(rows[nearest])
-    shown = _select_calls(calls, subjects, hit)
+    shown = _select_calls([one for one in calls if one.outcome != "pushed"], subjects, hit)
     if not shown:
         return None
     messages = [message for call in shown for message in _iter_messages(call)]
     if all(call.caller != CLIENT for call in shown):  # only a client library's requests are recorded
         messages += [message for row in subjects for message in _iter_client_messages(row)]
-    messages.sort(key=lambda one: one.at)
+    return _arrange_messages(messages, faults)
+
+
+def _follow_operation(
+    row: OperationRow, carrying: Sequence[Call], hit: Call | None, faults: Sequence[FaultSpan]
+) -> CallDiagram:
+    shown, messages = _select_carrying_calls(carrying, row), []
+    for call in shown:
+        arrows = [*_iter_messages(call)]
+        if row.identifier not in call.request_ids and call.fault not in _REQUEST_MARKS:
+            # The request, such as a worker's poll, had nothing to do with the operation yet.
+            arrows = [arrows[-1]._replace(text=f"{arrows[0].text}: {arrows[-1].text}")]
+        messages += arrows
+    if all(call.caller != CLIENT for call in shown):
+        messages += _iter_client_messages(row)
+    # A call without the ID, such as the acknowledgement of a job, may still belong to the operation.
+    if hit and hit not in carrying:
+        steps = [one for one in (row, *_list_steps(carrying, [row])) if one.node in (hit.caller, hit.callee)]
+        if any(_compute_distance(hit, step) <= _NEAR_SECONDS for step in steps):
+            messages += [one._replace(text=f"{one.text} (without the ID)") for one in _iter_messages(hit)]
+    diagram = _arrange_messages(messages, faults)
+    return diagram._replace(followed=str(row.identifier), left_out=len(carrying) - len(shown))
+
+
+def _select_carrying_calls(carrying: Sequence[Call], row: OperationRow) -> list[Call]:
+    """Return the calls to draw. Repetitions give way to faults, to the last effect and to rarer calls."""
+    requests = [call for call in carrying if row.identifier in call.request_ids]
+    last = requests[-1] if requests else None
+    counts, ranks = Counter[tuple[str, ...]](), dict[Call, int]()
+    for call in carrying:
+        counts[kind := (call.caller, call.callee, call.request, call.outcome)] += 1
+        is_after_last_effect = last is None or _get_passing_time(call, row) > last.sent
+        if call.fault or call is last:
+            ranks[call] = -(call is last)
+        elif counts[kind] <= 2 or not is_after_last_effect:  # two may be a redelivery; more are listings
+            ranks[call] = counts[kind]
+    chosen = {*sorted(ranks, key=ranks.__getitem__)[:FOLLOWED_CALLS_MAX]}
+    return [call for call in ranks if call in chosen]
+
+
+def _arrange_messages(arrows: Sequence[Message], faults: Sequence[FaultSpan]) -> CallDiagram:
+    messages = sorted(arrows, key=lambda one: one.at)
     names = dict.fromkeys([CLIENT, *(name for one in messages for name in (one.sender, one.receiver))])
     first, last = messages[0].at, messages[-1].at
     for span in faults:
@@ -137,14 +231,17 @@ def _iter_client_messages(row: OperationRow) -> Iterator[Message]:
 
 
 def _iter_messages(call: Call) -> Iterator[Message]:
-    request = Message(call.sent, call.caller, call.callee, call.request, "request")
+    name = shorten_request_name(call.request)
+    request = Message(call.sent, call.caller, call.callee, name, "request")
     if mark := _REQUEST_MARKS.get(call.fault):
-        yield request._replace(text=f"{call.request}: {mark}", fault="dropped")
+        yield request._replace(text=f"{name}: {mark}", fault="dropped")
         if call.delivered is None:
             return
-        request = request._replace(at=call.delivered, text=f"{call.request}: arrives late", fault="late")
+        request = request._replace(at=call.delivered, text=f"{name}: arrives late", fault="late")
     yield request
-    text = {"closed": "connection closed", "unanswered": "no response"}.get(call.outcome, call.outcome)
+    text = {"closed": "closed without a response", "unanswered": "no response"}.get(
+        call.outcome, call.outcome
+    )
     response = Message(call.ended or request.at, call.callee, call.caller, text, "response")
     if call.fault == "lose-response":
         yield response._replace(text=f"{text}: response lost", fault="dropped")

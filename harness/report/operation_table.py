@@ -26,6 +26,8 @@ class OperationRow(NamedTuple):
     """Whether it is the operation that the finding names."""
     response: str = ""
     """The status and the start of its response, if the history has them."""
+    identifier: int | None = None
+    """The `{id}` that it sent, if it is one of a system file's `[operations]`."""
 
 
 def list_rows(history: History, finding: Finding) -> tuple[list[OperationRow], int]:
@@ -69,4 +71,5 @@ def _build_row(history: History, place: int, *, is_marked: bool) -> OperationRow
         _OUTCOMES.get(outcome, "unknown") + error,
         is_marked,
         response,
+        begun.value if begun.f == "submit" and isinstance(begun.value, int) else None,
     )

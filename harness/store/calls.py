@@ -1,7 +1,7 @@
 """The record of the calls between a run's services, from which the report draws a sequence diagram.
 
-A run has it if its plan has the fault `request`. It names each request, and holds no other part of the
-traffic. Times are seconds since the run began, as in the history.
+A run has it if its plan has the fault `request`. It names each request and the operations whose IDs it
+carried, and holds no other part of the traffic. Times are seconds since the run began.
 """
 
 from __future__ import annotations
@@ -27,16 +27,21 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True):
     sent: float
     ended: float | None = None
     """When the callee responded, even if the response was then lost, or when the connection ended."""
-    outcome: Literal["ok", "error", "closed", "unanswered"] = "unanswered"
-    """What the callee did. With "closed", the connection ended before a response."""
+    outcome: Literal["ok", "error", "answered", "closed", "unanswered", "pushed"] = "unanswered"
+    """What the callee did. With "answered", the response could not be read. With "closed", the connection or
+    stream ended before a response. With "pushed", there was no request: the callee sent a message with an
+    operation's ID, as a broker does to a subscriber."""
     fault: Literal["", "lose-response", "delay", "reset", "kill-caller"] = ""
     """With "reset" and "kill-caller", the request never reached the callee."""
     delivered: float | None = None
     """When the callee's TCP acknowledged a delayed request. None if it never did."""
+    request_ids: tuple[int, ...] = ()
+    """The IDs of the operations that the request carried. The end of a transaction has those of its calls."""
+    response_ids: tuple[int, ...] = ()
 
 
 class CallRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """A run's calls in the order of `sent`. A long run keeps those around its faults, and the latest."""
+    """A run's calls in the order of `sent`. A long run keeps only some (`worlds.links.call_log`)."""
 
     format: int = formats.CALLS
     calls: tuple[Call, ...] = ()

@@ -31,8 +31,8 @@ DIGEST = 2
 Format 1 has no `causes` or `former_names`."""
 NIGHT = 4
 """night.json. Format 1 has no hunts, format 2 no codes, and format 3 no `--egress` or `role`."""
-CALLS = 1
-"""calls.json."""
+CALLS = 2
+"""calls.json. Format 1 has no IDs or pushed messages, and has "ok" in place of "answered"."""
 REPEATS = 1
 """repeats.json."""
 PLACES = 1
