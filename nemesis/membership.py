@@ -27,6 +27,7 @@ from contextlib import AsyncExitStack, contextmanager
 from random import Random
 from typing import Any
 
+from splitbrain.harness.faults.kinds.operators import ONLY_RESTARTED
 from splitbrain.harness.faults.timeline import SUBSTITUTE
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Reconfigurable
@@ -114,7 +115,7 @@ class MembershipNemesis:
         if change == "hand-over" and not can_transfer_leadership(system):
             why = "the system cannot hand its leadership over"
         if why:
-            done, note = "restart", {"note": f"{why}: it was only restarted"}
+            done, note = "restart", {"note": f"{why}: {ONLY_RESTARTED}"}
             note |= {SUBSTITUTE: done} if change in self._named else {}
         if not await self._apply_membership_change(environment, system, done, nodes):
             note = {"note": f"{nodes[0]} was not made the leader", "done": []}

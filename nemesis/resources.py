@@ -18,6 +18,7 @@ from typing import Any
 
 from splitbrain.harness.faults.active import Effect
 from splitbrain.harness.faults.kinds import FaultId
+from splitbrain.harness.faults.kinds.limits import PROCESSOR_SHARE, SPARE_MEMORY_MB
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Cluster, ResourceLimits, SetupError, node_logs
@@ -28,8 +29,8 @@ from splitbrain.nemesis.factory import Factory, build_package_of_kind
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 KINDS: Mapping[str, tuple[ResourceLimits, str]] = {
-    "processor": (ResourceLimits(processor=0.1), "#c51b7d"),
-    "memory": (ResourceLimits(memory_mb=8.0), "#4d9221"),
+    "processor": (ResourceLimits(processor=PROCESSOR_SHARE), "#c51b7d"),
+    "memory": (ResourceLimits(memory_mb=SPARE_MEMORY_MB), "#4d9221"),
     "descriptors": (ResourceLimits(descriptors=0), "#b35806"),
 }
 """The limit of each fault, and the colour of its mark in the report."""

@@ -39,16 +39,9 @@ def describe_partition(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -
     cut = set(links)
     if not cut:
         return "nothing cut"
-    all_nodes = sorted(
-        {*nodes, *(node for link in links for node in link)}, key=lambda node: (len(node), node)
-    )
-    groups = _find_connected_components(all_nodes, cut)
-    apart = {(one, other) for one in all_nodes for other in all_nodes if groups[one] != groups[other]}
-    if cut == apart:
-        members: defaultdict[str, list[str]] = defaultdict(list)
-        for node in all_nodes:
-            members[groups[node]].append(node)
-        return " | ".join(map(format_nodes, members.values()))
+    all_nodes = _list_all_nodes(nodes, links)
+    if sides := list_sides(all_nodes, links):
+        return " | ".join(map(format_nodes, sides))
     receivers: defaultdict[tuple[str, ...], list[str]] = defaultdict(list)
     for sender in all_nodes:
         unreached = tuple(node for node in all_nodes if (sender, node) in cut)
@@ -61,6 +54,22 @@ def describe_partition(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -
     reaches = (f"{one}–{format_nodes(_list_reachable_peers(one, all_nodes, cut))}" for one in all_nodes)
     text = "still linked: " + ", ".join(reaches)
     return text if len(text) <= 90 else f"{len(cut)} of {len(all_nodes) * (len(all_nodes) - 1)} links cut"
+
+
+def list_sides(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> list[list[str]]:
+    """Return the groups into which cutting `links` splits all the nodes, or [] if the cut is partial."""
+    all_nodes, cut = _list_all_nodes(nodes, links), set(links)
+    groups = _find_connected_components(all_nodes, cut)
+    if cut != {(one, other) for one in all_nodes for other in all_nodes if groups[one] != groups[other]}:
+        return []
+    members: defaultdict[str, list[str]] = defaultdict(list)
+    for node in all_nodes:
+        members[groups[node]].append(node)
+    return [*members.values()]
+
+
+def _list_all_nodes(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> list[str]:
+    return sorted({*nodes}.union(*links), key=lambda node: (len(node), node))
 
 
 def _list_reachable_peers(node: str, all_nodes: Iterable[str], cut: set[tuple[str, str]]) -> list[str]:

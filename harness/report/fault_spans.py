@@ -11,6 +11,7 @@ from splitbrain.harness.faults.kinds import KINDS, ActionRecord, RequestRecord, 
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
+from splitbrain.harness.report.fault_sentences import FaultNarrator, narrate_unfinished
 from splitbrain.harness.report.formatting import (
     describe_fault_effect,
     format_seconds,
@@ -68,7 +69,9 @@ class FaultSpan:
 
     @property
     def hit_nodes(self) -> frozenset[str]:
-        """Its single victim, or else all the nodes that it is known to have touched."""
+        """Its single victim, or else all the nodes that it is known to have touched. Empty if it missed."""
+        if self.has_missed:
+            return frozenset()
         if self.victim is not None:
             return frozenset({self.victim})
         return self.nodes if self.is_confirmed else frozenset()
@@ -82,18 +85,21 @@ class FaultSpan:
         return max(self.requested - at, at - self.end, 0.0)
 
 
-def list_fault_spans(history: History, nodes: Sequence[str]) -> list[FaultSpan]:
-    """Return the faults and operator actions that took effect, in the order in which they began."""
-    spans = []
+def list_fault_spans(history: History, nodes: Sequence[str], *, with_missed: bool = False) -> list[FaultSpan]:
+    """Return the faults and operator actions that took effect, in the order in which they began.
+
+    `with_missed` adds those that had no effect.
+    """
+    spans, narrator = [], FaultNarrator(history, nodes)
     for fault in (
         *timeline.list_injected_faults(history),
         *timeline.find_kills_that_forced_elections(history),
     ):
         kind = fault.kind_definition
-        # An action that no node completed may have been interrupted by a fault.
-        if not (fault.record.has_taken_effect or (kind.operator_action and fault.nodes)):
+        has_missed = _has_missed(fault)
+        if has_missed and not with_missed:
             continue
-        span = _build_span(fault, nodes)
+        span = replace(_build_span(fault, nodes, narrator), has_missed=has_missed)
         restarted = (fault.stop.record.nodes or ()) if fault.stop else ()
         if kind.restarts == "while it lasts":  # it may have ended other nodes than its targets
             span = replace(span, nodes=span.nodes.union(restarted))
@@ -104,10 +110,9 @@ def list_fault_spans(history: History, nodes: Sequence[str]) -> list[FaultSpan]:
         if start.is_start and not start.has_succeeded:
             at, is_action = start.begun.time / 1e9, start.kind.operator_action
             text = f"{start.fault.kind} (never completed)"
+            span = FaultSpan(at, at, math.inf, frozenset(nodes), None, text, is_action, False, ())
             spans.append(
-                FaultSpan(
-                    at, at, math.inf, frozenset(nodes), None, text, is_action, False, (), is_confirmed=False
-                )
+                replace(span, is_confirmed=False, kind=start.fault.kind, sentence=narrate_unfinished(start))
             )
     return sorted(spans, key=lambda span: span.begin)
 
@@ -118,12 +123,20 @@ def select_background(faults: Sequence[FaultSpan]) -> list[FaultSpan]:
     return [one for one in faults if one.is_ambient and starts and all(map(one.is_active, starts))]
 
 
-def _build_span(fault: Fault, nodes: Sequence[str]) -> FaultSpan:
+def _has_missed(fault: Fault) -> bool:
+    kind, record = fault.kind_definition, fault.record
+    # An action that no node completed may have been interrupted by a fault, and a power cut ends the
+    # processes even if they have written nothing.
+    has_acted = record.firing_seconds or ((kind.operator_action or kind.kills) and fault.nodes)
+    return not (record.has_taken_effect or has_acted)
+
+
+def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator) -> FaultSpan:
     kind, record, start = fault.kind_definition, fault.record, fault.start
     links, hit = record.cut or record.links or (), record.hit_nodes
     ends = {node for link in links for node in link}
     victims = hit or [node for node in ends if all(node in link for link in links)]
-    begin, end_ns, delay = fault.begin_ns / 1e9, fault.end_ns, 0.0
+    begin, end_ns, delay = fault.begin_ns / 1e9, fault.end_ns, record.firing_seconds
     # An action is over when its start completes, unless it continues in the background.
     if (
         start
@@ -135,8 +148,6 @@ def _build_span(fault: Fault, nodes: Sequence[str]) -> FaultSpan:
     text = kind.describe(record, describe_fault_effect(nodes, record))
     if isinstance(record, TrapRecord) and (firings := record.list_firings()):
         after, node, _ = firings[0]
-        if record.absence is None:  # otherwise it began with a kill
-            delay = after
         text += f", fired at {format_seconds(begin + after)}" + f" on {node}" * (len(hit) > 1)
     return FaultSpan(
         requested=(start.begun.time / 1e9 if start and record.waited is None else begin) + delay,
@@ -146,7 +157,7 @@ def _build_span(fault: Fault, nodes: Sequence[str]) -> FaultSpan:
         nodes=frozenset(filter(None, (*hit, *ends, record.killed_leader))),
         victim=victims[0] if len(victims) == 1 else None,
         text=text,
-        sentence=f"there was a {text}",
+        sentence=narrator.narrate(fault, victims),
         is_action=kind.operator_action,
         was_aimed_at_leader=record.target in _LEADER_TARGETS and record.note is None,
         leaders=tuple((at / 1e9, node) for at, node in fault.leaders),

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.harness.faults.kinds import (
+    KINDS,
     FaultRecord,
     decode_record,
     get_fault_kind,
@@ -18,7 +19,6 @@ from splitbrain.harness.scenarios.fault_script import (
     LOG,
     ScriptStep,
     find_kinds_with_several_faults,
-    list_partition_sides,
 )
 from splitbrain.harness.scenarios.formatting import format_fault_value, to_python_identifier
 from splitbrain.harness.scenarios.scenario import Scenario
@@ -61,13 +61,15 @@ def _format_step(step: ScriptStep, *, is_one_of_several: bool) -> str:
     name = parse_fault_name(step.f)
     if not is_fault_start(step.f):
         kind = get_fault_kind(name)
+        if kind.stop_text:
+            return kind.stop_text
         if is_one_of_several:
             return f"end the {name} fault"
         return (
             "restart the dead nodes" if kind.kills else "resume" if kind.pauses else f"end the {name} fault"
         )
     record = decode_record(name, step.value)
-    text = record.describe_step() or f"{name} {_format_target(record)}"
+    text = (name in KINDS and record.describe_step()) or f"{name} {_format_target(record)}"
     if step.leader in step.victims:
         text = re.sub(rf"\b{step.leader}\b", f"{step.leader} (the leader)", text, count=1)
     elif step.leader is not None:
@@ -85,8 +87,6 @@ def _format_step(step: ScriptStep, *, is_one_of_several: bool) -> str:
 
 
 def _format_target(record: FaultRecord) -> str:
-    if sides := list_partition_sides({*(record.cut or ())}):
-        return " from ".join(", ".join(side) for side in sorted(sides, key=len))
     flags = [name for name, item in record.raw.items() if item is True and name != "background"]
     others = {name: item for name, item in record.raw.items() if not isinstance(item, bool)}
     return "; ".join([format_fault_value(others), *flags])

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
 
 from splitbrain.harness.faults.kinds.record import FaultRecord
+from splitbrain.harness.faults.narration import Narration, quote
 from splitbrain.harness.faults.wording import format_nodes
 
 if TYPE_CHECKING:
@@ -115,6 +116,8 @@ class FaultKind:
     """What a report calls one such fault on some nodes, as in "graceful stop of n1"."""
     colour: str = "#525252"
     """The colour of a simple kind in charts."""
+    stop_text: str = ""
+    """What a script calls the stop, if the kind's name is not a plain word."""
 
     def refine(self, record: FaultRecord) -> FaultKind:
         """Return the variant of this kind that a start with this record has injected."""
@@ -122,6 +125,8 @@ class FaultKind:
 
     def describe(self, record: FaultRecord, effect: str) -> str:
         """Return a noun phrase for a fault, such as "pause of n2". `effect` describes its record."""
+        if type(record) is self.record_type and (text := record.describe_briefly()):
+            return text
         if self.cuts and effect.count(" | ") == 1:
             return f"{self.name} of {' from '.join(sorted(effect.split(' | '), key=len))}"
         if not (record.hit_nodes and record.nodes):
@@ -134,6 +139,18 @@ class FaultKind:
         return (
             f"{name} ({', '.join(record.variants)}) on {nodes}" if record.variants else f"{name} on {nodes}"
         )
+
+    def narrate(self, record: FaultRecord, narration: Narration) -> str:
+        """Return a fault's sentence, such as "n2 was killed (SIGKILL), and restarted 1.90 s later"."""
+        # The record of a user's own fault has a built-in type only because its fields have similar names.
+        if type(record) is self.record_type and (sentence := record.narrate(narration)):
+            return sentence
+        name = f"the {self.noun}" if self.noun else f"the fault {quote(self.name)}"
+        if not record.touched_nodes and not record.has_taken_effect:
+            return f"{name} hit nothing" + ", because no node was running" * record.all_down
+        where = f" on {narration.name(record.hit_nodes)}" if record.hit_nodes else ""
+        details = record.raw.get("told") if where else record.raw
+        return f"{name} was in effect{where} {narration.period}" + (f" ({quote(details)})" if details else "")
 
     @property
     def start_operation_name(self) -> str:

@@ -10,8 +10,8 @@ from splitbrain.harness.faults.kinds.base import FaultKind
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
     Nodes,
-    list_fields,
 )
+from splitbrain.harness.faults.narration import Narration, group_nodes, join_clauses, join_words
 from splitbrain.harness.faults.wording import format_duration
 
 
@@ -34,6 +34,20 @@ class RecordedSkew(msgspec.Struct, frozen=True):
         )
         return ", ".join(text for amount, text in texts if amount) or "no skew"
 
+    def narrate(self) -> str:
+        """Return what a clock with this skew did, such as "was set 3.00 s ahead"."""
+        offset, strobe = (format_duration(abs(one)) for one in (self.offset, self.strobe))
+        texts = (
+            (self.offset, f"was set {offset} {'ahead' if self.offset > 0 else 'back'}"),
+            (
+                self.drift,
+                f"{'gained' if self.drift > 0 else 'lost'} {format_duration(abs(self.drift))} a second",
+            ),
+            (self.strobe, f"jumped back and forth by {strobe} every {format_duration(self.period)}"),
+            (self.rate != 1.0, f"ran its timers at {self.rate:g} times their speed"),
+        )
+        return join_words([text for amount, text in texts if amount]) or "was right"
+
 
 class ClockRecord(FaultRecord, frozen=True, kw_only=True):
     clocks: dict[str, RecordedSkew] | None = None
@@ -50,14 +64,19 @@ class ClockRecord(FaultRecord, frozen=True, kw_only=True):
     def aimed_nodes(self) -> Nodes:
         return self.nodes or (*(self.clocks or ()),)
 
+    def narrate(self, narration: Narration) -> str | None:
+        if not self.clocks:
+            return None
+        groups = group_nodes((node, skew.narrate()) for node, skew in self.clocks.items())
+        text = join_clauses(
+            [f"the clock of {narration.name(nodes)} {skew}" for skew, nodes in groups.items()]
+        )
+        if self.constant or narration.seconds is None:
+            return f"{text}; this lasted until the end of the test"
+        return f"{text}; this was undone {format_duration(narration.seconds)} later"
+
     def describe_step(self) -> str | None:
-        changes = [
-            f"{node} {field.name} {getattr(skew, field.name):g}"
-            for node, skew in (self.clocks or {}).items()
-            for field in list_fields(RecordedSkew)
-            if getattr(skew, field.name) != field.default
-        ]
-        return f"clock {', '.join(changes)}" if self.clocks else None
+        return f"skew clocks: {self.describe_effect(())}" if self.clocks else None
 
     def describe_effect(self, nodes: Sequence[str]) -> str | None:
         if self.clocks is None:

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Self
+from typing import ClassVar, Self
 
 from splitbrain.harness.faults.kinds.base import FaultKind
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
     Nodes,
 )
+from splitbrain.harness.faults.narration import Narration
+
+PROCESSOR_SHARE = 0.1
+SPARE_MEMORY_MB = 8.0
 
 
 class LimitRecord(FaultRecord, frozen=True, kw_only=True):
     FROM_STOP = frozenset({"lacked"})
+    LIMIT: ClassVar[str] = "few resources"
 
     lacked: Nodes | None = None
     """The nodes that hit a limit of memory or descriptors."""
@@ -27,6 +32,17 @@ class LimitRecord(FaultRecord, frozen=True, kw_only=True):
     def hit_nodes(self) -> Nodes:
         return self.lacked or self.aimed_nodes
 
+    def narrate(self, narration: Narration) -> str | None:
+        if not self.nodes:
+            return None
+        text = f"{narration.name_passive(self.nodes)} limited to {self.LIMIT} {narration.period}"
+        if self.lacked is not None:
+            text += f"; {Narration().name(self.lacked)} ran into the limit"
+        return text + narration.describe_exits()
+
+    def describe_step(self) -> str:
+        return f"limit {', '.join(self.aimed_nodes)} to {self.LIMIT}"
+
     @classmethod
     def explain_misses(cls, records: Sequence[Self]) -> str:
         if not any(one.lacked == () for one in records):
@@ -37,12 +53,25 @@ class LimitRecord(FaultRecord, frozen=True, kw_only=True):
         )
 
 
+class ProcessorRecord(LimitRecord, frozen=True, kw_only=True):
+    LIMIT = f"running {PROCESSOR_SHARE:.0%} of the time (SIGSTOP and SIGCONT in quick turns)"
+
+
+class MemoryRecord(LimitRecord, frozen=True, kw_only=True):
+    LIMIT = f"{SPARE_MEMORY_MB:g} MiB of further memory (`prlimit`)"
+
+
+class DescriptorsRecord(LimitRecord, frozen=True, kw_only=True):
+    LIMIT = "the file descriptors that were already open (`prlimit`)"
+
+
 PROCESSOR = FaultKind(
     "processor",
     stop_starts="named",
     depends_on_host=True,
     needs=frozenset({"little processor"}),
-    record_type=LimitRecord,
+    record_type=ProcessorRecord,
+    noun="CPU limit",
 )
 MEMORY = replace(
     PROCESSOR,
@@ -51,5 +80,13 @@ MEMORY = replace(
     safety_only=True,
     drawn="on request",
     needs=frozenset({"little memory"}),
+    record_type=MemoryRecord,
+    noun="memory limit",
 )
-DESCRIPTORS = replace(MEMORY, name="descriptors", needs=frozenset({"few descriptors"}))
+DESCRIPTORS = replace(
+    MEMORY,
+    name="descriptors",
+    needs=frozenset({"few descriptors"}),
+    record_type=DescriptorsRecord,
+    noun="file descriptor limit",
+)

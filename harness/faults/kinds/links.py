@@ -12,6 +12,8 @@ from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
     Link,
 )
+from splitbrain.harness.faults.narration import Narration, join_words
+from splitbrain.harness.faults.wording import list_sides
 
 if TYPE_CHECKING:
     from splitbrain.harness.worlds import Shape
@@ -26,6 +28,25 @@ class PartitionRecord(FaultRecord, frozen=True, kw_only=True):
     dropped: int | None = None
     """How many of the system's packets were dropped. An operation counts those since the last change of a
     cut, and a fault those of its whole time, including what overlapping partitions dropped."""
+
+    def narrate(self, narration: Narration) -> str | None:
+        if not self.cut:
+            return None
+        if len(sides := sorted(list_sides(narration.nodes, self.cut), key=len)) == 2:
+            return (
+                f"{narration.name_passive(sides[0])} cut off from {narration.name(sides[1])} "
+                f"{narration.period} (all packets between them were dropped)"
+            )
+        is_one_way = {*self.cut}.isdisjoint((receiver, sender) for sender, receiver in self.cut)
+        rest = ", but not those in the other direction" if is_one_way else ""
+        return f"{narration.period}, the network dropped all packets {narration.name_links(self.cut)}{rest}"
+
+    def describe_step(self) -> str | None:
+        if not self.cut:
+            return None
+        if sides := list_sides((), self.cut):
+            return "partition " + " from ".join(", ".join(side) for side in sorted(sides, key=len))
+        return f"drop all packets {Narration().name_links(self.cut)}"
 
 
 class NetworkRecord(FaultRecord, frozen=True, kw_only=True):
@@ -63,6 +84,42 @@ class NetworkRecord(FaultRecord, frozen=True, kw_only=True):
             return f"{self._describe_shape(self.shape)} on {_format_links(nodes, self.links)}"
         except ValueError:
             return None
+
+    def narrate(self, narration: Narration) -> str | None:
+        if not self.links or not (effects := self._list_effects()):
+            return None
+        text = f"{narration.period}, the network {narration.name_links(self.links)} {join_words(effects)}"
+        if self.flap_seconds:
+            text += f", switching between this and normal every {self.flap_seconds:g} s"
+        return text + ", but no traffic was affected" * (not self.has_taken_effect)
+
+    def describe_step(self) -> str | None:
+        if not self.links or not self._list_effects():
+            return None
+        return f"disturb the packets {Narration().name_links(self.links)}: {self._describe_shape(self.shape)}"
+
+    def _list_effects(self) -> list[str]:
+        try:
+            shape = self.shape
+        except ValueError:
+            return []
+        packets = f"{shape.protocol.upper()} packets".lstrip()
+        texts = (
+            (shape.lost, f"dropped {100 * shape.lost:g}% of {packets}"),
+            (shape.twice, f"duplicated {100 * shape.twice:g}% of {packets}"),
+            (shape.late, f"reordered {100 * shape.late:g}% of {packets} by up to {shape.delay_ms_max:g} ms"),
+            (shape.corrupted, f"flipped a bit in {100 * shape.corrupted:g}% of {packets}"),
+            (shape.latency_ms, f"delayed all {packets} by {shape.latency_ms:g} ms"),
+            (shape.jitter_ms, f"added up to {shape.jitter_ms:g} ms of jitter to {packets}"),
+            (shape.rate_kbit, f"limited {packets} to {shape.rate_kbit:g} kbit/s"),
+            (shape.trickle_ms, f"passed messages singly, about {shape.trickle_ms:g} ms apart"),
+            (
+                shape.held,
+                f"held back all {packets}, then delivered them with some connections overtaking others",
+            ),
+            (self.reset_seconds, f"reset all TCP connections every {self.reset_seconds:g} s"),
+        )
+        return [text for amount, text in texts if amount]
 
     def _describe_shape(self, shape: Shape) -> str:
         """Return a text such as "5% lost, 10% late by up to 300 ms, 100 ms slower"."""

@@ -13,6 +13,43 @@ from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
     Nodes,
 )
+from splitbrain.harness.faults.narration import Narration, group_nodes, join_clauses, join_words, quote
+from splitbrain.harness.faults.wording import format_duration
+
+ONLY_RESTARTED = "it was only restarted"
+"""The end of the note of a membership change that became a restart."""
+
+_REPLACE = (
+    "replace {nodes} with an empty disk",
+    "{were} killed (SIGKILL), removed from the cluster, and added again with an empty disk",
+)
+_CHANGES = {
+    "replace": _REPLACE,
+    "replace-minority": _REPLACE,
+    "restart": ("restart {nodes}{in_turn}", "{were} shut down (SIGTERM) and restarted{in_turn}"),
+    "restart-minority": (
+        "shut down {nodes} for 6 s",
+        "{were} shut down (SIGTERM), and restarted 6 s later",
+    ),
+    "hand-over": ("transfer the leadership to {nodes}", "the leadership was transferred to {nodes}"),
+    "rename": (
+        "restart {nodes} under another name",
+        "{were} shut down (SIGTERM), and restarted under another name",
+    ),
+    "move": (
+        "swap the disks of {nodes}",
+        "{were} killed (SIGKILL), and restarted with each other's data directories",
+    ),
+    "clone": (
+        "restart {first} with an empty disk and the identity of {last}",
+        "{first} was killed (SIGKILL), and ran with an empty disk and the identity of {last} {period}",
+    ),
+    "leave": (
+        "restart {nodes}, and offer it the leadership while it shuts down",
+        "{were} shut down (SIGTERM), offered the leadership again meanwhile, and restarted",
+    ),
+}
+"""The words of each membership change: as a step of a script, and as a sentence."""
 
 
 class ActionRecord(FaultRecord, frozen=True, kw_only=True):
@@ -60,13 +97,69 @@ class ActionRecord(FaultRecord, frozen=True, kw_only=True):
         return super().to_script_value() | asked
 
 
+class UpgradeRecord(ActionRecord, frozen=True, kw_only=True):
+    to: tuple[str, ...] = ()
+    """The new program and settings."""
+
+    def narrate(self, narration: Narration) -> str | None:
+        if not self.nodes:
+            return None
+        new = join_words([*map(quote, self.to)]) or "another version"
+        text = f"{narration.name_passive(self.nodes)} shut down (SIGTERM) and restarted with {new}"
+        text += ", one after the other" * (len(self.nodes) > 1)
+        if narration.seconds is not None and narration.revived:
+            text += f", and switched back in the same way {format_duration(narration.seconds)} later"
+        return text
+
+
+class MembershipRecord(ActionRecord, frozen=True, kw_only=True):
+    def narrate(self, narration: Narration) -> str | None:
+        change = "restart" if self.substitute or (self.note or "").endswith(ONLY_RESTARTED) else self.change
+        if not self.nodes or change not in _CHANGES:
+            return None
+        if self.done == ():
+            return f"an attempt to {self.describe_step()} failed"
+        return self._fill(_CHANGES[change][1], narration)
+
+    def describe_step(self) -> str | None:
+        if not self.nodes or self.change not in _CHANGES:
+            return None
+        return self._fill(_CHANGES[self.change][0], Narration())
+
+    def _fill(self, template: str, narration: Narration) -> str:
+        nodes = self.aimed_nodes
+        return template.format(
+            nodes=join_words(nodes),
+            were=narration.name_passive(nodes),
+            first=nodes[0],
+            last=nodes[-1],
+            in_turn=", one after the other" * (len(nodes) > 1),
+            period=narration.period,
+        )
+
+
+class MaintenanceRecord(ActionRecord, frozen=True, kw_only=True):
+    def narrate(self, narration: Narration) -> str | None:
+        if not (nodes := dict.fromkeys([*self.aimed_nodes, *self.refused])) or not self.condition:
+            return None
+        errors = group_nodes((node, quote(error)) for node, error in self.refused.items())
+        asked = (
+            f"{narration.name_passive(nodes)} asked to run the maintenance operation {quote(self.condition)}"
+        )
+        ends = [f"on {join_words(same)}, the request ended with {error}" for error, same in errors.items()]
+        return join_clauses([asked, *ends])
+
+    def describe_step(self) -> str:
+        return f"run {self.condition} on {', '.join(self.aimed_nodes)}"
+
+
 UPGRADE = FaultKind(
     "upgrade",
     restarts="during the operation",
     operator_action=True,
     is_exclusive=True,
     needs=frozenset({"upgrade"}),
-    record_type=ActionRecord,
+    record_type=UpgradeRecord,
 )
 MEMBERSHIP = replace(
     UPGRADE,
@@ -74,6 +167,7 @@ MEMBERSHIP = replace(
     replaces_nodes=True,
     needs_steady_cluster=True,
     needs=frozenset({"membership"}),
+    record_type=MembershipRecord,
 )
 MAINTENANCE = replace(
     UPGRADE,
@@ -82,4 +176,5 @@ MAINTENANCE = replace(
     spares_majority=True,
     needs=frozenset({"operations"}),
     has_adapter_variants=True,
+    record_type=MaintenanceRecord,
 )

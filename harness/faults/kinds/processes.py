@@ -9,11 +9,12 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultContext, FaultKind, act_on_each
-from splitbrain.harness.faults.kinds.losses import LOSSES, DiskLoss, collect_losses
+from splitbrain.harness.faults.kinds.losses import LOSSES, DiskLoss, collect_losses, describe_losses
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
 )
-from splitbrain.harness.faults.wording import format_nodes
+from splitbrain.harness.faults.narration import Narration, join_words
+from splitbrain.harness.faults.wording import format_duration, format_nodes
 
 
 async def _kill(context: FaultContext, nodes: Sequence[str]) -> None:
@@ -25,16 +26,61 @@ async def _cut_power(context: FaultContext, nodes: Sequence[str]) -> dict[str, A
     return await collect_losses(context.cluster, nodes, at_crash_points=False)
 
 
+class KillRecord(FaultRecord, frozen=True, kw_only=True):
+    def narrate(self, narration: Narration) -> str | None:
+        if not (nodes := self.nodes):
+            return None
+        return f"{narration.name_passive(nodes)} killed (SIGKILL), and {narration.describe_restart(nodes)}"
+
+
 class PowerRecord(FaultRecord, frozen=True, kw_only=True):
     OBSERVED = FaultRecord.OBSERVED | {LOSSES}
 
     losses: dict[str, DiskLoss] = msgspec.field(default_factory=dict)
     """What the cut discarded on each node, if the world could tell."""
 
+    def narrate(self, narration: Narration) -> str | None:
+        if not self.nodes:
+            return None
+        nodes = [node for node in self.nodes if node not in self.losses or self.losses[node].cuts]
+        if not nodes:
+            restart = narration.describe_restart(self.nodes)
+            return f"{narration.name_passive(self.nodes)} already down at a power cut, and {restart}"
+        return (
+            f"{narration.name_subject(nodes)} lost power{describe_losses(nodes, self.losses)}; "
+            f"{'they' if len(nodes) > 1 else 'it'} {narration.describe_restart(nodes)}"
+        )
+
+    def describe_step(self) -> str:
+        return f"cut the power of {', '.join(self.aimed_nodes) or 'no node'}"
+
 
 class PauseRecord(FaultRecord, frozen=True, kw_only=True):
     held: bool = False
     """Whether the messages to the nodes were held too."""
+
+    def narrate(self, narration: Narration) -> str | None:
+        if not self.nodes:
+            return None
+        text = f"{narration.name_passive(self.nodes)} paused (SIGSTOP)"
+        if narration.seconds is None:
+            return f"{text} {narration.period}"
+        others = [node for node in self.nodes if node not in narration.revived]
+        if len(others) < len(self.nodes):
+            text += f", and resumed (SIGCONT) {format_duration(narration.seconds)} later"
+        else:
+            text += f", to be resumed {format_duration(narration.seconds)} later"
+        if others:
+            text += f"; another fault killed {join_words(others)} or prolonged the pause"
+        if self.held:
+            text += (
+                "; messages from the other nodes were held back from just before the pause, and arrived "
+                "after it, with some connections overtaking others"
+            )
+        return text
+
+    def describe_step(self) -> str | None:
+        return f"pause {', '.join(self.aimed_nodes)}, and hold back incoming messages" if self.held else None
 
     def explain(self, begin: float) -> str:
         if not self.held:
@@ -56,6 +102,7 @@ KILL = FaultKind(
     victims_known=True,
     needs=frozenset({"kill"}),
     inject=_kill,
+    record_type=KillRecord,
     colour="#7f4fbf",
 )
 POWER = replace(

@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Self, TypeVar
 import msgspec
 
 from splitbrain.harness.faults import wording
+from splitbrain.harness.faults.narration import Narration
 
 _Struct = TypeVar("_Struct", bound=msgspec.Struct)
 
@@ -172,6 +173,11 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
         return math.inf
 
     @property
+    def firing_seconds(self) -> float:
+        """The time from the start until the first effect, for a fault that waits on its nodes."""
+        return 0.0
+
+    @property
     def verification_gap(self) -> str | None:
         """Why it is unknown whether the fault did what its record says."""
         return self.unverified
@@ -224,6 +230,14 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
         if self.nodes is None:
             return None
         return (" ".join(self.nodes) or "no node") + (f": {' '.join(self.variants)}" if self.variants else "")
+
+    def describe_briefly(self) -> str | None:
+        """Return a noun phrase for the fault, if its kind's name and its variants are not plain words."""
+        return None
+
+    def narrate(self, narration: Narration) -> str | None:
+        """Return the fault's sentence (`harness.faults.narration`), or None if the record says too little."""
+        return None
 
     def describe_step(self) -> str | None:
         """Return what a script's step with this value does, if the fault's name and fields do not say it."""

@@ -11,6 +11,7 @@ from splitbrain.harness.faults.kinds.base import FaultContext, FaultKind, act_on
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
 )
+from splitbrain.harness.faults.narration import Narration, group_nodes, join_words
 
 
 class TerminateRecord(FaultRecord, frozen=True, kw_only=True):
@@ -18,6 +19,19 @@ class TerminateRecord(FaultRecord, frozen=True, kw_only=True):
 
     exits: dict[str, str] = msgspec.field(default_factory=dict)
     """How the process of each node ended."""
+
+    def narrate(self, narration: Narration) -> str | None:
+        if not self.nodes:
+            return None
+        ends = [
+            f"{join_words(nodes)}: " * (len(nodes) < len(self.nodes)) + status
+            for status, nodes in group_nodes(self.exits.items()).items()
+        ]
+        return (
+            f"{narration.name_passive(self.nodes)} sent the stop signal (normally SIGTERM)"
+            + f", ended ({'; '.join(ends)})" * bool(ends)
+            + f", and {narration.describe_restart(self.nodes)}"
+        )
 
     def explain(self, begin: float) -> str:
         if not self.exits:

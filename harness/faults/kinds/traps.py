@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import math
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 import msgspec
 
@@ -16,9 +18,50 @@ from splitbrain.harness.faults.kinds.record import (
     Nodes,
     decode_leniently,
 )
-from splitbrain.harness.faults.wording import format_duration, format_seconds
+from splitbrain.harness.faults.narration import (
+    Narration,
+    group_nodes,
+    join_clauses,
+    join_words,
+    quote,
+    quote_path,
+)
+from splitbrain.harness.faults.wording import format_duration, format_nodes, format_seconds
 
 _ANY_FILE = "*"
+_FUNCTIONS_MAX = 3
+
+
+class _RequestWords(NamedTuple):
+    label: str
+    step: str
+    sentence: str
+
+
+_REQUEST_WORDS = {
+    "lose-response": _RequestWords(
+        "lost response to {}",
+        "lose the response to {}",
+        "{callee} answered {request} from {caller}, but the response was lost: "
+        "the connection was reset (TCP RST)",
+    ),
+    "delay": _RequestWords(
+        "delay of {}",
+        "delay {}",
+        "{request} from {caller} to {callee} was held up in the network {period}, "
+        "while other connections worked",
+    ),
+    "reset": _RequestWords(
+        "connection reset at {}",
+        "reset the connection at {}",
+        "{request} from {caller} did not reach {callee}: the connection was reset (TCP RST)",
+    ),
+    requests.KILL_CALLER: _RequestWords(
+        "kill of the sender of {}",
+        "kill the sender of {}",
+        "{caller} was killed (SIGKILL) as it sent {request}, which did not reach {callee}; it {restart}",
+    ),
+}
 
 
 class Firing(msgspec.Struct, frozen=True):
@@ -33,6 +76,11 @@ class Firing(msgspec.Struct, frozen=True):
     last: str | None = None
     """The last function at which a goroutine was held."""
     description: str | None = None
+    functions: dict[str, int] = msgspec.field(default_factory=dict)
+    """How often a goroutine was held at each function."""
+    request: str | None = None
+    caller: str = ""
+    callee: str = ""
 
 
 class TrapRecord(FaultRecord, frozen=True, kw_only=True):
@@ -77,6 +125,11 @@ class TrapRecord(FaultRecord, frozen=True, kw_only=True):
         return max(ends, default=math.inf)
 
     @property
+    def firing_seconds(self) -> float:
+        firings = self.list_firings()
+        return firings[0][0] if firings and self.absence is None else 0.0  # otherwise it began with a kill
+
+    @property
     def variants(self) -> Sequence[str]:
         return [self.step] if self.step else []
 
@@ -101,11 +154,71 @@ class SyscallRecord(TrapRecord, frozen=True, kw_only=True):
     file: str | None = None
     ordinal: int | None = None
 
+    def describe_briefly(self) -> str | None:
+        if not (self.nodes and self.call):
+            return None
+        nodes, call = format_nodes(self.hit_nodes), self._describe_call()
+        if self.fired == {} and self.absence is not None:
+            return f"kill of {nodes}"
+        labels = {
+            "hold": f"delay of {call} on {nodes}",
+            "kill": f"kill of {nodes} before {call}",
+            "hold-kill": f"kill of {nodes} while blocked in {call}",
+        }
+        label = labels.get(self.action or "", f"{self.action} from {call} on {nodes}")
+        return label + " after a restart" * (self.absence is not None)
+
     def describe_step(self) -> str:
-        call = f"{self.call} {self.ordinal} of {'any file' if self.file == _ANY_FILE else self.file}"
-        hold = f", held for {self.hold:g} s" if self.hold else ""
         restart = "" if self.absence is None else f", after it was down for {self.absence:g} s"
-        return f"{self.action} {', '.join(self.aimed_nodes)} at {call}{hold}{restart}"
+        return self._describe_order(", ".join(self.aimed_nodes), self._describe_call()) + restart
+
+    def _describe_order(self, nodes: str, call: str) -> str:
+        hold = f"block {nodes} in {call} for {self.hold:g} s"
+        orders = {"hold": hold, "hold-kill": f"{hold}, then kill it", "kill": f"kill {nodes} before {call}"}
+        return orders.get(self.action or "", f"fail {call} on {nodes} with {self.action}")
+
+    def _describe_call(self, format_file: Callable[[object], str] = str) -> str:
+        file = "any file" if self.file in (None, _ANY_FILE) else format_file(self.file)
+        return f"the {_format_ordinal(self.ordinal or 1)} {self.call} of {file}"
+
+    def narrate(self, narration: Narration) -> str | None:
+        if not self.nodes or not (self.call or self.list_firings()):
+            return None
+        text = ""
+        if self.absence is not None:
+            absence = format_duration(min(self.absence, narration.seconds or math.inf))
+            text = (
+                f"{narration.name_passive(self.nodes)} killed (SIGKILL), and restarted {absence} later; then "
+            )
+            narration = replace(narration, leader=None)
+        groups = group_nodes(
+            (node, self._narrate_firing(after, one, narration)) for after, node, one in self.list_firings()
+        )
+        if not groups:
+            order = self._describe_order(narration.name(self.nodes), self._describe_call(quote_path))
+            return f"{text}the test meant to {order}" + ", but that call never came" * (self.fired == {})
+        return text + join_clauses(
+            [f"{narration.name_passive(nodes)} {what}" for what, nodes in groups.items()]
+        )
+
+    def _narrate_firing(self, after: float, firing: Firing, narration: Narration) -> str:
+        call = f"{quote(firing.syscall)} {'to' if self.call == 'rename' else 'on'} {quote_path(firing.path)}"
+        if self.absence is not None and self.ordinal:
+            files = "any file" if self.file == _ANY_FILE else "such a file"
+            call += f" (the {_format_ordinal(self.ordinal)} {self.call} of {files} since the restart)"
+        if firing.held is not None:
+            text = f"blocked for {format_duration(firing.held)} in {call} while other threads ran on"
+            text += ", then killed (SIGKILL) before the call took effect" * firing.killed
+        elif firing.killed:
+            text = f"killed (SIGKILL) just before {call}"
+        elif self.action in errno.errorcode.values():
+            text = f"given the error {self.action} by {call}"
+        else:
+            text = f"interrupted at {call}"
+        if firing.killed and self.boot is not None and narration.seconds is not None:
+            is_cut_short = after + (firing.held or 0.0) + self.boot > narration.seconds
+            text += f", and restarted {'at most ' * is_cut_short}{format_duration(self.boot)} later"
+        return text
 
     def _explain_firing(self, at: float, node: str, firing: Firing) -> str:
         from splitbrain.harness.worlds.file_calls import ERROR_ACTIONS
@@ -138,8 +251,34 @@ class SyscallRecord(TrapRecord, frozen=True, kw_only=True):
         )
 
 
+def _format_ordinal(number: int) -> str:
+    suffix = "th" if 11 <= number % 100 <= 13 else {1: "st", 2: "nd", 3: "rd"}.get(number % 10, "th")
+    return f"{number}{suffix}"
+
+
 class GoroutineRecord(TrapRecord, frozen=True, kw_only=True):
     functions: tuple[str, ...] = ()
+
+    def describe_step(self) -> str:
+        functions = join_words(self.functions[:_FUNCTIONS_MAX], len(self.functions), "function")
+        return f"delay goroutines of {', '.join(self.aimed_nodes)} by up to {self.hold:g} s at {functions}"
+
+    def narrate(self, narration: Narration) -> str | None:
+        firings = [one for _, _, one in self.list_firings()]
+        # The last hold comes first, because it is the nearest to a crash.
+        held = [
+            *(one.last for one in firings if one.last),
+            *(name for one in firings for name in one.functions),
+        ]
+        if not self.nodes or not (names := [*dict.fromkeys(held or self.functions)]):
+            return None
+        functions = join_words([*map(quote, names[:_FUNCTIONS_MAX])], len(names), "function")
+        text = (
+            f"{narration.period}, single goroutines of {narration.name(self.hit_nodes)} were "
+            f"{'' if firings else 'to be '}delayed by up to {format_duration(self.hold)} "
+            f"on entering {functions}"
+        )
+        return text + (", but none got there" if self.fired == {} else ", while the others ran on")
 
     def _explain_firing(self, at: float, node: str, firing: Firing) -> str:
         return (
@@ -156,7 +295,39 @@ class RequestRecord(TrapRecord, frozen=True, kw_only=True):
     place: str | None = None
 
     def describe_step(self) -> str:
-        return f"{self.action} at {self.place}"
+        words = _REQUEST_WORDS.get(self.action or "")
+        return words.step.format(self.place) if words else f"{self.action} at {self.place}"
+
+    def describe_briefly(self) -> str | None:
+        if self.action not in _REQUEST_WORDS or not self.place:
+            return None
+        hits = (
+            requests.RequestPlace(one.request, one.caller, one.callee)
+            for _, _, one in self.list_firings()
+            if one.request
+        )
+        return _REQUEST_WORDS[self.action].label.format(next(hits, self.place))
+
+    def narrate(self, narration: Narration) -> str | None:
+        if self.action not in _REQUEST_WORDS or not self.place:
+            return None
+        words, firings = _REQUEST_WORDS[self.action], self.list_firings()
+        if not firings:
+            place = requests.RequestPlace.parse(self.place)
+            order = words.step.format(place._replace(request=_name_request(place.request)))
+            return f"the test meant to {order}" + ", but no such request came" * (self.fired == {})
+        after, _, hit = firings[0]
+        if hit.request is None:
+            return hit.description
+        if narration.seconds is not None:
+            narration = replace(narration, seconds=max(0.0, narration.seconds - after))
+        return words.sentence.format(
+            request=_name_request(hit.request),
+            caller="a client" if hit.caller == "client" else narration.name([hit.caller]),
+            callee=narration.name([hit.callee]),
+            period=narration.period,
+            restart=narration.describe_restart([hit.caller]),
+        )
 
     def _explain_firing(self, at: float, node: str, firing: Firing) -> str:
         return f"At {format_seconds(at)}, {firing.description}." if firing.description else ""
@@ -170,6 +341,12 @@ class RequestRecord(TrapRecord, frozen=True, kw_only=True):
             f"No request matched {' or '.join(places[:3])} during a fault. "
             "The run's calls.json lists the requests that were seen."
         )
+
+
+def _name_request(name: str) -> str:
+    if turn := re.fullmatch(r"turn (\d+)(.*)", name):  # of a protocol that cannot be read
+        return f"the {_format_ordinal(int(turn[1]))} request of a connection{turn[2]}"
+    return "any request" if name == "*" else quote(name)
 
 
 def _choose_syscall(record: SyscallRecord) -> FaultKind:

@@ -171,7 +171,7 @@ def test_a_fault_of_an_unknown_kind_and_the_action_that_it_overlapped_are_named(
          "network fault (messages held, then released in a random order on n1 → n2)"),
         ("clock", {"clocks": {"n2": {"offset": 3.0, "rate": 1.0}}}, "clock fault (n2 +3 s)"),
         ("crash-point", {"nodes": ["n1"], "leader": "n2", "record": "vote"},
-         "crash-point fault (vote) on n1"),
+         "power cut of n1 at an fsync of a vote"),
     ],
 )  # fmt: skip
 def test_each_form_of_fault_is_found_on_the_nodes_that_it_touched(

@@ -176,7 +176,7 @@ def test_only_a_fault_at_a_system_call_that_fired_is_kept() -> None:
     )
     steps = [one.step for one in extract_fault_script_steps(history)]
     assert steps == [ScriptStep(3.0, "start-syscall", order), ScriptStep(1.0, "stop-syscall")]
-    assert "hold-kill n2 at sync 3 of log, held for 0.02 s" in format_script(build(*steps))
+    assert "block n2 in the 3rd sync of log for 0.02 s, then kill it" in format_script(build(*steps))
 
 
 def test_a_delay_that_the_history_lacks_stays_random() -> None:
@@ -365,7 +365,7 @@ def test_a_step_that_would_end_the_background_is_refused():
 def test_a_background_survives_in_a_file_and_in_a_generated_test(tmp_path):
     scenario = read(SAMPLE.with_name("version-6.json"))
     assert scenario.script.background == [SKEW]
-    assert "throughout: clock n1 offset 60\n" in format_script(scenario)
+    assert "throughout: skew clocks: n1 +60 s\n" in format_script(scenario)
     (tmp_path / "copy.json").write_bytes(encode(scenario))
     assert read(tmp_path / "copy.json") == scenario
     module, replayed = {}, []

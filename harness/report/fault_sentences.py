@@ -1,0 +1,98 @@
+"""Gathers from a history what a fault's sentence needs: the leader, the awaited event, and the end."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from splitbrain.harness.faults.kinds import FaultRecord
+from splitbrain.harness.faults.narration import Narration, quote
+from splitbrain.harness.faults.operations import AWAIT_MOMENT, FaultOperation, is_fault_start
+from splitbrain.harness.faults.timeline import Fault
+from splitbrain.harness.faults.wording import format_duration
+from splitbrain.harness.history import History, Op
+
+_LEADER_TARGETS = ("leader", "held-leader", "next-leader", "succession", "successor")
+_FIRST_POLL_NS = 100_000_000
+"""A node that is named as the leader so soon after a fault's start was not elected because of that fault."""
+_LOG = "log:"
+_EVENTS = {
+    "election": "a new leader was elected",
+    "successor": "a new leader was elected",
+    "action": "an administrative operation began",
+}
+
+
+class FaultNarrator:
+    """The source of the sentences for the faults of one history."""
+
+    def __init__(self, history: History, nodes: Sequence[str]) -> None:
+        self._nodes = nodes
+        self._waits: dict[int, Op] = {}
+        """The completion of the wait before each start, by the index of the start's invocation."""
+        latest: dict[object, Op] = {}
+        for begun, completed in history.nemesis:
+            if begun.f == AWAIT_MOMENT and completed and isinstance(completed.value, dict):
+                latest[begun.fault_id] = completed
+            elif is_fault_start(begun.f) and begun.fault_id in latest:
+                self._waits[begun.index] = latest.pop(begun.fault_id)
+
+    def narrate(self, fault: Fault, victims: Sequence[str]) -> str:
+        """Return the sentence of a fault that hit or cut off `victims`."""
+        if fault.start is None:
+            return (
+                f"{victims[0]}, the leader, was killed (SIGKILL) and restarted at once, to cause an election"
+            )
+        seconds = max(0, fault.end_ns - fault.begin_ns) / 1e9 if fault.stop else None
+        narration = Narration(self._nodes, _find_leader(fault, victims), seconds, _list_revived(fault))
+        trigger = self._describe_trigger(fault.record, fault.start)
+        return trigger + fault.kind_definition.narrate(fault.record, narration)
+
+    def _describe_trigger(self, record: FaultRecord, start: FaultOperation) -> str:
+        """Return the words that open the sentence of a fault which waited for an event, or ""."""
+        moment, wait = record.met_moment or "", self._waits.get(start.begun.index)
+        node = wait and wait.value.get("node")
+        if moment.startswith(_LOG):
+            event = f"{node or 'a node'} logged {quote(moment.removeprefix(_LOG))}"
+        elif record.deposed and moment and record.deposed.leader not in record.restarted:
+            event = f"{record.deposed.leader} was asked to step down and {_EVENTS['election']}"
+        elif moment in _EVENTS:
+            event = _EVENTS[moment]
+        else:
+            return ""
+        if not (wait and node):
+            return f"after {event}, "
+        delay = (start.effect_ns - wait.time) / 1e9 + record.firing_seconds
+        return f"{format_duration(delay) if delay >= 0.001 else 'right'} after {event}, "
+
+
+def narrate_unfinished(start: FaultOperation) -> str:
+    """Return the sentence of a start that failed, or that the end of the run interrupted."""
+    name = f"a {start.kind.noun}" if start.kind.noun else f"the fault {quote(start.fault.kind)}"
+    return f"{name} was begun but never completed, so its effect is unknown"
+
+
+def _find_leader(fault: Fault, victims: Sequence[str]) -> str | None:
+    """Return the node that the system named as its leader when the fault hit."""
+    record = fault.record
+    if record.killed_leader:
+        return record.killed_leader if record.note is None else None
+    hit_ns = fault.begin_ns + max(record.firing_seconds * 1e9, _FIRST_POLL_NS)
+    polled = [node for at, node in fault.leaders if at <= hit_ns]
+    if record.firing_seconds and polled and polled[-1]:
+        return polled[-1]
+    is_action, target = fault.kind_definition.operator_action, record.target or ""
+    if is_action:  # its target may begin with the action's name
+        target = target.rpartition(" ")[2]
+    if target in _LEADER_TARGETS and record.note is None and len(victims) == 1:
+        return victims[0]
+    return polled[-1] if polled and not is_action else None
+
+
+def _list_revived(fault: Fault) -> Sequence[str]:
+    """Return the nodes that the operation which ended a fault has restarted or resumed."""
+    stop, kills = fault.stop, fault.kind_definition.kills
+    if stop is None:
+        return ()
+    is_fitting = stop.fault.kind == fault.kind or (kills and stop.kind.stop_starts != "none")
+    named = (stop.record.nodes or ()) if stop.is_stop and is_fitting else ()
+    return (*named, *stop.record.restarted) if kills else named
