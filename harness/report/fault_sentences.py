@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from splitbrain.harness.faults.kinds import FaultRecord
-from splitbrain.harness.faults.narration import Narration, quote
+from splitbrain.harness.faults.kinds.narration import Narration, quote
 from splitbrain.harness.faults.operations import AWAIT_MOMENT, FaultOperation, is_fault_start
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.faults.wording import format_duration

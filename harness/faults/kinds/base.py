@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
 
+from splitbrain.harness.faults.kinds.narration import Narration, quote
 from splitbrain.harness.faults.kinds.record import FaultRecord
-from splitbrain.harness.faults.narration import Narration, quote
 from splitbrain.harness.faults.wording import format_nodes
 
 if TYPE_CHECKING:

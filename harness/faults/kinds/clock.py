@@ -7,11 +7,11 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultKind
+from splitbrain.harness.faults.kinds.narration import Narration, group_nodes, join_clauses, join_words
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
     Nodes,
 )
-from splitbrain.harness.faults.narration import Narration, group_nodes, join_clauses, join_words
 from splitbrain.harness.faults.wording import format_duration
 
 

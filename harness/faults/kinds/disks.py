@@ -11,11 +11,11 @@ import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultKind
 from splitbrain.harness.faults.kinds.losses import LOSSES, DiskLoss, describe_losses
+from splitbrain.harness.faults.kinds.narration import Narration, join_clauses, quote, quote_path
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
     Nodes,
 )
-from splitbrain.harness.faults.narration import Narration, join_clauses, quote, quote_path
 from splitbrain.harness.faults.wording import format_duration, format_nodes
 
 _CONDITIONS = {

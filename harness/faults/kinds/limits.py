@@ -7,11 +7,11 @@ from dataclasses import replace
 from typing import ClassVar, Self
 
 from splitbrain.harness.faults.kinds.base import FaultKind
+from splitbrain.harness.faults.kinds.narration import Narration
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
     Nodes,
 )
-from splitbrain.harness.faults.narration import Narration
 
 PROCESSOR_SHARE = 0.1
 SPARE_MEMORY_MB = 8.0

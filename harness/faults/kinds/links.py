@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Self
 import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultKind
+from splitbrain.harness.faults.kinds.narration import Narration, join_words
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
     Link,
 )
-from splitbrain.harness.faults.narration import Narration, join_words
 from splitbrain.harness.faults.wording import list_sides
 
 if TYPE_CHECKING:

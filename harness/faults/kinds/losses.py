@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from splitbrain.harness.faults.narration import Narration, group_nodes, join_clauses, join_words, quote
+from splitbrain.harness.faults.kinds.narration import Narration, group_nodes, join_clauses, join_words, quote
 
 if TYPE_CHECKING:
     from splitbrain.harness.worlds import Cluster

@@ -9,11 +9,11 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultKind
+from splitbrain.harness.faults.kinds.narration import Narration, group_nodes, join_clauses, join_words, quote
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
     Nodes,
 )
-from splitbrain.harness.faults.narration import Narration, group_nodes, join_clauses, join_words, quote
 from splitbrain.harness.faults.wording import format_duration
 
 ONLY_RESTARTED = "it was only restarted"

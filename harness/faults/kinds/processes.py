@@ -10,10 +10,10 @@ import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultContext, FaultKind, act_on_each
 from splitbrain.harness.faults.kinds.losses import LOSSES, DiskLoss, collect_losses, describe_losses
+from splitbrain.harness.faults.kinds.narration import Narration, join_words
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
 )
-from splitbrain.harness.faults.narration import Narration, join_words
 from splitbrain.harness.faults.wording import format_duration, format_nodes
 
 

@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Self, TypeVar
 import msgspec
 
 from splitbrain.harness.faults import wording
-from splitbrain.harness.faults.narration import Narration
+from splitbrain.harness.faults.kinds.narration import Narration
 
 _Struct = TypeVar("_Struct", bound=msgspec.Struct)
 
@@ -236,7 +236,7 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
         return None
 
     def narrate(self, narration: Narration) -> str | None:
-        """Return the fault's sentence (`harness.faults.narration`), or None if the record says too little."""
+        """Return the fault's sentence (see `narration.py`), or None if the record says too little."""
         return None
 
     def describe_step(self) -> str | None:

@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultContext, FaultKind, act_on_each
+from splitbrain.harness.faults.kinds.narration import Narration, group_nodes, join_words
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
 )
-from splitbrain.harness.faults.narration import Narration, group_nodes, join_words
 
 
 class TerminateRecord(FaultRecord, frozen=True, kw_only=True):

@@ -13,18 +13,18 @@ import msgspec
 
 from splitbrain.harness.faults import requests
 from splitbrain.harness.faults.kinds.base import FaultKind
-from splitbrain.harness.faults.kinds.record import (
-    FaultRecord,
-    Nodes,
-    decode_leniently,
-)
-from splitbrain.harness.faults.narration import (
+from splitbrain.harness.faults.kinds.narration import (
     Narration,
     group_nodes,
     join_clauses,
     join_words,
     quote,
     quote_path,
+)
+from splitbrain.harness.faults.kinds.record import (
+    FaultRecord,
+    Nodes,
+    decode_leniently,
 )
 from splitbrain.harness.faults.wording import format_duration, format_nodes, format_seconds
 
