@@ -460,7 +460,7 @@ def copy_adapter_and_workload_sources(directory: Path, test: Test) -> None:
     from splitbrain import workloads
     from splitbrain.harness.systems.described.system import DescribedSystem
 
-    # A system file may hold credentials, and its adapter's source says nothing about the system.
+    # setup.json has a system file without its secrets, and its adapter's source says nothing of the system.
     parts: dict[str, object] = {} if isinstance(test.system, DescribedSystem) else {ADAPTER: test.system}
     if not type(test.workload).__module__.startswith(f"{workloads.__name__}."):
         parts[WORKLOAD] = test.workload

@@ -331,10 +331,12 @@ def _run_replay(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
     from splitbrain.harness.cli import scripts
     from splitbrain.harness.report.responses import format_response_lines
+    from splitbrain.harness.report.story import TERMINAL_LINES_MAX, read_terminal_lines
     from splitbrain.harness.run.recorder import UnwritableHistory
     from splitbrain.harness.scenarios import formatting
     from splitbrain.harness.scenarios.replay import replay
     from splitbrain.harness.scenarios.scenario import check_trust, read
+    from splitbrain.harness.store import FAILED
 
     try:
         scenario = read(options.scenario)
@@ -357,7 +359,8 @@ def _run_replay(options: argparse.Namespace) -> int:
     for note in notes:
         print_line(f"note: {note}")
     print_line(f"{results.outcome}: {results.summary}")
-    for line in format_response_lines(directory, results):
+    story = read_terminal_lines(directory, TERMINAL_LINES_MAX - 1) if results.outcome in FAILED else []
+    for line in (*story, *format_response_lines(directory, results)):
         print_line(line)
     print_line(f"report: {directory / 'report.html'}")
     return EXIT_CODES[results.outcome]

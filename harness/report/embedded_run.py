@@ -19,9 +19,29 @@ from pathlib import Path
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import files
-from splitbrain.harness.store import ADAPTER, WORKLOAD, StoreError, calls, formats, paths, protocol_trace
+from splitbrain.harness.store import (
+    ADAPTER,
+    WORKLOAD,
+    StoreError,
+    calls,
+    formats,
+    paths,
+    protocol_trace,
+    repeats,
+    setup_record,
+)
 
-FILES = ("test.json", "verdicts.json", ADAPTER, WORKLOAD, "history.jsonl", protocol_trace.FILE, calls.FILE)
+FILES = (
+    "test.json",
+    "verdicts.json",
+    ADAPTER,
+    WORKLOAD,
+    "history.jsonl",
+    protocol_trace.FILE,
+    calls.FILE,
+    setup_record.FILE,
+    repeats.FILE,
+)
 
 PACKED_MAX = 16 << 20
 """The size limit of the archive in bytes. Issue trackers accept attachments of up to 25 MB."""

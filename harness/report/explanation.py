@@ -47,8 +47,6 @@ GROUPS_MAX = 12
 """The number of groups of affected operations that the report lists."""
 _FAULTS_MAX = 3
 """The number of faults that one sentence names."""
-_PROMPT_SECONDS = 0.05
-"""A leader that steps down this soon after its successor's election is not late."""
 _NO_FAULT = "No fault was injected in this run."
 _CLIENT_ACTIONS = ("compact",)
 """The operator actions that workloads run as client operations."""
@@ -127,10 +125,10 @@ def explain_run(directory: Path) -> list[str]:
 
 def list_findings(run: StoredRun) -> list[Finding]:
     """Return the run's first failure and its most serious one, which may be the same."""
-    if run.history is None or run.results is None:
+    if run.history is None or (results := run.subject) is None:
         return []
     return locate_failures(
-        run.history, run.results, run.steps, is_routed=_get_leadership(run).has_routing_clients
+        run.history, results, run.steps, is_routed=_get_leadership(run).has_routing_clients
     )
 
 
@@ -150,14 +148,9 @@ def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequen
     if run.history is None or not findings:
         return []
     spans = list_fault_spans(run.history, run.nodes)
-    # A log with a gap may lack a change of role.
-    complete = [] if any(log.omitted for log in logs) else logs
+    complete = _select_complete_logs(logs)
     steps = list_protocol_events(run, complete)
-    options = run.test.build_system_options(tuple(run.nodes)) if run.test is not None else None
-    datacenters = (
-        {node: options.get_datacenter_of(node) for node in options.nodes} if options is not None else {}
-    )
-    roles = RoleTimeline(steps, spans, datacenters, leaders.list_takeovers(_get_leadership(run), complete))
+    roles = build_role_timeline(run, spans, logs, steps)
     narrator = _FindingExplainer(run, spans, roles, complete, steps)
     if all(one.title == FAILED_CHECK for one in findings):
         return [narrator.explain(one, one.title) for one in reversed(findings)]
@@ -169,6 +162,27 @@ def build_explanations(run: StoredRun, findings: Sequence[Finding], logs: Sequen
         ]
     first, *rest = map(narrator.explain, reversed(findings), reversed(titles))
     return [first, *(_remove_text_already_shown(one, first) for one in rest)]
+
+
+def build_role_timeline(
+    run: StoredRun,
+    spans: Sequence[FaultSpan],
+    logs: Sequence[Log],
+    steps: Sequence[ProtocolEvent] | None = None,
+) -> RoleTimeline:
+    """Return the nodes' roles during the run. Pass `steps` if the logs have been parsed already."""
+    logs = _select_complete_logs(logs)
+    options = run.test.build_system_options(tuple(run.nodes)) if run.test is not None else None
+    datacenters = (
+        {node: options.get_datacenter_of(node) for node in options.nodes} if options is not None else {}
+    )
+    steps = list_protocol_events(run, logs) if steps is None else steps
+    return RoleTimeline(steps, spans, datacenters, leaders.list_takeovers(_get_leadership(run), logs))
+
+
+def _select_complete_logs(logs: Sequence[Log]) -> Sequence[Log]:
+    """Return no log if one has a gap, which may hide a change of role."""
+    return [] if any(log.omitted for log in logs) else logs
 
 
 def _remove_text_already_shown(explanation: Explanation, earlier: Explanation) -> Explanation:
@@ -326,7 +340,7 @@ class _FindingExplainer:
             for span in spans[: 1 if place else _FAULTS_MAX]:
                 if finding.began is not None and finding.began < span.begin and span.end < at:
                     yield f"The operation spanned the fault that began at {format_seconds(span.begin)}."
-                yield from filter(None, [span.mechanism, self._describe_succession(span, at)])
+                yield from filter(None, [span.mechanism, self._roles.describe_succession(span, at)])
         yield from self._describe_earlier_disk_faults(finding, groups)
         if self._background:
             periods = (f"{one.text}, from {format_seconds(one.begin)}" for one in self._background)
@@ -357,17 +371,6 @@ class _FindingExplainer:
             at, title = finding.detected_at, self._leadership.title
             if leader := self._roles.find_leader(finding.client_node, at):
                 yield f"When it was found missing, at {format_seconds(at)}, {leader} was the {title}."
-
-    def _describe_succession(self, span: FaultSpan, at: float) -> str:
-        """Say which node had replaced the fault's victim as the leader by the time `at`, or return ""."""
-        found = self._roles.find_succession(span.victim or "", span.requested)
-        if found is None or found[0].at > min(at, span.observed_until):
-            return ""
-        election, until = found
-        text = f"{election.node} replaced {span.victim} as the leader at {format_seconds(election.at)}."
-        if election.at + _PROMPT_SECONDS < until < math.inf:
-            text += f" {span.victim} stepped down only at {format_seconds(until)}."
-        return text
 
     def _select_faults_in_window(self, finding: Finding) -> list[FaultSpan]:
         """Return the faults that may have caused a failure that was detected late, such as a lost write.

@@ -24,6 +24,7 @@ class InvolvedNode(NamedTuple):
     label: str
     name: str
     note: str = ""
+    is_victim: bool = False
 
     def __str__(self) -> str:
         return f"{self.label}: {self.name}{f' ({self.note})' if self.note else ''}."
@@ -60,4 +61,4 @@ def describe_victims(faults: Sequence[FaultSpan]) -> InvolvedNode:
     """Name the nodes that `faults` hit. A fault that cuts off one node counts for that node alone."""
     nodes = {node for one in faults for node in one.hit_nodes}
     label = f"Hit by the nearest fault{'s' * (len(faults) > 1)}"
-    return InvolvedNode(label, format_nodes(sorted(nodes)) or _UNKNOWN)
+    return InvolvedNode(label, format_nodes(sorted(nodes)) or _UNKNOWN, is_victim=True)

@@ -20,7 +20,8 @@ from splitbrain.harness.faults.timeline import Fault
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _STAMP = (
     r"(?:(?P<year>\d{4})[-/](?P<month>\d\d)[-/](?P<day>\d\d)"
-    rf"|(?P<redis_day>\d\d) (?P<redis_month>{'|'.join(_MONTHS)}) (?P<redis_year>\d{{4}}))"
+    rf"|(?P<redis_day>\d\d) (?P<redis_month>{'|'.join(_MONTHS)}) (?P<redis_year>\d{{4}})"
+    r"|\b[IWEF](?P<glog_year>\d{4})?(?P<glog_month>\d\d)(?P<glog_day>\d\d))"
     r"[T ] ?(?P<hour>\d?\d):(?P<rest>\d\d:\d\d)(?:[.,](?P<fraction>\d{1,9}))?(?P<zone>Z|[+-]\d\d:?\d\d)?"
 )
 _AT_START = re.compile(r".{0,32}?" + _STAMP)
@@ -108,7 +109,7 @@ class LogClock:
         A timestamp with a time zone gives one time. A timestamp without a zone gives two, because it may be
         in the run's time zone or in UTC.
         """
-        if self._began is not None and (moment := _parse_timestamp(match)):
+        if self._began is not None and (moment := _parse_timestamp(match, self._began)):
             for zone in [moment.tzinfo] if moment.tzinfo else [self._began.tzinfo or UTC, UTC]:
                 yield (moment.replace(tzinfo=zone) - self._began).total_seconds()
 
@@ -131,10 +132,13 @@ def _find_timestamp(line: str) -> re.Match[str] | None:
     return (_IN_JSON.search(line) if line.startswith("{") else None) or _AT_START.match(line)
 
 
-def _parse_timestamp(match: re.Match[str]) -> datetime | None:
+def _parse_timestamp(match: re.Match[str], began: datetime | None = None) -> datetime | None:
     day = f"{match['year']}-{match['month']}-{match['day']}"
     if match["redis_year"]:
         day = f"{match['redis_year']}-{_MONTHS.index(match['redis_month']) + 1:02}-{match['redis_day']}"
+    elif match["glog_month"]:  # klog writes no year, and a run may last into the next one
+        year = began and began.year + (began.month == 12 and match["glog_month"] == "01")
+        day = f"{match['glog_year'] or year}-{match['glog_month']}-{match['glog_day']}"
     clock = f"{match['hour']:0>2}:{match['rest']}.{match['fraction'] or 0}"
     try:
         return datetime.fromisoformat(f"{day}T{clock}{match['zone'] or ''}")

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.report import formatting
+from splitbrain.harness.report.markdown import CODE_SPAN
 from splitbrain.harness.store import paths
 from splitbrain.harness.store.anomalies import relabel_stale_compare_and_set
 
@@ -87,6 +88,7 @@ def _get_template_environment(directory: Path) -> Environment:
         "reworded": relabel_stale_compare_and_set,
         "fault_name": formatting.format_fault_name,
         "leaders": formatting.format_leaders,
+        "code_spans": CODE_SPAN.split,
         "count": lambda number: f"{number:,}",
     }
     return environment

@@ -12,11 +12,14 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 from splitbrain.harness.report.fault_spans import FaultSpan
+from splitbrain.harness.report.formatting import format_seconds
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
 
 LEADER = "the leader"
 DEPOSED = "the deposed leader"
 """A leader for which a successor exists."""
+_PROMPT_SECONDS = 0.05
+"""A leader that steps down this soon after its successor's election is not late."""
 
 
 class RoleTimeline:
@@ -89,6 +92,17 @@ class RoleTimeline:
         until = next((step.at for step in changes[place:] if step.role != "leader"), math.inf)
         successor = self._find_successor(last)
         return None if successor is None else (successor, until)
+
+    def describe_succession(self, span: FaultSpan, at: float) -> str:
+        """Say which node had replaced the fault's victim as the leader by the time `at`, or return ""."""
+        found = self.find_succession(span.victim or "", span.requested)
+        if found is None or found[0].at > min(at, span.observed_until):
+            return ""
+        election, until = found
+        text = f"{election.node} replaced {span.victim} as the leader at {format_seconds(election.at)}."
+        if election.at + _PROMPT_SECONDS < until < math.inf:
+            text += f" {span.victim} stepped down only at {format_seconds(until)}."
+        return text
 
     def find_victim_role(self, span: FaultSpan) -> str:
         """Return the role that the fault's single victim had when the fault began, or ""."""

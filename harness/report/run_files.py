@@ -7,6 +7,7 @@ explains why. Only a missing directory and a file from a newer release are error
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -17,6 +18,7 @@ import msgspec
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.store import (
     ADAPTER,
+    FAILED,
     WORKLOAD,
     Results,
     StoreError,
@@ -25,17 +27,18 @@ from splitbrain.harness.store import (
     formats,
     paths,
     redaction,
+    repeats,
+    setup_record,
+    signatures,
 )
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.calls import Call
 from splitbrain.harness.store.protocol_trace import ProtocolEvent
+from splitbrain.harness.store.repeats import Repeats
+from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.worlds import node_logs
 
 _Record = TypeVar("_Record")
-_CONFIG_SUFFIXES = frozenset(
-    (".json", ".yaml", ".yml", ".toml", ".conf", ".cfg", ".ini", ".properties", ".hcl", ".xml")
-)
-"""The suffixes of configuration files."""
 _TEXT_MAX = 100_000
 _SETUP_MAX = timedelta(minutes=5)
 
@@ -57,6 +60,24 @@ class StoredRun:
     warnings: list[str] = field(default_factory=list)
     calls: Sequence[Call] = ()
     """The calls between services, if the run watched them."""
+    setup: SetupRecord | None = None
+    repeats: Repeats | None = None
+    symptom: str = ""
+    """The one of several symptoms that is to be explained."""
+
+    @property
+    def subject(self) -> Results | None:
+        """The results that the report is about: all, or those of the symptom that was chosen or rerun."""
+        results, symptom = self.results, self.symptom or (self.repeats.symptom if self.repeats else "")
+        if results is None or not symptom or results.outcome not in FAILED:
+            return results
+        parts = signatures.split_by_symptom(results)
+        if len(parts) < 2 or (part := parts.get(symptom)) is None:
+            return results
+        if any(one.kind == "crash" for one in part.problems):
+            return msgspec.structs.replace(part, outcome="crashed")
+        is_outage = symptom == signatures.NOT_RECOVERED
+        return msgspec.structs.replace(part, outcome="no liveness" if is_outage else "invalid")
 
     @property
     def system(self) -> str:
@@ -128,7 +149,16 @@ def load(directory: Path) -> StoredRun:
     logs.sort(key=lambda item: (order.get(item[0], len(order)), _natural_sort_key(item[0])))
     steps = _read_protocol_trace(directory, warnings)
     return StoredRun(
-        directory, test, history, results, steps, tuple(logs), warnings, _read_calls(directory, warnings)
+        directory,
+        test,
+        history,
+        results,
+        steps,
+        tuple(logs),
+        warnings,
+        _read_calls(directory, warnings),
+        _read_optional(directory / setup_record.FILE, SetupRecord, "the commands are not shown", warnings),
+        _read_optional(directory / repeats.FILE, Repeats, "the reruns are not shown", warnings),
     )
 
 
@@ -147,29 +177,48 @@ def read_isolation_notes(run: StoredRun) -> list[str]:
 def read_source_and_config_files(run: StoredRun) -> Sequence[tuple[str, str]]:
     """Return (name, text) for the files that show how the system was tested.
 
-    These are the sources of the adapter and workload, and the first node's configuration if it is in the
-    run's directory. Secrets in the configuration are redacted.
+    These are the system file or the adapter's source, the workload's source, the nodes' commands and their
+    configuration. All but the sources are redacted.
     """
-    sources = [run.directory / name for name in (ADAPTER, WORKLOAD)]
+    setup = run.setup or SetupRecord()
+    commands = (f"# {name}\n" + "\n".join(one.preparations + one.starts) for name, one in setup.nodes.items())
+    texts = {
+        Path(run.system).name: setup.system_file,
+        **_read_texts(run, [run.directory / name for name in (ADAPTER, WORKLOAD)]),
+        "The nodes' commands": "\n\n".join(commands),
+        **read_config_files(run),
+    }
+    return [(name, text) for name, text in texts.items() if text]
+
+
+def read_config_files(run: StoredRun) -> dict[str, str]:
+    """Return the redacted configuration files by name: the recorded ones, or else those of the first node."""
+    if run.setup is not None:
+        return {**run.setup.files}
     # The name comes from a file, so it is compared with the directories that exist and never used as a path.
     homes = [home for home in run.directory.glob("nodes/*") if (home.name,) == run.nodes[:1]]
-    configuration = sorted(
-        path for home in homes for path in home.glob("*") if path.suffix in _CONFIG_SUFFIXES
-    )
-    found = []
-    for path in [*sources, *configuration]:
-        try:
+    files = sorted(one for home in homes for one in home.glob("*") if one.suffix in redaction.CONFIG_SUFFIXES)
+    return {
+        name: redaction.redact_source(redaction.redact_configuration(text))
+        for name, text in _read_texts(run, files).items()
+    }
+
+
+def _read_texts(run: StoredRun, files: Sequence[Path]) -> dict[str, str]:
+    found = {}
+    for path in files:
+        with suppress(OSError, UnicodeDecodeError):
             if (
                 paths.may_open_path(path, run.directory)
                 and path.is_file()
                 and path.stat().st_size <= _TEXT_MAX
             ):
-                text = path.read_text(encoding="utf-8")
-                shown = text if path in sources else redaction.redact_configuration(text)
-                found.append((path.relative_to(run.directory).as_posix(), shown))
-        except (OSError, UnicodeDecodeError):
-            continue
+                found[path.relative_to(run.directory).as_posix()] = path.read_text(encoding="utf-8")
     return found
+
+
+def _read_optional(path: Path, kind: type[_Record], without: str, warnings: list[str]) -> _Record | None:
+    return _read_record(path, kind, without, warnings) if path.exists() else None
 
 
 def _read_record(path: Path, kind: type[_Record], without: str, warnings: list[str]) -> _Record | None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import gzip
 import shlex
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +25,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
     from splitbrain.harness.report import series
+    from splitbrain.harness.report.story import Analysis
 
 
 _HERE = Path(__file__).parent
@@ -34,20 +34,34 @@ _HERE = Path(__file__).parent
 def write(directory: Path) -> Path:
     """Write `report.html` into a run's directory, and return its path. The run may be incomplete.
 
-    Raises NotADirectoryError if the directory is missing, and OSError if the page cannot be written.
+    A failed run also gets `issue.md`. Raises NotADirectoryError if the directory is missing, and OSError if a
+    file cannot be written.
     """
-    return pages.write(directory / "report.html", render_page(load(directory)))
+    from splitbrain.harness.report import issue, story
+
+    analysis = story.analyze(load(directory))
+    text = issue.render_issue(analysis)
+    if text is None:
+        (directory / issue.FILE).unlink(missing_ok=True)  # a new check may have changed the verdict
+    else:
+        pages.write(directory / issue.FILE, text)
+    return pages.write(directory / "report.html", _render(analysis, has_issue=text is not None))
 
 
 def render_page(run: StoredRun) -> str:
     """Render the run's report as HTML."""
-    from splitbrain.harness.report import divergence, figures, responses
+    from splitbrain.harness.report import story
 
-    if run.history is not None and run.results is not None:
-        run = replace(run, results=divergence.relabel_reads_of_diverged_replicas(run.history, run.results))
-    data, shown = _build_report_content(run)
+    return _render(story.analyze(run), has_issue=False)
+
+
+def _render(analysis: Analysis, *, has_issue: bool) -> str:
+    from splitbrain.harness.report import figures, responses
+
+    run = analysis.run
+    data, shown = _build_report_content(analysis)
     bokeh = figures.read_bokeh_script() if "charts" in data else ""
-    word, tone, why = formatting.build_headline(run.results)
+    word, tone, why = formatting.build_headline(run.subject)
     scripts = {
         name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "logs", "protocol")
     }
@@ -58,6 +72,8 @@ def render_page(run: StoredRun) -> str:
         run=run,
         test=run.test,
         results=run.results,
+        story=analysis.story,
+        has_issue=has_issue,
         word=word,
         tone=tone,
         why=why,
@@ -89,7 +105,7 @@ def _list_log_errors(run: StoredRun) -> list[tuple[str, LoggedError]]:
     ] + [("Does not affect the verdict", one) for one in run.results.log_findings]
 
 
-def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any]]:
+def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the report's content as two dicts: the data for its JavaScript, and its template variables."""
     from splitbrain.harness.report import (
         cycle,
@@ -100,12 +116,12 @@ def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any
         logs,
         operation_table,
         protocol,
-        run_logs,
         series,
         shades,
     )
     from splitbrain.harness.report.findings import order_evidence
 
+    run, found = analysis.run, analysis.logs
     history = run.history
     seconds = series.get_duration_seconds(history) if history is not None else 0.0
     data: dict[str, Any] = {"seconds": seconds}
@@ -118,7 +134,7 @@ def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any
         shown |= _build_history_content(run, data)
     pictures = []
     lasted: list[shades.LabelledFault] = shown.pop("lasted", [])
-    findings = explanation.list_findings(run)
+    findings = [one.finding for one in reversed(analysis.explanations)]
     for verdict, one in order_evidence(run.results, findings) if run.results is not None else []:
         drawn = evidence.lay_out_diagram(history, one, lasted) if history is not None else None
         order = linearization.lay_out_diagram(history, one, lasted)
@@ -137,8 +153,7 @@ def _build_report_content(run: StoredRun) -> tuple[dict[str, Any], dict[str, Any
         operation_table.list_rows_with_responses(history, one) if history is not None else []
         for _, one, *_ in pictures
     ]
-    found = run_logs.read_logs(run, findings[-1].at if findings else None)
-    shown["explanations"] = explanation.build_explanations(run, findings, found)
+    shown["explanations"] = analysis.explanations
     spans = fault_spans.list_fault_spans(history, run.nodes) if history is not None else []
     data["moments"] = [
         *({"at": one.begin, "kind": "fault", "text": f"Begins: {one.text}"} for one in spans),

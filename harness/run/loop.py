@@ -60,6 +60,7 @@ from splitbrain.harness.run.probe_restarts import report_probe_restarts
 from splitbrain.harness.run.problems import Problem as Problem
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
+from splitbrain.harness.run.setup_record import write_setup_record
 from splitbrain.harness.run.speed import accelerate_cluster, list_speed_problems
 from splitbrain.harness.run.startup import start_system
 from splitbrain.harness.store import StoreError, calls
@@ -282,6 +283,10 @@ class _TestRunner:
                     await cluster.close()
                 except SetupError as error:  # the user has to know that something was left behind
                     self.problems.add("setup", str(error))
+                try:
+                    write_setup_record(self.directory, self.test, cluster)
+                except (StoreError, OSError) as error:
+                    self.problems.add("store", str(error))
 
     def _report_probe_restarts(self, cluster: Cluster, recorder: Recorder) -> None:
         if self.phases is not None and any(one.was_unhealthy for one in cluster.exits):

@@ -6,6 +6,8 @@
         history.columns  a cache of the history that loads quickly; can be deleted
         verdicts.json    its outcome (`Results`)
         report.html      the report, which embeds everything needed to check the run again
+        issue.md         a failure as a text for the tested program's tracker
+        setup.json       the nodes' commands and configuration (`setup_record`)
         adapter.py       the source of the system's adapter
         workload.py      the source of a user's workload
         nodes/<node>/log each node's output

@@ -35,12 +35,20 @@ CALLS = 2
 """calls.json. Format 1 has no IDs or pushed messages, and has "ok" in place of "answered"."""
 REPEATS = 1
 """repeats.json."""
+SETUP = 1
+"""setup.json."""
 PLACES = 1
 """A table in places/."""
 EMBEDDED_RUN = 1
 """The archive in report.html. Its first member, format.json, holds the version."""
 
-_BY_FILE = {"test.json": TEST, "verdicts.json": VERDICTS, "night.json": NIGHT, "repeats.json": REPEATS}
+_BY_FILE = {
+    "test.json": TEST,
+    "verdicts.json": VERDICTS,
+    "night.json": NIGHT,
+    "repeats.json": REPEATS,
+    "setup.json": SETUP,
+}
 
 
 class _FormatHeader(msgspec.Struct):

@@ -7,7 +7,11 @@ not know any system's settings.
 from __future__ import annotations
 
 import json
+import os
 import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 HIDDEN = "(hidden)"
@@ -58,3 +62,102 @@ def _redact_json(value: Any, secret: bool) -> Any:
     if isinstance(value, list):
         return [_redact_json(one, secret) for one in value]
     return HIDDEN if secret and not isinstance(value, bool) else value
+
+
+# --- Free text, such as commands, scripts and logs
+
+CONFIG_SUFFIXES = frozenset(
+    ".json .yaml .yml .toml .conf .config .cnf .cfg .ini .properties .hcl .xml".split()  # noqa: SIM905
+)
+
+_WORD = (
+    r"(?:passw(?:or)?d|passphrase|secret(?:[_-]?id)?|token|cookie|credentials?|authorization|masterauth"
+    r"|(?<![a-z])(?<!proxy_)(?:pass|pwd|encrypt)|requirepass|(?-i:[A-Z]_KEY)|secret_key_base"
+    r"|(?:api|access|private|secret|encrypt(?:ion)?|master|signing|license|auth|shared)[_.-]?key)"
+)
+_QUOTED = r"""\\"(.*?)\\"|"{3}((?s:.*?))"{3}|'{3}((?s:.*?))'{3}|"((?:[^"\\\n]|\\.)*)"|'([^'\n]*)'"""
+_VALUE = rf"""(?:{_QUOTED}|(?![\[{{])((?:Bearer |Basic |Token )?[^\s"'&\\]*[^\s"',;&\\}}]))"""
+_IN_TEXT = (
+    r"-----BEGIN [A-Z ]*PRIVATE KEY-----\s*((?s:.*?))\s*(?:-----END|\Z)",
+    rf"(?<!\S)'[\w.-]{{0,60}}{_WORD}=((?:[^']|'\"'\"')*)'(?!\S)",  # one quoted word of a command
+    rf"""{_WORD}\\?["']?[ \t]*(?:=>?|:)[ \t]*{_VALUE}""",
+    rf"""(?<![\w-])--?[\w.-]{{0,60}}{_WORD}(?:["'],\s*|[ \t]+)(?!["']?-){_VALUE}""",
+    r"://[^\s/:@]{0,200}:([^\s/]{1,500})@",
+    r"\b(?-i:Bearer|Basic) (?!(?-i:[A-Z]?[a-z]+)\b)([\w.~+/=-]{8,})",
+    rf"\b(?:identified(?: with \w+)? by|password) (?:{_QUOTED})",
+    r"\b(eyJ[\w-]{8,4000}\.[\w-]{8,}\.[\w-]*)",  # a JSON web token
+)
+_IN_SOURCE = (
+    rf"^[ \t#-]*[\w.-]{{0,60}}{_WORD}(?:[ \t]*:)?[ \t]+(?![=:\"'\[{{|>])(\S.*)",
+    rf"^[ \t]*[\w.-]{{0,60}}{_WORD}:[ \t]*[|>][+-]?\n[ \t]+((?:\S+\n[ \t]+(?=[^\s:]+$))*.+)",  # YAML's blocks
+    rf"{_WORD}[ \t]*=[ \t]*\[([^\]]{{1,500}})\]",
+    rf"{_WORD}>([^<>\s][^<>]*)</",
+    r"""(?<!\S)(?:-u|--user)[ =]["']?[^\s:{]+:([^\s"']+)""",
+    rf"\b(?:mysql|mariadb)[^\n]{{0,200}}? (?-i:-p){_VALUE}",
+    rf"\b(?:redis|valkey)-cli[^\n]{{0,200}}? -a {_VALUE}",
+    r"[?&](?:key|sig|signature|auth|code)=([^\s&\"']+)",
+    # A long word of letters and digits is a key more often than not, unless it is an image's digest.
+    r"(?<![a-z\d+])(?<!sha256:)(?=(?:[a-z+]*+\d){3})(?=\d*+[a-z])([a-z\d+]{20,}={0,2})",
+    *_IN_TEXT,
+)
+_NO_SECRET = re.compile(
+    r"(?:\w+ )?(?:\$?\{(?:env:)?[\w|-]+\}?|\$\w+|\(hidden\))|true|false|yes|no|on|off|null|none|",
+    re.IGNORECASE,
+)
+_IN_SAVE_TABLE = re.compile(r"\bsave(?: *= *\{[^}\n]*|\.\w*)\Z")
+"""In a system file, `save = { token = "access_token" }` says where a response has a secret."""
+_DISTINCT_LENGTH_MIN = 6
+
+
+def redact_text(text: str) -> str:
+    """Return a message or a log without the values that their context shows to be secret."""
+    return _redact(text, _IN_TEXT)
+
+
+def redact_source(text: str) -> str:
+    """Return a command, a script or a configuration file without its secrets. Placeholders stay."""
+    with suppress(ValueError, RecursionError):
+        json.loads(text)
+        text = redact_configuration(text)
+    return _redact(text, _IN_SOURCE)
+
+
+def list_secrets(source: str) -> list[str]:
+    """Return those values that `redact_source` hides which are long enough to be recognised elsewhere."""
+    found = [source[begin:end] for one in _IN_SOURCE for begin, end in _find_spans(source, one)]
+    with suppress(ValueError, RecursionError):
+        found += _list_json_secrets(json.loads(source), is_secret=False)
+    # Hiding a word such as "password" everywhere would remove the context of other secrets.
+    return [one for one in found if len(one) >= _DISTINCT_LENGTH_MIN and not re.fullmatch(_WORD, one, re.I)]
+
+
+def shorten_paths(text: str, directories: Iterable[Path]) -> str:
+    """Make the paths below `directories` relative, and replace the home directory, which names the user."""
+    for directory, short in [*((str(one), ".") for one in directories), (os.path.expanduser("~"), "~")]:
+        if len(directory) > 1:
+            text = re.sub(rf"(?<![\w.-]){re.escape(directory)}(?![\w.-])", short, text)
+    return text
+
+
+def _list_json_secrets(value: Any, *, is_secret: bool) -> Iterator[str]:
+    if isinstance(value, dict | list):
+        for name, one in value.items() if isinstance(value, dict) else (("", one) for one in value):
+            yield from _list_json_secrets(one, is_secret=is_secret or bool(_NAME.search(name)))
+    elif is_secret and isinstance(value, str):
+        yield value
+
+
+def _find_spans(text: str, pattern: str) -> Iterator[tuple[int, int]]:
+    for match in re.finditer(pattern, text, re.IGNORECASE | re.MULTILINE):
+        is_saved_path = _IN_SAVE_TABLE.search(text, max(match.start() - 200, 0), match.start())
+        if match.lastindex and not is_saved_path and not _NO_SECRET.fullmatch(match[match.lastindex]):
+            yield match.span(match.lastindex)
+
+
+def _redact(text: str, patterns: Iterable[str]) -> str:
+    parts, position = [], 0
+    for begin, end in sorted(span for one in patterns for span in _find_spans(text, one)):
+        if begin >= position:
+            parts += [text[position:begin], HIDDEN]
+        position = max(position, end)
+    return "".join(parts) + text[position:]

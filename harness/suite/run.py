@@ -148,8 +148,10 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     it."""
     from splitbrain.harness.execution import copy_record_at_normal_speed
     from splitbrain.harness.options import stored as stored_options
-    from splitbrain.harness.report.formatting import remove_quoted_evidence
+    from splitbrain.harness.report import issue
+    from splitbrain.harness.report.formatting import build_headline, remove_quoted_evidence
     from splitbrain.harness.report.responses import format_response_lines
+    from splitbrain.harness.report.story import TERMINAL_LINES_MAX, read_terminal_lines
     from splitbrain.harness.scenarios.scenario import suggest_trust_flag
 
     record, stored = adopt_chosen_load(record, directory), _read_record(directory)
@@ -160,43 +162,35 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     headline = remove_quoted_evidence(results.summary, results.verdicts)
     if any(headline.startswith(f"{one.checker}.") for one in results.verdicts):  # it began with evidence
         headline = results.summary
+        if results.outcome == "invalid":  # the story has the evidence
+            headline = f"{headline.partition(':')[0]}: {build_headline(results)[0]}."
     lines = [f"{record.name}: {results.outcome}: {headline}"]
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {command}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
         return make_lines_printable("\n".join(lines + again))
-    if explanation := _read_explanation(directory):
-        lines += ["", *explanation]
-    if stored is not None:
-        lines += ["", f"promise: {stored.promise}"]
-    for verdict in results.verdicts:
-        if verdict.valid != "valid":
-            lines += [
-                "",
-                f"{verdict.checker}: {verdict.valid}: {remove_quoted_evidence(verdict.summary, [verdict])}",
-            ]
-            for evidence in verdict.evidence:
-                if evidence.summary != verdict.summary:
-                    lines.append(f"  - {evidence.summary}")
-                if evidence.operations:
-                    lines.append(f"    operations {', '.join(map(str, evidence.operations))}")
+    story = read_terminal_lines(directory, TERMINAL_LINES_MAX - 1) if results.outcome in store.FAILED else []
+    lines += story or ([] if stored is None else ["", f"promise: {stored.promise}"])
+    for verdict in (one for one in results.verdicts if one.valid != "valid"):
+        summary = remove_quoted_evidence(verdict.summary, [verdict])
+        if not (story and results.summary.startswith(f"{verdict.checker}: ")):
+            lines += ["", f"{verdict.checker}: {verdict.valid}: {summary}"]
+        for evidence in () if story else verdict.evidence:
+            if evidence.summary != verdict.summary:
+                lines.append(f"  - {evidence.summary}")
+            if evidence.operations:
+                lines.append(f"    operations {', '.join(map(str, evidence.operations))}")
+    if (directory / issue.FILE).exists():
+        again.insert(-1, f"issue:  {directory / issue.FILE}")
     if responses := format_response_lines(directory, results):
         lines += ["", *responses]
-    lines += [f"problem: {problem.message}" for problem in results.problems]
+    if problems := [one.message for one in results.problems if not (story and one.message == headline)]:
+        lines += ["", *(f"problem: {message}" for message in problems)]
     lines += [*format_log_findings(results), *again]
     if results.outcome == "invalid" and (scenario := directory / "scenario.json").exists():
         lines.append(
             f"shrink: {shlex.join(['splitbrain', 'shrink', *suggest_trust_flag(scenario), str(scenario)])}"
         )
     return make_lines_printable("\n".join(lines))
-
-
-def _read_explanation(directory: Path) -> list[str]:
-    """Return the sentences that explain the run's failure, or [] if they cannot be built."""
-    from splitbrain.harness.report.explanation import explain_run
-
-    with suppress(Exception):  # no error may hide the verdict, and writing the report has recorded it
-        return explain_run(directory)
-    return []
 
 
 def _read_record(directory: Path) -> TestRecord | None:

@@ -29,6 +29,7 @@ class Description(Deployment, Traffic, Guarantees, Administration):
     """The values of all parts. Each part has a module with its keys, its values and its reader."""
 
     file: str = ""
+    text: str = field(default="", repr=False, compare=False)
     name: str = "compose"
     hunt: HuntTable = field(default_factory=HuntTable)
     options: Mapping[str, Any] = field(default_factory=dict)

@@ -59,7 +59,7 @@ def read_description(file: str) -> Description:
         if "settings" in content:  # the version 3.10 is not 3.1
             as_typed = tomllib.loads(text, parse_float=lambda number: number.replace("_", ""))
             content["settings"] = as_typed["settings"]
-        return _read_parts(Reader(file, content, _TOP_KEYS))
+        return replace(_read_parts(Reader(file, content, _TOP_KEYS)), text=text)
     except OSError as error:
         raise InvalidSystemFile(f"{file}: {error.strerror}; `splitbrain init` writes an example") from error
     except (InvalidToml, UnsupportedEncoding, limits.LimitExceeded, limits.InvalidSetting) as error:

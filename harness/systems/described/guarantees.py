@@ -24,6 +24,25 @@ RECOVERY_SECONDS = 20.0
 RECOVERY_LIMIT_SECONDS = 90.0
 """The longest wait if the file does not set `recovery`. Many systems reconnect or repair once a minute."""
 
+_DATA_PROMISES = {
+    "set": "No acknowledged write is lost",
+    "register": "An acknowledged write stays until it is overwritten",
+    "counter": "Each acknowledged addition counts once",
+}
+_READ_PROMISES = {
+    "linearizable": "a read sees all that was acknowledged before it began",
+    "consistent-prefix": "a read may lag, but sees the changes in their order",
+    "eventual": "all nodes agree soon after the last fault",
+}
+_OTHER_PROMISES = {
+    "queue": "Each acknowledged element is delivered, and no other",
+    "stream": "The stream has each acknowledged message, in order",
+    "ids": "No ID is handed out twice",
+    "bank": "Transfers neither create nor destroy money",
+    **dict.fromkeys(("lock", "mutex"), "A lock has at most one holder"),
+    **dict.fromkeys(("append", "wr", "inserts"), "Transactions are atomic and isolated"),
+}
+
 
 class GuaranteeKeys(msgspec.Struct):
     promises: list[str] | dict[str, Any] = []
@@ -94,9 +113,8 @@ def _read_promises(reader: Reader, given: list[str] | dict[str, Any]) -> dict[st
             {"model": table} if isinstance(table, str) else table, _Promise, f"promises.{name}."
         )
         staleness = one.staleness
-        model = one.model or f"its strictest model, the default of `promises.{name}.model`"
         promises[name] = Promise(
-            one.sentence or f"The workload {name} holds under {model}",
+            one.sentence or _describe_promise(name, one.model),
             source=os.path.basename(reader.file),
             model=one.model,
             staleness=None
@@ -105,6 +123,16 @@ def _read_promises(reader: Reader, given: list[str] | dict[str, Any]) -> dict[st
             unless=(Exemption(one.unless),) if one.unless else (),
         )
     return promises
+
+
+def _describe_promise(workload: str, model: str | None) -> str:
+    """Return a promise in words that the program's authors understand, with the model that selects it."""
+    named = model or f"its strictest model, the default of `promises.{workload}.model`"
+    if workload in _DATA_PROMISES and (reads := _READ_PROMISES.get(model or "linearizable")):
+        return f"{_DATA_PROMISES[workload]}, and {reads}. That is the workload {workload} under {named}"
+    if workload in _OTHER_PROMISES:
+        return f"{_OTHER_PROMISES[workload]}. That is the workload {workload} under {named}"
+    return f"The workload {workload} holds under {named}"
 
 
 def _read_log_patterns(reader: Reader, table: Mapping[str, object]) -> LogPatterns:

@@ -1,9 +1,11 @@
-"""Outlines a system file's requests for the report, without the parts that usually hold credentials."""
+"""Formats a system file's requests for reports. An outline lacks the parts that usually hold credentials."""
 
 from __future__ import annotations
 
 import os
 import re
+import shlex
+from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.described.actions import Action, Call, Command, Request
@@ -15,16 +17,38 @@ _PLAIN_SEGMENT = re.compile(r"[a-z_-]{0,16}|v\d|\{[\w|]+\}")
 
 def outline_requests(system: System, workload: str) -> dict[str, str]:
     """Return a line such as "POST /orders/{id}" for each request that the workload needs, by its name."""
+    return {name: ", ".join(map(_outline, some)) for name, some in _select_actions(system, workload).items()}
+
+
+def format_requests(system: System, workload: str) -> dict[str, list[str]]:
+    """Return the whole requests of the set-up, the workload and its checks. They may have secrets."""
+    if not isinstance(system, DescribedSystem):
+        return {}
+    checks = system.invariant.checks if workload == "invariant" and system.invariant else {}
+    named = {
+        "before the load": system.description.setup,
+        **_select_actions(system, workload),
+        **{f"the check “{name}”": check.actions for name, check in checks.items()},
+    }
+    return {name: [*map(_format_action, some)] for name, some in named.items() if some}
+
+
+def _select_actions(system: System, workload: str) -> Mapping[str, Sequence[Action]]:
     if not isinstance(system, DescribedSystem):
         return {}
     if workload == "invariant" and system.invariant:
-        return {name: ", ".join(map(_outline, some)) for name, some in system.invariant.operations.items()}
+        return system.invariant.operations
     needed = REQUESTS_BY_WORKLOAD.get(workload, ())
-    return {
-        name: ", ".join(map(_outline, some))
-        for name, some in system.description.requests.items()
-        if name in needed
-    }
+    return {name: some for name, some in system.description.requests.items() if name in needed}
+
+
+def _format_action(action: Action) -> str:
+    text = _outline(action)
+    if isinstance(action, Command):
+        text = shlex.join(map(action.credentials.hide, action.words))
+    elif isinstance(action, Request):
+        text = f"{action.method} {action.path} {action.body}".rstrip()
+    return f"{text} (at {action.service})" if action.service else text
 
 
 def _outline(request: Action) -> str:

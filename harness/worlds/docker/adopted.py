@@ -57,6 +57,8 @@ class ContainerInfo:
     """Whether the container has a health check, and passes it."""
     grace_seconds: float = _GRACE_SECONDS
     restart_policy: RestartPolicy = RestartPolicy()  # noqa: RUF009
+    image: str = ""
+    command: Sequence[str] = ()
 
 
 class AdoptedCluster(ContainerCluster):
@@ -158,6 +160,7 @@ class AdoptedCluster(ContainerCluster):
                     )
 
     async def _adopt_container(self, node: str) -> None:
+        self.launch_log.add_start(node, self._found[node].command, {}, self._found[node].image)
         end = await run_on_thread(self._start_supervisor, node)
         self._hosts[node] = NodeHandle(node, end.socket, self._handle_exit)
         await self._apply_restart_policy(node)
@@ -546,4 +549,6 @@ def describe_container(container: Any) -> ContainerInfo:
         is_healthy=(container["State"].get("Health") or {}).get("Status") == "healthy",
         grace_seconds=_GRACE_SECONDS if grace is None or grace < 0 else grace,
         restart_policy=replace(policy, attempts_max=restart.get("MaximumRetryCount") or 0),
+        image=container["Config"].get("Image") or "",
+        command=[word for key in ("Entrypoint", "Cmd") for word in container["Config"].get(key) or ()],
     )

@@ -482,6 +482,7 @@ class DockerCluster(ContainerCluster):
         return f"/home/{node}"
 
     async def write(self, node: str, name: str, data: bytes) -> None:
+        self.launch_log.add_file(node, name, data)
         content = io.BytesIO()
         with tarfile.open(fileobj=content, mode="w") as tar:
             for directory in reversed(Path(name).parents[:-1]):
@@ -505,6 +506,7 @@ class DockerCluster(ContainerCluster):
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
+        self.launch_log.add_start(node, argv, env)
         await self._boot_node(node)
         try:
             await self._start_process(node, argv, {**self._image.environment, **env}, user)
@@ -522,4 +524,5 @@ class DockerCluster(ContainerCluster):
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
     ) -> CommandResult:
+        self.launch_log.add_command(node, argv)
         return await self._hosts[node].run(argv, self._image.environment, timeout, user)

@@ -89,6 +89,7 @@ class ComposeCluster(AdoptedCluster):
         self._make_directories()
         if self._has_assertions:
             self._keep_assertions()
+        self.launch_log.project_files = self._project.files
         await self._await_exclusive_use()
         isolation = await run_on_thread(self._project.isolate)
         await run_on_thread(self._check_for_conflicts, isolation)

@@ -110,6 +110,10 @@ class PodCluster(RealCluster, BaseCluster):
 
         await self._await_start(explain)
         self._is_ready = True
+        for name, replica in self._replicas.items():
+            main = pods.get_main_container(replica.pod)
+            command = [*main.get("command", ()), *main.get("args", ())]
+            self.launch_log.add_start(name, command, {}, main.get("image", ""))
 
     async def _start_pods(self) -> int:
         """Create the pods, if the run has its own. Return how many of their restarts so far are excused."""

@@ -346,6 +346,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         return self._directory / node
 
     async def write(self, node: str, name: str, data: bytes) -> None:
+        self.launch_log.add_file(node, name, data)
         path = self._get_home_path(node) / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
@@ -364,6 +365,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
+        self.launch_log.add_start(node, argv, env)
         self._report_private_paths([*argv, *env.values()])
         self._started.add(node)
         await self._boot_node(node)
@@ -379,6 +381,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
     ) -> CommandResult:
+        self.launch_log.add_command(node, argv)
         return await self._hosts[node].run(argv, dict(os.environ), timeout, user)
 
     async def connect(

@@ -29,6 +29,7 @@ from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.node import assertion_files
 from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
 from splitbrain.harness.worlds.real.control import NodeHandle, to_numbered_links
+from splitbrain.harness.worlds.real.launches import LaunchLog
 from splitbrain.harness.worlds.real.restarts import Restarter
 from splitbrain.harness.worlds.resources import ResourceLimits
 from splitbrain.harness.worlds.services import Supervision
@@ -58,6 +59,7 @@ class RealCluster(ABC):
         """Set up the cluster's state. The nodes' logs are stored under `directory`."""
         self.nodes = tuple(nodes)
         self.exits: list[Exit] = []
+        self.launch_log = LaunchLog()
         self._directory = directory.resolve()
         self._index = {node: i for i, node in enumerate(self.nodes)}
         self._hosts: dict[str, NodeHandle] = {}

@@ -511,6 +511,7 @@ class SshCluster(DiskFaultCluster):
         return f"{watchdog.HOMES}/{node}"
 
     async def write(self, node: str, name: str, data: bytes) -> None:
+        self.launch_log.add_file(node, name, data)
         path = f"{self.get_home_directory(node)}/{name}"
         for start in range(0, len(data) or 1, _PIECE_BYTES):
             piece = base64.b64encode(data[start : start + _PIECE_BYTES]).decode()
@@ -536,6 +537,7 @@ class SshCluster(DiskFaultCluster):
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
+        self.launch_log.add_start(node, argv, env)
         await self._ensure_python_packages_uploaded(node, argv)
         await self._boot_node(node)
         await self._start_process(node, argv, {**self._get_host_environment(node), **env}, user)
@@ -543,6 +545,7 @@ class SshCluster(DiskFaultCluster):
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
     ) -> CommandResult:
+        self.launch_log.add_command(node, argv)
         await self._ensure_python_packages_uploaded(node, argv)
         return await self._hosts[node].run(argv, self._get_host_environment(node), timeout, user)
 

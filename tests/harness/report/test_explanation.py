@@ -50,7 +50,9 @@ def test_lost_writes_are_grouped_by_node_role_and_time(story: Story) -> None:
         "Each time, n1 was the leader.",
     ]
     page = report.write(story.directory).read_text()
-    assert page.index("<h1") < page.index("All 32 lost writes") < page.index("What is promised")
+    assert (
+        page.index("<h1") < page.index(">Promise<") < page.index("All 32 lost writes") < page.index(">Seed<")
+    )
 
 
 def test_a_change_of_role_in_the_trace_splits_a_group(story: Story) -> None:
@@ -334,7 +336,7 @@ def test_a_divergence_outranks_stale_reads_and_is_traced_to_its_node_and_write(s
     run = run_files.load(story.directory)
     message = explain_failure(run.test, story.directory, run.results)
     assert "invalid: replicas: 2 of 9 keys" in message.splitlines()[0]
-    assert "\nMost serious (Replicas have diverged): n3 differs from the other replicas" in message
+    assert "\nSeen: n3 differs from the other replicas" in message
 
 
 def test_an_earlier_lesser_anomaly_comes_after_the_most_serious(story: Story) -> None:

@@ -36,10 +36,10 @@ def test_the_verdict_comes_first_and_in_plain_words(synthetic: Synthetic, tmp_pa
     order = [
         "Stale reads",
         "A read returned a value that had been overwritten 37 ms before it began.",
+        "Promise Reads with ?consistent are linearizable",
         "First wrong event. At 12.351 s, the system answered “read 6” on key k9 via n2",
         "read 6 on key k9 succeeded n2 12.345 s 12.351 s",
         "System proconsul World netns, 5 nodes Workload register, stale reads",
-        "What is promised. Reads with ?consistent are linearizable",
         "pytest harness/ --workload=register --nemesis=partition,kill --seed=4711 --reads=stale",
         "Stale read on key k9: process 9001 on n2 read 6",
         "read 6 (stale)",
@@ -221,7 +221,9 @@ def test_the_stored_records_are_left_as_they_were(synthetic: Synthetic, tmp_path
     before = {path: path.read_bytes() for path in run.rglob("*") if path.is_file()}
     splitbrain.harness.report.write(run)
     after = {
-        path: path.read_bytes() for path in run.rglob("*") if path.is_file() and path.name != "report.html"
+        path: path.read_bytes()
+        for path in run.rglob("*")
+        if path.is_file() and path.name not in ("report.html", "issue.md")
     }
     assert before == after
     assert msgspec.json.decode(before[run / "test.json"])["seed"] == 4711

@@ -1,0 +1,181 @@
+"""Writes issue.md: a failure as a bug report for the authors of the tested program. Nothing is sent.
+
+Rules
+-----
+1. The reader has never heard of splitbrain, and has only this text.
+2. Every word passes through one function that hides secrets and the user's directories.
+3. What is not known, such as the version or the rate of repetition, is stated as unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from splitbrain.harness.report.expectations import describe_load
+from splitbrain.harness.report.formatting import format_seconds, pluralize
+from splitbrain.harness.report.key_log_lines import choose_key_lines
+from splitbrain.harness.report.markdown import Document
+from splitbrain.harness.report.run_files import StoredRun, read_config_files
+from splitbrain.harness.report.story import Analysis, Story
+from splitbrain.harness.store import FAILED, TestRecord, redaction
+from splitbrain.harness.store.setup_record import SetupRecord, read_secrets
+from splitbrain.harness.systems.described.credentials import Credentials
+
+FILE = "issue.md"
+
+_LENGTH_MAX = 55_000
+"""No further configuration file is added from this length on. GitHub accepts 65,536 characters."""
+_OTHER_FAULTS_MAX = 20
+_ERRORS_MAX = 2
+_LOG_LINE_MAX = 350
+_PLACES = {
+    "netns": "processes on one machine, each node in its own network namespace",
+    "docker": "Docker containers",
+    "kubernetes": "Kubernetes pods",
+    "ssh": "separate hosts",
+    "sim": "a deterministic simulation",
+}
+
+
+def render_issue(analysis: Analysis) -> str | None:
+    """Return the text, or None if the run has not failed. Raises OSError."""
+    run, story = analysis.run, analysis.story
+    if story is None or run.test is None or run.results is None or run.results.outcome not in FAILED:
+        return None
+    setup = run.setup or SetupRecord()
+    text = Document(_build_cleaner(run.directory, setup))
+    program = setup.program or Path(run.system).stem
+    text.add_heading(f"{program}: {story.headline}", 1)
+    text.add_list(_list_environment(run.test, setup))
+    text.add_heading("Steps to reproduce")
+    _add_steps(text, run, story, setup)
+    text.add_heading("What was expected")
+    text.add_paragraph(story.expected)
+    text.add_heading("What happened")
+    _add_proof(text, story)
+    text.add_heading("How often it repeats")
+    text.add_paragraph(*story.repeats or ["It was seen in one run, so it is unknown which faults it needs."])
+    text.add_heading("Logs")
+    _add_logs(text, analysis, story)
+    text.add_heading("Commands and configuration")
+    _add_configuration(text, run, setup)
+    tool = f"splitbrain {run.test.versions.get('splitbrain', '')}".strip()
+    text.add_paragraph(f"Found with {tool}, a fault-injection tool. Secrets are shown as {redaction.HIDDEN}.")
+    return str(text)
+
+
+def _build_cleaner(directory: Path, setup: SetupRecord) -> Callable[[str], str]:
+    credentials, directory = Credentials(read_secrets(directory, setup)), directory.resolve()
+
+    def clean(text: str) -> str:
+        text = redaction.redact_text(credentials.hide(text))
+        return redaction.shorten_paths(text, [directory / "nodes", directory])
+
+    return clean
+
+
+def _list_environment(test: TestRecord, setup: SetupRecord) -> list[str]:
+    images = ", ".join(f"`{one}`" for one in sorted({node.image for node in setup.nodes.values()} - {""}))
+    version = test.versions.get(test.system) or (images and f"the images {images}")
+    kernel = (
+        f", on Linux {test.versions['kernel']}" if test.world == "netns" and "kernel" in test.versions else ""
+    )
+    addresses = {name: f" ({one.address})" for name, one in setup.nodes.items() if one.address}
+    names = dict.fromkeys([*test.nodes, *(name for name, one in setup.nodes.items() if one.starts)])
+    settings = ", ".join(f"`{name}={value}`" for name, value in test.extra.items())
+    return [
+        f"Version: {version or 'not recorded; add it before you file this'}",
+        f"Nodes: {', '.join(name + addresses.get(name, '') for name in names)}",
+        f"Environment: {_PLACES.get(test.world, test.world)}{kernel}",
+        settings and f"Settings: {settings}",
+        test.bug and f"A bug was put in on purpose: {test.bug}",
+        f"All clocks ran {test.speed} times as fast as normal." * (test.speed != 1),
+    ]
+
+
+def _add_steps(text: Document, run: StoredRun, story: Story, setup: SetupRecord) -> None:
+    assert run.test is not None and run.results is not None
+    start = "Start the nodes" + " with the commands below" * bool(setup.nodes)
+    steps = [
+        f"{start}, and wait until they serve. Times count from then.",
+        describe_load(run.test, run.results),
+        *map(str, story.steps),
+    ]
+    if story.steps and (story.explanation is None or story.explanation.finding.window):
+        steps.append("End all faults, wait for the system to recover, and read its data.")
+    text.add_list(steps, is_numbered=True)
+    text.add_paragraph(story.basis)
+    if others := story.other_steps:
+        with text.fold(f"The run's {pluralize(len(others), 'other fault')}"):
+            at = story.steps[0].at if story.steps else 0.0
+            nearest = sorted(others, key=lambda one: abs(one.at - at))[:_OTHER_FAULTS_MAX]
+            rest = len(others) - len(nearest)
+            text.add_list([*map(str, sorted(nearest)), f"{rest} more are left out." * bool(rest)])
+    if requests := setup.requests or {name: [line] for name, line in run.test.requests.items()}:
+        text.add_paragraph("The clients' requests, with braces around the parts that vary:")
+        text.add_code("\n".join(f"{name}: {line}" for name, lines in requests.items() for line in lines))
+
+
+def _add_proof(text: Document, story: Story) -> None:
+    text.add_paragraph(*story.proof)
+    if main := story.explanation:
+        text.add_table(
+            ("sent", "ended", "sent to", "operation", "outcome", "response"),
+            [
+                (
+                    format_seconds(row.sent),
+                    "never" if row.ended is None else format_seconds(row.ended),
+                    *(row.node, row.text, row.outcome, row.response),
+                )
+                for row in main.operations
+            ],
+        )
+        if main.operations:
+            text.add_paragraph(
+                "A numbered process is a client." * any("process " in one for one in story.proof)
+            )
+        text.add_list(str(one) for one in main.involved if not one.is_victim)
+        if main.calls:
+            text.add_paragraph(
+                f"These calls carried the request's ID, {main.calls.followed}:"
+                if main.calls.followed
+                else "These calls were nearest in time. Some may belong to other requests:"
+            )
+            rows = [
+                (format_seconds(one.at), one.sender, one.receiver, one.text) for one in main.calls.messages
+            ]
+            text.add_table(("at", "from", "to", "message"), rows)
+    if story.other_symptoms:
+        text.add_paragraph(f"The run also showed: {'; '.join(story.other_symptoms)}.")
+
+
+def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:
+    survived = analysis.run.results.log_findings if analysis.run.results else []
+    errors = {one.name: one for one in reversed([*story.errors, *survived]) if one.excerpt}
+    for error in [*reversed(errors.values())][:_ERRORS_MAX]:
+        text.add_paragraph(f"{error.node} logged" + ", without failing the run" * (error in survived) + ":")
+        text.add_code(error.excerpt)
+    if lines := choose_key_lines(analysis.logs, story):
+        text.add_paragraph("Unusual lines from the time of the faults and the failure, one of each kind:")
+        times = ["" if one.at is None else f" at {format_seconds(one.at)}" for one in lines]
+        quoted = (f"[{one.node}{at}] {one.text}" for one, at in zip(lines, times, strict=True))
+        text.add_code("\n".join(quoted), line_max=_LOG_LINE_MAX)
+    elif not errors:
+        text.add_paragraph("No unusual line was found." if analysis.logs else "The nodes left no logs.")
+
+
+def _add_configuration(text: Document, run: StoredRun, setup: SetupRecord) -> None:
+    if not setup.nodes:
+        text.add_paragraph("The commands were not recorded.")
+    for name, node in setup.nodes.items():
+        lines = [f"# {name}" + f", in the image {node.image}" * bool(node.image), *node.preparations]
+        lines += [*node.starts[:1], *["# at later starts"] * (len(node.starts) > 1), *node.starts[1:2]]
+        if len(str(text)) < _LENGTH_MAX:
+            text.add_code("\n".join(lines), "sh")
+    files = read_config_files(run)
+    if setup.system_file:
+        files[f"{Path(run.system).name}, the description from which the test was run"] = setup.system_file
+    for name, content in files.items():
+        with text.fold(name):
+            text.add_code(content if len(str(text)) < _LENGTH_MAX else "(left out for its length)")

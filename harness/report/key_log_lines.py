@@ -1,0 +1,66 @@
+"""Chooses the few lines of the nodes' logs that a bug report should quote.
+
+A line matters more if it names the failed request, is severe, or is of a kind that no node logged before the
+first fault. Each kind of line is quoted once, so a warning that repeats does not crowd out the others.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from splitbrain.harness.report.logs import LEVELS, Log
+from splitbrain.harness.report.story import Story
+
+LINES_MAX = 12
+_NEAR_SECONDS = 3.0
+_VARIABLE = re.compile(r"\w*\d\w*")
+_FORM_WORDS = 12
+
+
+class QuotedLine(NamedTuple):
+    at: float | None
+    node: str
+    text: str
+
+
+def choose_key_lines(logs: Sequence[Log], story: Story) -> list[QuotedLine]:
+    """Return the lines in the order of time. Those without a time come last."""
+    main = story.explanation
+    moments = [one.at for one in story.steps] + ([main.finding.at, main.finding.detected_at] if main else [])
+    first_fault = min((one.at for one in (*story.steps, *story.other_steps)), default=0.0)
+    identifier = main.calls.followed if main and main.calls else ""
+    suspects = main.finding.nodes if main else ()
+    quoted = {_compute_form(line) for error in story.errors for line in error.excerpt.splitlines()}
+    lines = [
+        (QuotedLine(at, log.node, text), level, _compute_form(text))
+        for log in logs
+        for at, text, level in zip(log.times, log.lines, log.levels, strict=True)
+        if text[:1].strip()
+    ]
+    routine = {form for line, _, form in lines if line.at is not None and line.at < first_fault}
+    counts = Counter(form for _, _, form in lines)
+    begin, end = min(moments, default=0.0), max(moments) if main else float("inf")
+    ranked = []
+    for position, (line, level, form) in enumerate(lines):
+        has_id = (
+            bool(identifier) and re.search(rf"(?<!\d){re.escape(identifier)}(?!\d)", line.text) is not None
+        )
+        severity = max(level - LEVELS.index("info"), 0)
+        is_in_period = severity > 0 if line.at is None else begin - 1 <= line.at <= end + 1
+        if has_id or (is_in_period and form not in quoted and form not in routine):
+            distance = min((abs(line.at - one) for one in moments if line.at is not None), default=end)
+            score = 9 * has_id + severity + (distance < _NEAR_SECONDS) + (line.node in suspects)
+            score += counts[form] <= len(logs)
+            ranked.append((-score, distance, position, str(position) if has_id else form))
+    best: dict[str, int] = {}
+    for *_, position, form in sorted(ranked):
+        best.setdefault(form, position)
+    chosen = [lines[position][0] for position in sorted([*best.values()][:LINES_MAX])]
+    return sorted(chosen, key=lambda one: (one.at is None, one.at or 0.0))
+
+
+def _compute_form(line: str) -> str:
+    return " ".join(re.findall(r"\w+", _VARIABLE.sub("", line))[:_FORM_WORDS])

@@ -1,0 +1,172 @@
+"""Tells the story of a failed run: the broken promise, the faults in order, and the proof.
+
+The report's first screen, the terminal and issue.md all show this one `Story`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import NamedTuple
+
+from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.report import call_diagram, divergence, explanation, run_files, run_logs
+from splitbrain.harness.report.expectations import describe_expectation
+from splitbrain.harness.report.explanation import Explanation
+from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
+from splitbrain.harness.report.formatting import build_headline, format_seconds, pluralize
+from splitbrain.harness.report.key_faults import choose_key_faults
+from splitbrain.harness.report.logs import Log
+from splitbrain.harness.report.roles import LEADER, RoleTimeline
+from splitbrain.harness.report.run_files import StoredRun
+from splitbrain.harness.store import FAILED
+from splitbrain.harness.store.anomalies import rank_anomalies
+from splitbrain.harness.store.signatures import choose_title, list_failure_signatures
+from splitbrain.harness.terminal import make_printable
+
+TERMINAL_LINES_MAX = 10
+_LINE_LENGTH_MAX = 400
+
+
+class Step(NamedTuple):
+    """A fault, in words that a stranger knows. Paths and calls are in backticks."""
+
+    at: float
+    text: str
+    rank: int = 0
+    """0 for the most relevant."""
+
+    def __str__(self) -> str:
+        return f"At {format_seconds(self.at)}, {self.text}"
+
+
+@dataclass(frozen=True, slots=True)
+class Story:
+    """The account of one failure."""
+
+    headline: str
+    expected: str
+    steps: Sequence[Step]
+    """The faults that matter most, in the order of time."""
+    basis: str
+    """How they were chosen."""
+    other_steps: Sequence[Step]
+    proof: Sequence[str]
+    """What was seen, with the most telling sentence first."""
+    explanation: Explanation | None
+    """None if the failure has no time, as when the system did not recover."""
+    errors: Sequence[LoggedError]
+    """The logged errors that failed the run."""
+    repeats: Sequence[str]
+    other_symptoms: Sequence[str]
+
+    def format_lines(self, lines_max: int = TERMINAL_LINES_MAX) -> list[str]:
+        """Return the promise, the faults and the proof for a terminal. Faults make room for the proof."""
+        first, proof = [f"Expected: {self.expected}"] * bool(self.expected), [f"Seen: {self.proof[0]}"]
+        room = max(lines_max - len(first) - len(proof), 1)
+        shown = [one for one in self.steps if one.rank < room]
+        faults = [f"Fault: {one}" for one in shown] or [self.basis]
+        if shown and (rest := len(self.steps) + len(self.other_steps) - len(shown)):
+            faults[-1] = f"{_shorten(faults[-1])} (The report has {pluralize(rest, 'other fault')}.)"
+        rows = self.explanation.operations if self.explanation else ()
+        operations = [
+            f"  {format_seconds(row.sent)}  {row.text} via {row.node}"
+            + (f" got: {row.response}" if row.response else f": {row.outcome}")
+            for row in rows
+        ]
+        spare = room - len(faults)
+        proof += operations if 1 < len(operations) <= spare or any(one.response for one in rows) else []
+        proof += [f"  {one}" for one in self.proof[1:2]]
+        lines = [*map(_shorten, first), *faults, *map(_shorten, proof)]
+        return [*map(make_printable, lines[:lines_max])]
+
+
+class Analysis(NamedTuple):
+    """What the report, the terminal and issue.md need to know about a run."""
+
+    run: StoredRun
+    logs: Sequence[Log]
+    explanations: Sequence[Explanation]
+    story: Story | None
+    """None unless the run has failed, or has shown an allowed anomaly."""
+
+
+def analyze(run: StoredRun) -> Analysis:
+    """Read the run's logs, and explain its failure."""
+    if run.history is not None and run.results is not None:
+        run = replace(run, results=divergence.relabel_reads_of_diverged_replicas(run.history, run.results))
+    findings = explanation.list_findings(run)
+    logs = run_logs.read_logs(run, findings[-1].at if findings else None)
+    explanations = explanation.build_explanations(run, findings, logs)
+    has_failed = run.results is not None and run.results.outcome in FAILED
+    story = _build_story(run, logs, next(iter(explanations), None)) if has_failed or explanations else None
+    return Analysis(run, logs, explanations, story)
+
+
+def read_terminal_lines(directory: Path, lines_max: int = TERMINAL_LINES_MAX, symptom: str = "") -> list[str]:
+    """Return the story of the run in `directory` without its headline, or [] if it has none."""
+    with suppress(Exception):  # no error may hide the verdict, and writing the report has recorded it
+        run = run_files.load(directory)
+        if symptom and not (run.repeats and run.repeats.symptom == symptom):
+            run = replace(run, symptom=symptom, repeats=None)
+        if story := analyze(run).story:
+            return story.format_lines(lines_max)
+    return []
+
+
+def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) -> Story:
+    results = run.subject
+    assert results is not None and run.results is not None
+    finding = main.finding if main else None
+    spans = list_fault_spans(run.history, run.nodes) if run.history is not None and len(run.history) else []
+    carrying = call_diagram.list_carrying_calls(run.calls, main.operations) if main else []
+    chosen = choose_key_faults(spans, finding, carrying, run.repeats)
+    roles = explanation.build_role_timeline(run, spans, logs)
+    until = finding.detected_at if finding else results.seconds
+    headline, _, why = build_headline(results)
+    errors = [one.error for one in results.problems if one.error and one.kind in ("crash", "violation")]
+    if results.outcome == "crashed" and errors:
+        headline += f": {errors[0].name}"
+    if finding is None:
+        proof = [why, *(one.evidence.summary for one in rank_anomalies(results)[:3] if one.evidence)]
+    elif finding.evidence is None:
+        proof = [why, finding.text]
+    else:
+        proof = [finding.reason, finding.text] if finding.has_short_reason else [finding.text, finding.reason]
+        proof += [
+            main.summary if main else "",
+            "" if finding.reason or finding.is_loss else finding.evidence.summary,
+            why,
+        ]
+    own = list_failure_signatures(results)
+    return Story(
+        headline,
+        describe_expectation(run.test, results),
+        sorted(Step(one.begin, _describe(one, roles, until), rank) for rank, one in enumerate(chosen.spans)),
+        chosen.basis,
+        [Step(one.begin, f"{one.sentence}.") for one in spans if one not in chosen.spans],
+        [*dict.fromkeys(filter(None, proof))] or [results.summary],
+        main,
+        errors,
+        run.repeats.describe() if run.repeats else (),
+        [choose_title(one, "") for one in list_failure_signatures(run.results) if one not in own],
+    )
+
+
+def _describe(span: FaultSpan, roles: RoleTimeline, until: float) -> str:
+    """Return the fault's sentence, with what the nodes' logs add about the leader up to the time `until`."""
+    sentences = [f"{span.sentence}."]
+    if succession := roles.describe_succession(span, until):
+        sentences.append(succession)
+    elif not (span.was_aimed_at_leader or span.is_ambient or span.is_at_request):
+        leaders = [node for node in roles.datacenters if roles.find_role(node, span.requested) == LEADER]
+        if len(leaders) == 1 < len(roles.datacenters):
+            sentences.append(f"The leader before it was {leaders[0]}.")
+    return " ".join(sentences)
+
+
+def _shorten(line: str) -> str:
+    line = line.partition("\n")[0]
+    return line if len(line) <= _LINE_LENGTH_MAX else f"{line[: _LINE_LENGTH_MAX - 1]}…"

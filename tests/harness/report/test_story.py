@@ -1,0 +1,132 @@
+"""A failure's story on the first screen, in the terminal and in issue.md."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from markdown_it import MarkdownIt
+
+from splitbrain.checkers.catalogue import build_checker_by_name
+from splitbrain.harness import report
+from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.report import run_files
+from splitbrain.harness.report.issue import render_issue
+from splitbrain.harness.report.markdown import Document
+from splitbrain.harness.report.story import analyze, read_terminal_lines
+from splitbrain.harness.run.problems import Problem
+from splitbrain.harness.store import repeats
+from splitbrain.harness.suite.run import explain_failure
+from tests.harness.report.stories import Story
+from tests.support.pages import text_of
+
+LOST = "Acknowledged writes were lost"
+CUT = [["n3", "n1"], ["n1", "n3"], ["n3", "n2"], ["n2", "n3"]]
+
+
+@pytest.fixture
+def lost(synthetic, tmp_path):
+    """A write is lost at some time during ten partitions and one power cut."""
+    story = Story(synthetic(10, 3, members=False), tmp_path)
+    story.call(0.5, "n2", "add", 43)
+    for at in range(1, 11):
+        story.inject("partition", at, at + 0.5, cut=CUT)
+    story.inject("power", 8.6, 8.8, nodes=["n2"])
+    story.call(20, "n2", "read", None, [])
+    story.inject("pause", 21, 22, nodes=["n1"])
+    story.call(30, "n1", "read", None, [])
+    return story
+
+
+def check(story, *problems):
+    story.explain(build_checker_by_name("set-full"), problems=problems)
+    return analyze(run_files.load(story.directory))
+
+
+def record_reruns(story, symptom, kind):
+    sets = (repeats.FaultSet(size=1, kinds=(kind,), runs=3, failures=2),)
+    repeats.write(story.directory, repeats.Repeats(symptom=symptom, fault_count=12, sets=sets, smallest=0))
+
+
+def test_many_partitions_do_not_hide_one_power_cut(lost):
+    story = check(lost).story
+    assert [one.at for one in story.steps] == [1, 2, 3, 8.6]
+    assert "4 of the 11 faults before the failure" in story.basis
+    assert "does not prove a cause" in story.basis
+    assert "n2 lost power" in read_terminal_lines(lost.directory, 3)[1]
+
+
+def test_the_reruns_decide_which_faults_are_told(lost):
+    record_reruns(lost, LOST, "power")
+    analysis = check(lost)
+    assert [one.at for one in analysis.story.steps] == [8.6]
+    assert "repeated in 2 of 3 reruns" in render_issue(analysis)
+
+
+def test_the_page_has_the_promise_the_faults_and_the_proof_before_the_rest(lost):
+    check(lost)
+    text = text_of(report.write(lost.directory))
+    parts = ("are linearizable", "n2 lost power", "add 43 succeeded", "The other faults (8)")
+    assert sorted(parts, key=text.index) == [*parts]
+    assert (lost.directory / "issue.md").read_text().startswith(f"# proconsul: {LOST}\n")
+
+
+def test_the_terminal_tells_it_in_ten_lines(lost):
+    run = check(lost).run
+    lines = explain_failure(run.test, lost.directory, run.results).partition("\n\n")[0].splitlines()
+    assert len(lines) <= 10
+    assert not lines[0].endswith("set-full.")
+    assert [line.partition(":")[0] for line in lines[1:7]] == ["Expected", *["Fault"] * 4, "Seen"]
+
+
+def test_the_story_is_about_the_symptom_that_was_rerun(lost):
+    error = LoggedError(
+        kind="panic", name="panic in wal.Open", message="EOF", node="n2", excerpt="panic: EOF"
+    )
+    crash = Problem("crash", "n2 ended by itself", at=8.9, code="exit", node="n2", error=error)
+    record_reruns(lost, "An agent crashed: panic in wal.Open", "power")
+    text = render_issue(check(lost, crash))
+    assert text.startswith("# proconsul: A node crashed: panic in wal.Open")
+    assert "n2 logged:\n\n```text\npanic: EOF\n" in text
+    assert f"The run also showed: {LOST}." in text
+    assert "add 43" in " ".join(read_terminal_lines(lost.directory, symptom=LOST))
+
+
+def test_a_failure_to_recover_has_a_story_and_a_pass_has_none(synthetic, tmp_path):
+    story = Story(synthetic(10, 3, members=False), tmp_path)
+    story.call(0.5, "n2", "add", 43)
+    story.inject("kill", 1, 2, nodes=["n2"])
+    story.call(3, "n1", "read", None, [43])
+    text = render_issue(check(story, Problem("recovery", "n2 did not serve", code="unserved", node="n2")))
+    assert all(part in text for part in ("n2 was killed", "works again", "n2 did not serve", "one run"))
+    (tmp_path / "issue.md").write_text(text)
+    assert check(story).story is None
+    report.write(tmp_path)
+    assert not (tmp_path / "issue.md").exists()
+
+
+@pytest.mark.parametrize("day", ["2026-11-24T", "I1124 ", "I20261124 "])
+def test_a_rare_line_is_quoted_and_a_repeated_one_only_once(lost, day):
+    def log(at, text):
+        return f"{day}10:00:{3 + at:06.3f} {text}\n"
+
+    lines = [
+        log(0.1, "[WARN] slow disk"),
+        *(log(2 + n / 99, f"[ERROR] no route, try {n}") for n in range(99)),
+    ]
+    lines += [log(8.7, "[WARN] slow disk"), log(8.9, "[INFO] dropped 7 torn records, token=hunter22")]
+    lost.run.logs = {"n2": "".join(lines)}
+    text = render_issue(check(lost))
+    assert [text.count(one) for one in ("slow disk", "no route", "torn records", "hunter22")] == [0, 1, 1, 0]
+
+
+_PIECES = [*"`*_\\|\n a#[]()!<>~", "```", "<img>", "[a](b)", "![a](b)", "</details>", "@team", "\x1b"]
+
+
+@given(st.lists(st.sampled_from(_PIECES), max_size=12).map("".join))
+def test_a_systems_text_never_becomes_markup(text):
+    document = Document(str)
+    document.add_paragraph(text)
+    document.add_table(["a"], [[text]])
+    document.add_code(text)
+    tokens = MarkdownIt("commonmark").enable(["table", "strikethrough"]).parse(str(document))
+    assert {one.type for token in tokens for one in token.children or ()} <= {"text", "code_inline"}
+    assert [one.type for one in tokens if one.type in ("fence", "html_block", "heading_open")] == ["fence"]

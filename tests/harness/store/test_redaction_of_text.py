@@ -1,0 +1,61 @@
+"""Secrets in commands, configuration files and logs."""
+
+import pytest
+
+from splitbrain.harness.store.redaction import redact_source, redact_text
+
+IN_LOGS = [
+    "connecting to postgres://shop:hunter2@db/shop",
+    "redis://:hunter2@db",
+    'level=info password="a hunter2" user=shop',
+    '{"msg": "login", "access_token": "hunter2"}',
+    r'{"body": "{\"password\": \"hunter2\"}"}',
+    "GET /sync?access_token=hunter2&since=4",
+    "Authorization: Bearer hunter2",
+    "server --requirepass hunter2 --port 1",
+    "server '--db-password=a hunter2' --port 1",
+    "PAY_KEY=hunter2 worker",
+    "PGPASSWORD='a hunter2' psql",
+    "CREATE USER shop IDENTIFIED BY 'hunter2';",
+    "ALTER ROLE shop PASSWORD 'hunter2'",
+    "-----BEGIN EC PRIVATE KEY-----\nhunter2\nhunter2\n-----END EC PRIVATE KEY-----",
+]
+IN_SOURCES = [
+    "requirepass hunter2",
+    "  POSTGRES_PASSWORD: a hunter2",
+    "password: |\n  hunter2\nport: 1",
+    '# password = "hunter2"',
+    'env = { DB_PASSWORD = "{env:PASSWORD:-hunter2}" }',
+    "      - DB_PASSWORD=${PASSWORD:-hunter2}",
+    'settings = { password = ["hunter2", "hunter2b"] }',
+    'command = ["server", "--token", "hunter2"]',
+    '{"acl": {"tokens": {"agent": "hunter2"}}}',
+    "<password>hunter2</password>",
+    "curl -u admin:hunter2 http://db",
+    "mariadb -u shop -phunter2 -e 'select 1'",
+    "redis-cli -a hunter2 ping",
+    'request = "POST /hooks/hunter2Xk29dkQ83jdLq0Zp?key=hunter2"',
+]
+
+
+@pytest.mark.parametrize("text", IN_LOGS + IN_SOURCES)
+def test_a_secret_is_hidden(text):
+    assert "hunter2" not in redact_source(text)
+    assert text in IN_SOURCES or "hunter2" not in redact_text(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'headers = { Authorization = "Bearer {token}" }',
+        """body = '{"password": "{env:PASSWORD}", "key": "{key}"}'""",
+        "POSTGRES_PASSWORD: ${PASSWORD}",
+        "server --no-password --port 1 --password-file=/run/p --listen=http://198.18.0.1:2379",
+        'save = { token = "access_token" }',
+        "proxy_pass http://backend;",
+        "java org.apache.zookeeper.server.quorum.QuorumPeerMain log.0000000000000000000001",
+        f"image: redis@sha256:{'a1' * 32}",
+    ],
+)
+def test_other_text_stays(text):
+    assert redact_source(text) == text
