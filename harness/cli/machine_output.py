@@ -102,6 +102,11 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
                 **{name: getattr(one, name) for name in fields},
                 "trials": len(one.trials),
                 "run": root / str(one.example_run_directory),
+                "smallest_run": one.find_best_run(root),
+                "fault_count": one.fault_sets.fault_count,
+                "fault_sets": one.fault_sets.sets,
+                "smallest_set": one.fault_sets.smallest_set,
+                "is_out_of_time": one.fault_sets.is_out_of_time,
                 "command": one.format_best_command(root, suggest_trust_flag(root, record.hunt.options)),
             }
             for one in summary.failures

@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import index, registry, store
+from splitbrain.harness.cli import _repeats
 from splitbrain.harness.cli._output import (
     INTERRUPTED,
     print_error,
@@ -32,12 +33,14 @@ from splitbrain.harness.index.hunt import format_duration
 from splitbrain.harness.night.plan import PlanError, parse_duration
 from splitbrain.harness.night.trial import delete_node_data
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.responses import format_response_lines
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.shrinking import candidates, script_extraction
+from splitbrain.harness.shrinking.repeat_records import RepeatedFailure, identify_fault_set
 from splitbrain.harness.shrinking.script_formatting import format_script, format_script_as_pytest_test
 from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.shrinking.script_runs import (
@@ -64,6 +67,8 @@ NOT_REPRODUCED = store.EXIT_CODES["unknown"]
 """The exit code of a search in which no trial had the symptom."""
 
 _SILENCE_SECONDS_MAX = 15.0
+_TRIALS_TO_JUDGE = 20
+"""Most trials try another script, so fewer passes than this say little even about a frequent failure."""
 
 
 def find_script_search_input(path: Path) -> Path | None:
@@ -114,6 +119,10 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
         if source.is_dir()
         else _load_script_with_variants(options, source)
     )
+    symptom = candidates.get_script(first[0]).symptom
+    failure = _repeats.open_failure(source, symptom)
+    confirmed = _read_confirmed_script(options, failure) if failure and source.is_dir() else None
+    first = [confirmed, *first] if confirmed else first
     out = options.out or (
         source.resolve() / night.SMALL if source.is_dir() else source.with_suffix(".small.json")
     )
@@ -124,13 +133,21 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
         options.jobs or compute_default_parallelism(),
     )
     progress, code = _SearchProgressReporter(search, out), 0
-    symptom = candidates.get_script(first[0]).symptom
+    for known in failure.record.sets if failure else ():
+        if known.failures and known.key == identify_fault_set(first[0]).key:
+            search.add_earlier_runs(first[0], known.runs, known.failures)
+            counts = f"{known.failures} of {pluralize(known.runs, 'run')}"
+            print_error(f"Continuing from a script that failed in {counts}: {first[0].describe_size()}")
     try:
         with closing(ParallelTrialRunner(jobs, out.parent, follows_load=not options.jobs)) as runner:
             most = jobs if options.jobs else f"at most {jobs}"
             print_error(f"Shrinking for up to {format_duration(budget)}, {most} at a time: {symptom}")
             print_error(f"The best script so far is kept in {out}. Ctrl-C stops the search.")
-            run_search(search, runner, budget, progress.on_trials_finished, options.runs)
+            try:
+                run_search(search, runner, budget, progress.on_trials_finished, options.runs)
+            finally:
+                if failure is not None:
+                    _repeats.record_search(failure, search)
     except TrialsCannotRun as error:
         print_error(f"splitbrain shrink: {error}")
         if jobs > 1:
@@ -140,16 +157,24 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
         code = INTERRUPTED
     for other, count in Counter(trial.other for trial in search.trials if trial.other).most_common(3):
         print_lines(f"note: {count} of {len(search.trials)} trials showed instead: {other}")
-    if search.best is None:
+    if search.best is None or not any(trial.has_symptom for trial in search.trials):
         what, advice, status = _explain_fruitless_search(search.trials, jobs)
         print_error(f"splitbrain shrink: {what}; {'stopped by Ctrl-C' if code else advice}")
+        if search.best is not None:
+            _save_script(search.best.scenario_with_trial_counts, out)
+            print_lines(f"the script that failed before: {out}")
         return code or status
     print_lines(format_script(search.best.scenario_with_trial_counts))
     _save_script(search.best.scenario_with_trial_counts, out)
     print_lines(f"script: {out}\ntest: {_get_generated_test_path(out)}")
     print_lines(f"for its report: {shlex.join(_build_follow_up_command('replay', options, out))}")
-    if code or not search.is_best_script_reliable():
-        why = "stopped by Ctrl-C" if code else "a replay may miss the failure"
+    if failure is not None:
+        _repeats.print_result(failure)
+    is_cut_short = not search.is_finished and len(candidates.get_script(search.best.scenario).faults) > 1
+    doubts = ["a replay may miss the failure"] * (not search.is_best_script_reliable())
+    doubts += ["the budget was too short to judge whether fewer faults are enough"] * is_cut_short
+    if code or doubts:
+        why = "stopped by Ctrl-C" if code else ", and ".join(doubts)
         print_lines(f"{why}; to go on: {shlex.join(_build_follow_up_command('shrink', options, out))}")
     return code
 
@@ -161,14 +186,29 @@ def _explain_fruitless_search(trials: Sequence[TrialResult], jobs: int) -> tuple
     if judged:
         what = f"the failure did not return in {judged} trials"
         if 2 * judged > len(trials):
-            return what, "it is fixed, or rare: try a larger --budget", NOT_REPRODUCED
+            is_short = judged < _TRIALS_TO_JUDGE
+            why = "the budget was too short to judge" if is_short else "it is fixed, or rare"
+            return what, f"{why}: try a larger --budget", NOT_REPRODUCED
         return f"{what}, and {len(trials) - judged} had no verdict", fewer, NOT_REPRODUCED
     what = "no trial ran to a verdict, so nothing is known about the failure"
     if not trials:
-        return what, fewer, NOT_REPRODUCED
+        return what, f"the budget was too short to judge: {fewer}", NOT_REPRODUCED
     advice = "the machine may be too busy: try --jobs=1" if jobs > 1 else "the notes above say why"
     has_started = any(trial.has_started for trial in trials)
     return what, advice, NOT_REPRODUCED if has_started else store.EXIT_CODES["setup failed"]
+
+
+def _read_confirmed_script(options: argparse.Namespace, failure: RepeatedFailure) -> Scenario | None:
+    """Return the smallest script with which the failure has repeated, if its run still exists."""
+    if failure.smallest is None or not (path := failure.smallest / night.FAULT_SCRIPT).exists():
+        return None
+    confirmed = scenario.read(paths.require_safe_path(path))
+    if confirmed.script is None:
+        return None
+    if not options.trust:
+        scenario.check_trust(confirmed, path)
+    script = msgspec.structs.replace(confirmed.script, symptom=failure.record.symptom, runs=0, failures=0)
+    return msgspec.structs.replace(confirmed, script=script)
 
 
 def _load_script_with_variants(options: argparse.Namespace, path: Path) -> list[Scenario]:
@@ -196,6 +236,8 @@ def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path)
         )
     if record.nemesis == SCRIPT:
         raise WrongOption(f"{directory}: the run is a scripted test; shorten the test itself")
+    if known := _repeats.read_failure(directory):
+        symptoms.sort(key=lambda one: one != known.record.symptom)
     symptom = _choose_symptom(options.symptom, symptoms, directory)
     history = History.read(paths.require_safe_path(directory / "history.jsonl"))
     base, recorded = script_extraction.extract_script(record, history, symptom, directory)
@@ -315,6 +357,7 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
     shown = runs[-1] if runs[-1].has_symptom else next(run for run in runs if run.results.outcome == worst)
     if shown.results.outcome in store.KEPT:  # a trial that passes has no report yet
         write_results_and_report(shown.directory, shown.results)
+    _repeats.record_replay(Path(options.scenario), script, runs)
     index.update_or_print_error(options.store, sys.stderr)
     symptom, seconds = candidates.get_script(script).symptom, time.monotonic() - began
     if shown.has_symptom:

@@ -395,6 +395,7 @@ def _run_shrink(options: argparse.Namespace) -> int:
 
 
 def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
+    from splitbrain.harness.cli import _repeats
     from splitbrain.harness.scenarios import formatting
     from splitbrain.harness.scenarios.names import make_file_stem
     from splitbrain.harness.scenarios.scenario import check_trust, read, simulate, suggest_trust_flag, write
@@ -428,7 +429,8 @@ def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
                 raise CommandError("a seed needs one --workload")
             path = Path(f"{make_file_stem(plan.workloads[0])}-{options.scenario}.json")
         else:
-            scenario = read(path)
+            is_run = Path(options.scenario).is_dir()
+            scenario = read(_repeats.find_smallest_scenario(path) if is_run else path)
             if scenario.script is not None:
                 raise WrongOption(f"--operations: {path} is a fault script, which has none")
             if not options.trust:
@@ -474,4 +476,5 @@ def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
     if interrupted:
         print_line("stopped by Ctrl-C: the scenario may shrink further")
         return INTERRUPTED
+    _repeats.record_shrunk_scenario(path, small)
     return 0

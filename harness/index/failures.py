@@ -8,27 +8,25 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal, get_args
+from typing import get_args
 
+from splitbrain.harness.index.reruns import count_repeats, judge_control
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import FAILED, KEPT
 from splitbrain.harness.store.commands import format_short_command, shorten_path
 from splitbrain.harness.store.night import (
     FAULT_SCRIPT,
-    RERUNS,
     EntryRecord,
     RunRecord,
     TrialRecord,
     read_plan,
 )
 from splitbrain.harness.store.redaction import HIDDEN
+from splitbrain.harness.store.repeats import SEED, ControlResult, Repeats
 from splitbrain.harness.store.signatures import choose_title
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.worlds.catalogue import get_world_traits
-
-ControlResult = Literal["same failure", "other failure", "passed", "no verdict", "not run"]
-"""What a failed trial does without faults."""
 
 _EXPECTED_FAILURES = 3
 """A suggested replay has time for so many failures at the measured rate, so that its pass is evidence."""
@@ -83,6 +81,22 @@ class FailureGroup:
         return next((run.folder for run in self.example.trial_runs), None)
 
     @property
+    def fault_sets(self) -> Repeats:
+        """The sets of faults with which the example trial was rerun, and their results."""
+        return count_repeats(self.example, self.name)[0]
+
+    @property
+    def smallest_run_directory(self) -> str | None:
+        """The directory of the run that showed the failure with the fewest faults."""
+        run = count_repeats(self.example, self.name)[1]
+        return run.folder if run else self.example_run_directory
+
+    def find_best_run(self, root: Path) -> Path:
+        """Return the smallest run's directory, or the trial's if a killed hunt left it without a report."""
+        smallest = root / str(self.smallest_run_directory)
+        return smallest if (smallest / "report.html").exists() else root / str(self.example_run_directory)
+
+    @property
     def control(self) -> RunRecord | None:
         """The most telling run without faults: the control of a trial, or a trial that had none itself."""
         runs = [run for entry in self.trials for run in _list_runs_without_faults(entry)]
@@ -117,9 +131,7 @@ class FailureGroup:
         }[self.without_faults]
 
     def _judge_control(self, run: RunRecord) -> ControlResult:
-        if run.outcome not in FAILED:
-            return "passed" if run.outcome in KEPT else "no verdict"
-        return "same failure" if run.trial and self.name in run.trial.symptoms else "other failure"
+        return judge_control(run, self.name)
 
     @property
     def reruns(self) -> int:
@@ -136,13 +148,18 @@ class FailureGroup:
         return shlex.join(self.example.command)
 
     def format_replay_command(self, root: Path, flags: Sequence[str] = ()) -> str | None:
-        """Return the command for the script that repeated the failure best, or None if there is none."""
+        """Return the command for the smallest script that repeated the failure, or None."""
         repeats = _list_repeats(self.example, self.name)
         hits = Counter(run.script for run in repeats)
         tries = Counter(run.script for run in self.example.trial_runs[1:])
         best = max(repeats, key=lambda run: hits[run.script] / (tries[run.script] + 1), default=None)
-        if best is None or not best.script or not (file := root / str(best.folder) / FAULT_SCRIPT).exists():
+        best = count_repeats(self.example, self.name)[1] or best
+        is_simulated = get_world_traits(self.example.world).is_simulated
+        name = "scenario.json" if is_simulated else FAULT_SCRIPT
+        if best is None or not best.script or not (file := root / str(best.folder) / name).exists():
             return None
+        if is_simulated:
+            return shlex.join(["splitbrain", "replay", *flags, shorten_path(file)])
         if any(trial.causes[1:] for _, trial in [*_iter_runs([self.example])][:1]):
             flags = [*flags, f"--symptom={self.name}"]  # the script may name another cause of its trial
         minutes = math.ceil(_EXPECTED_FAILURES * self.reruns / len(repeats) * (best.seconds or 1) / 60)
@@ -161,8 +178,12 @@ class FailureGroup:
 
     @property
     def description(self) -> str:
-        """Two sentences on how many trials failed, when the first did, and how often its reruns did."""
+        """Sentences on how many trials failed, when the first did, and with which faults it repeated."""
         first = min(one.judged_seconds for one in self.trials)
+        found = f"In {pluralize(len(self.trials), 'trial')}, first after {format_duration(first)}."
+        sets = self.fault_sets
+        if sets.smallest_set is not None and any(one.key != SEED for one in sets.sets):
+            return f"{found} {sets.describe_smallest()} {sets.describe_others()}".rstrip()
         trials = [trial for _, trial in _iter_runs([self.example])]
         # The return of another cause says nothing about this one.
         signs = {name for trial in trials[:1] if not trial.failures for name in trial.symptoms}
@@ -175,9 +196,11 @@ class FailureGroup:
         )
         if partial:
             repeats += f" In {partial} of them, only its other symptoms showed."
-        if 0 < self.reruns < RERUNS and not get_world_traits(self.example.world).is_simulated:
-            repeats += " The hunt ended before further reruns."
-        return f"In {pluralize(len(self.trials), 'trial')}, first after {format_duration(first)}. {repeats}"
+        if unjudged := sum(run.outcome not in KEPT | FAILED for run in self.example.trial_runs[1:]):
+            repeats += f" {unjudged} of them had no verdict."
+        if sets.is_out_of_time:
+            repeats += " The time for reruns ran out; `splitbrain shrink` goes on."
+        return f"{found} {repeats}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,7 +262,13 @@ def build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Fa
                 if symptom not in listed:
                     others[symptom].append(str(run.folder))
         example = max(
-            some, key=lambda one: (len(_list_repeats(one, name)), len(one.trial_runs), -one.judged_seconds)
+            some,
+            key=lambda one: (
+                len(_list_repeats(one, name)),
+                len(one.trial_runs),
+                one.fault_count > 0,
+                -one.judged_seconds,
+            ),
         )
         groups.append(FailureGroup(name, some, example, dict(others), {*trials}, workload))
     return sorted(groups, key=lambda group: -len(group.trials))

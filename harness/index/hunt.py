@@ -32,6 +32,7 @@ from splitbrain.harness.store.night import (
 from splitbrain.harness.store.night import read_plan as read_plan
 from splitbrain.harness.store.signatures import choose_title
 
+_FAILURE_LINES = 10
 _NAMES_SHOWN = 4
 """How many untried promises, and how many untried faults, a headline names."""
 
@@ -225,16 +226,7 @@ def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) 
     """Yield the lines of a hunt's summary for a terminal. `flags` go into the commands that repeat it."""
     yield summary.headline
     for cause in summary.failures:
-        yield from ("", f"FAILED: {cause.title}", f"  {cause.description}")
-        details = (cause.evidence, cause.describe_consequences())
-        yield from (f"  {line}" for line in details if line not in ("", cause.title))
-        yield f"  {cause.describe_control()}"
-        yield f"  report: {root / str(cause.example_run_directory) / 'report.html'}"
-        if (control := cause.control) and control.role == "control" and cause.fails_without_faults:
-            yield f"  report without faults: {root / str(control.folder) / 'report.html'}"
-        yield f"  again:  {cause.format_best_command(root, flags)}"
-        for symptom, runs in cause.others.items():
-            yield f"  also, in {pluralize(len(runs), 'run')}: {symptom} ({root / runs[0] / 'report.html'})"
+        yield from ("", *_format_failure(cause, root, flags))
     for finding in summary.log_findings:
         yield from ("", f"LOGGED: {finding.error.title}", f"  {finding.description}")
         yield f"  log:    {root / finding.log}:{finding.error.line}"
@@ -257,6 +249,29 @@ def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) 
     if summary.left_out_rows:
         yield "Left out:"
         yield from (f"  {names}: {why}" for names, why in summary.left_out_rows)
+
+
+def _format_failure(cause: FailureGroup, root: Path, flags: Sequence[str]) -> list[str]:
+    """Return a failure's block: its story, its counts and its files, in at most `_FAILURE_LINES` lines."""
+    directory = cause.find_best_run(root)
+    rest = [cause.description, f"{cause.describe_control()} {cause.describe_consequences()}".rstrip()]
+    rest.append(f"report: {directory / 'report.html'}")
+    if (directory / "issue.md").exists():
+        rest.append(f"issue:  {directory / 'issue.md'}")
+    control = cause.control if cause.fails_without_faults else None
+    if control and control.role == "control" and control.folder != cause.smallest_run_directory:
+        rest.append(f"report without faults: {root / str(control.folder) / 'report.html'}")
+    rest.append(f"again:  {cause.format_best_command(root, flags)}")
+    if others := [
+        f"in {pluralize(len(runs), 'run')}: {symptom} ({root / runs[0] / 'report.html'})"
+        for symptom, runs in cause.others.items()
+    ]:
+        rest.append(f"also, {'; '.join(others)}")
+    told = [cause.evidence]
+    return [
+        f"FAILED: {cause.title}",
+        *(f"  {line}" for line in (*told, *rest) if line not in ("", cause.title)),
+    ]
 
 
 def format_progress_line(record: NightRecord, trial_index: int, run_index: int) -> str:
@@ -285,6 +300,10 @@ def format_run_line(record: NightRecord, trial_index: int, run: RunRecord) -> st
         return f"{name}, without faults: {entry.workload}: {run.outcome}{cause}"
     rerun = [one is run for one in entry.trial_runs].index(True)
     name += f", rerun {rerun}" * bool(rerun)
+    if run.script and run.faults is not None and entry.fault_count:
+        kinds = f" ({', '.join(run.faults.kinds)})" * bool(run.faults.kinds)
+        faults = f"{run.faults.size} of {pluralize(entry.fault_count, 'fault')}{kinds}"
+        return f"{name}: {entry.workload}, {faults}: {run.outcome}{cause}"
     faults = pluralize(sum(run.trial.faults.values()), "fault")
     return f"{name}: {entry.workload}, {_describe_faults(entry)}, {faults}: {run.outcome}{cause}"
 

@@ -24,6 +24,7 @@ from splitbrain.harness.store.commands import shorten_path as shorten_path
 from splitbrain.harness.store.night import TEST, NightRecord
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE
 from splitbrain.harness.systems.described import is_system_file
+from splitbrain.harness.worlds.catalogue import get_world_traits
 
 SCENARIO = "scenario.json"
 """The name of the scenario file in the directory of a simulated run."""
@@ -147,6 +148,8 @@ def suggest_command(root: Path, bug: Bug, group: FailureGroup | None = None) -> 
     """
     there = [root / run.run for run in [*bug.runs, bug.last] if (root / run.run).is_dir()]
     replay = group.format_replay_command(root) if group else None
+    if group and get_world_traits(group.example.world).is_simulated:  # its operations can be shrunk too
+        there, replay = [root / str(group.smallest_run_directory), *there] if replay else there, None
     if group and replay and not any((folder / TEST).exists() for folder in there):
         advice = _TRUST_ADVICE * _may_need_trust_flag(root / str(group.example_run_directory))
         how = "" if is_system_file(bug.system) else " with --agent=PROGRAM"

@@ -73,6 +73,12 @@ def list_failures(
     return sorted(failures, key=lambda one: bool(one.follows))
 
 
+def find_faulted_call(history: History, results: Results, symptom: str, calls: Sequence[Call]) -> Call | None:
+    """Return the call with a fault that most likely belongs to the operations which show a symptom."""
+    findings = locate_failures(history, signatures.split_by_symptom(results).get(symptom, results), ())
+    return find_nearest_faulted_call(calls, list_rows(history, findings[0])[0]) if findings else None
+
+
 def describe_missing_verdict(results: Results) -> str:
     """Return in one line why a run has no verdict, with the log of a node that ended in the set-up."""
     line = results.summary.strip().partition("\n")[0]

@@ -176,7 +176,7 @@ class Scheduler:
         Return whether any entry is now running.
         """
         while (
-            len(self._workers) < self._machines.get_concurrency_limit()
+            len(self._workers) < (workers := self._machines.get_concurrency_limit())
             and (number := self._choose_next_entry()) is not None
         ):
             free = shutil.disk_usage(self._root).free
@@ -198,6 +198,7 @@ class Scheduler:
                 seconds=self.compute_remaining_seconds(),
                 trial=self._build_trial_context(entry.workload),
                 options=self._demands[number].options,
+                workers=workers,
             )
             try:
                 output.parent.mkdir(exist_ok=True)

@@ -7,9 +7,14 @@ import os
 import re
 import shutil
 import tarfile
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from splitbrain.harness import report
+from splitbrain.harness.store import StoreError, repeats
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.workers.pool import RejectedResult
 
@@ -29,6 +34,7 @@ def unpack_runs(runs: list[RunRecord], packed: bytes, root: Path) -> None:
 
     If the store already has a directory with a run's name, a number is appended to the name.
     """
+    renamed: dict[str, str] = {}
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
         for run in runs:
             if run.folder is None:
@@ -46,6 +52,20 @@ def unpack_runs(runs: list[RunRecord], packed: bytes, root: Path) -> None:
             except (OSError, RejectedResult):
                 shutil.rmtree(root / run.folder, ignore_errors=True)
                 raise
+            renamed[f"../../{there}"] = f"../../{run.folder}"
+    for run in runs:
+        if run.folder is not None:
+            _update_links(root / run.folder, renamed)
+
+
+def _update_links(directory: Path, renamed: Mapping[str, str]) -> None:
+    """Make a run's repeats.json and report name the other runs as this store does."""
+    with suppress(StoreError):  # the hunt's own record has the same counts
+        if (record := repeats.read(directory)) is not None:
+            run, original = (renamed.get(link, link) for link in (record.run, record.original))
+            if (run, original) != (record.run, record.original):
+                repeats.write(directory, replace(record, run=run, original=original))
+                report.write(directory)
 
 
 def _extract_directory(archive: tarfile.TarFile, folder: str, target: Path) -> None:

@@ -11,13 +11,12 @@ Rules
 3. The worker sends each update at once, and waits until `harness.night.scheduler` has recorded it. So a
    killed worker loses only the run that was under way.
 4. Ctrl-C and the end of the budget are not failures. The history so far is checked and reported.
-5. A hunt's trial is one run in any world. If it fails with a cause that is new to the hunt, it is rerun a
-   few times, and only then are its nodes' disks kept. Only a run that shows something new gets a report. A
+5. A hunt's trial is one run in any world. If it fails with a cause that is new to the hunt, it is rerun,
+   and only then are its nodes' disks kept. Only a run that shows something new gets a report. A
    run that passes keeps only its records, unless it is among the first with an error in a log.
-6. On real processes, a trial's reruns are fault scripts (`harness.shrinking.reruns`). A script that has
-   repeated the failure is used again, and any other gives way to the next one.
-7. Before those reruns, a control repeats the trial without faults. It runs even if the budget is spent,
-   because a mistake in the system's description looks like a bug.
+6. The reruns search for the fewest faults with which the failure repeats (`harness.night.reruns`).
+7. A control repeats the trial without faults. It runs even if the budget is spent, because a mistake in the
+   system's description looks like a bug. It comes first, unless it would leave the reruns no time.
 8. A trial's set-up that fails is tried again, because nodes that start together can race.
 """
 
@@ -25,6 +24,7 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
+import math
 import sys
 import threading
 import time
@@ -50,21 +50,22 @@ from splitbrain.harness.execution import (
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.history import History
-from splitbrain.harness.night import causes, plan, transfer, trial
+from splitbrain.harness.index.reruns import has_symptom
+from splitbrain.harness.night import causes, plan, reruns, transfer, trial
 from splitbrain.harness.options import RunOptions, rerun, resolve
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios import formatting, scenario
-from splitbrain.harness.shrinking import reruns, script_runs, shrink
-from splitbrain.harness.shrinking.script_extraction import extract_script
+from splitbrain.harness.shrinking import script_runs, shrink
 from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.simulation import sweep
 from splitbrain.harness.simulation.stored_run import store_run
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord, calls, night
-from splitbrain.harness.store.night import RERUNS, EntryRecord, NightRecord, Role, RunRecord
+from splitbrain.harness.store.night import EntryRecord, NightRecord, Role, RunRecord
 from splitbrain.harness.store.records import FailureRecord
+from splitbrain.harness.store.repeats import FaultSet
 from splitbrain.harness.store.signatures import NOT_SET_UP, list_failure_signatures, list_workload_symptoms
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.workers import capacity, pool
@@ -83,6 +84,8 @@ _SIMULATED_NICENESS = 10
 """On a busy machine, a simulated run gets a tenth of the processor time of a real run."""
 _RUNS_PER_LOG_FINDING = 3
 """How many passing runs keep their files for one error in the logs."""
+_LATE_TRIALS = 3
+"""With time left for fewer trials than this, the reruns go before the control."""
 _UPDATE_SECONDS = 2.0
 """How often a sweep reports its progress."""
 
@@ -103,6 +106,9 @@ class TrialContext(msgspec.Struct, kw_only=True):
     has_started_system: bool = False
     workload: str = ""
     """The trial's workload. The `TrialRecord.workload_symptoms` of other workloads are new to it."""
+    budget_seconds: float = math.inf
+    rerun_seconds: float = 0.0
+    """The time that the reruns of other trials have taken."""
 
     @classmethod
     def from_record(
@@ -126,6 +132,12 @@ class TrialContext(msgspec.Struct, kw_only=True):
             log_findings=dict(Counter(error.name for one in trials for error in one.log_findings)),
             has_started_system=record.has_started_system(),
             workload=workload,
+            budget_seconds=record.budget_seconds,
+            rerun_seconds=sum(
+                entry.rerun_seconds
+                for entry in record.entries
+                if all(run.folder != before for run in entry.trial_runs[:1])
+            ),
         )
 
     def read_latest(self, before: str | None = None) -> Self:
@@ -148,6 +160,9 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     trial: TrialContext | None = None
     options: RunOptions | None = None
     """The entry's options. Without them, the worker decodes the entry."""
+    workers: int = 1
+    """How many entries may run at once."""
+    is_remote: bool = False
 
     def run(self, send_update: Callable[[EntryRecord], None]) -> None:
         EntryRunner(self, send_update).run()
@@ -167,7 +182,7 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
         return not has_user_code and threading.active_count() <= 2  # the second one listens to the pool
 
     def relocate(self, scratch: Path) -> Self:
-        return msgspec.structs.replace(self, store=str(scratch / "store"))
+        return msgspec.structs.replace(self, store=str(scratch / "store"), is_remote=True)
 
     def pack_updates(self, updates: list[EntryRecord]) -> tuple[EntryRecord, bytes]:
         entry = updates[-1] if updates else self.entry
@@ -199,7 +214,9 @@ class EntryRunner:
         self._needs_normal_speed = False
         """Whether a run at a higher speed has missed a time bound. Reruns then have normal speed."""
         self._rerun_script: tuple[int, scenario.Scenario] | None = None
-        """The fault script that the next run performs instead of the entry's nemesis, with its number."""
+        """The scenario that the next run performs instead of the entry's nemesis, with its number."""
+        self._rerun_faults: FaultSet | None = None
+        self._workers, self._is_remote = job.workers, job.is_remote
         self._role: Role = "trial"
         """The role of the next run."""
         self._is_stopped = False
@@ -258,6 +275,7 @@ class EntryRunner:
         When rerunning a seed that failed in a simulator sweep, pass the sweep's result as `failed`.
         """
         entry, done, began = self.entry, RunRecord(seed=test_record.seed, role=self._role), time.monotonic()
+        done.faults = self._rerun_faults
 
         def on_run_started(directory: Path) -> None:
             if done.folder is None:
@@ -272,6 +290,12 @@ class EntryRunner:
         execute, destination = run_in_store, Destination(self._root, on_run_started)
         if self._rerun_script is None:
             test = assembly.build_test(test_record)
+        elif self._rerun_script[1].script is None:
+            done.script, test = self._rerun_script[0], self._rerun_script[1].build_test(entry.world)
+            destination = dataclasses.replace(
+                destination,
+                build_command=lambda directory: self._build_replay_command(directory / "scenario.json"),
+            )
         else:
             done.script, script = self._rerun_script
             save = partial(script_runs.save_script, script, self._build_replay_command)
@@ -337,26 +361,37 @@ class EntryRunner:
                 self._record_outcome(done, directory, write_results_and_report(directory, results))
 
     def _run_trial(self) -> None:
-        began, record = time.monotonic(), self._make_test_record()
         first = self._run_until_started()
-        seconds = first.seconds or time.monotonic() - began
         if not (new := self._list_new_causes(first)) or self._is_stopped:
             return
         if first.trial is not None and first.trial.load is not None:  # later runs must have the same load
-            record = stored = store.read_test_record(self._root / str(first.folder))
+            stored = store.read_test_record(self._root / str(first.folder))
             self._options = dataclasses.replace(
                 self._options,
                 rate=stored.rate,
                 op_timeout=stored.operation_timeout,
                 time_limit=stored.time_limit,
             )
-        if not night.read_plan(self.entry).is_empty:
+        self.entry.fault_count = sum(first.trial.faults.values()) if first.trial else 0
+        self.entry.unfinished_causes = [*new]
+        try:
+            is_late = self._deadline - time.monotonic() < _LATE_TRIALS * (first.seconds or 0.0)
+            steps = [self._run_control, self._rerun_failure]
+            for step in reversed(steps) if is_late else steps:
+                if not self._is_stopped and self.entry.runs[-1].trial is not None:
+                    step()
+        finally:
+            reruns.write_repeats(self.entry, new, self._root)
+
+    def _run_control(self) -> None:
+        entry = self.entry
+        if not night.read_plan(entry).is_empty:
             self._role = "control"
             control = self._run_until_started()
             self._role = "trial"
-            if control.trial is None:
-                return
-        self._rerun_failure(first, new[0], seconds - record.time_limit / record.speed)
+            entry.unfinished_causes = [
+                one for one in entry.unfinished_causes if not has_symptom(control, one)
+            ]
 
     def _run_until_started(self) -> RunRecord:
         """Do the trial's next run, and repeat it if its set-up fails. Return the last attempt."""
@@ -374,49 +409,33 @@ class EntryRunner:
             self._send_update(entry)
         return run
 
-    def _rerun_failure(self, first: RunRecord, cause: str, overhead_seconds: float) -> None:
-        """Rerun a failed trial while there is time. A run takes `overhead_seconds` besides its main phase."""
-        scripts = self._list_rerun_scripts(first, cause)
-        for _ in range(1 if get_world_traits(self.entry.world).is_simulated else RERUNS):
-            self._rerun_script = next(iter(scripts), None)
-            record, began = self._make_test_record(), time.monotonic()
-            main_seconds = record.time_limit / record.speed
-            if self._is_stopped or began + overhead_seconds + main_seconds >= self._deadline:
-                return
-            if (shown := self._run_until_started().trial) is None:
-                return
-            overhead_seconds = time.monotonic() - began - main_seconds
-            if cause not in shown.symptoms:
-                del scripts[:1]
-
-    def _list_rerun_scripts(self, run: RunRecord, cause: str) -> list[tuple[int, scenario.Scenario] | None]:
-        """Return the numbered scripts for a failed run. None, and the end of the list, stand for its seed."""
-        failure = (
-            next((one for one in run.trial.failures if one.symptom == cause), None) if run.trial else None
+    def _rerun_failure(self) -> None:
+        search = reruns.FaultSearch(
+            self.entry, self._root, self._make_test_record(), self._rerun, self._read_rerun_budget
         )
-        has_secrets = self.entry.redacted_options != self.entry.options  # a script would store them
-        if failure is None or get_world_traits(self.entry.world).is_simulated or has_secrets:
-            return []
-        record, directory = self._make_test_record(), self._root / str(run.folder)
-        if record.has_existing_nodes:
-            return []
-        record = msgspec.structs.replace(record, judging=store.read_test_record(directory).judging)
-        try:
-            base, recorded = extract_script(
-                record, History.read(directory / "history.jsonl"), cause, directory
-            )
-            scripts = reruns.list_rerun_scripts(base, recorded, failure)
-            for script in scripts:
-                scenario.validate(script, directory)
-        except scenario.BrokenScenario:  # a script cannot express a user's own faults
-            return []
-        numbered = [*enumerate(filter(script_runs.can_inject_script_faults, scripts), 1)]
-        # A failure after the heal may depend on how the main phase ended, which no longer script repeats.
-        is_late = bool(recorded) and failure.at >= record.time_limit
-        return [*numbered[:1], None, *numbered[2:]] if is_late else [*numbered]
+        for cause in [*self.entry.unfinished_causes]:
+            if search.narrow(cause):
+                self.entry.unfinished_causes.remove(cause)
+
+    def _rerun(self, script: scenario.Scenario | None, faults: FaultSet) -> RunRecord:
+        self._rerun_script = None if script is None else (len(self.entry.trial_runs), script)
+        self._rerun_faults = faults
+        run = self._run_until_started()
+        self._rerun_script = self._rerun_faults = None
+        return run
+
+    def _read_rerun_budget(self) -> reruns.RerunBudget:
+        assert self._trial is not None
+        known = self._trial.read_latest(before=self.entry.trial_runs[0].folder)
+        share = reruns.BUDGET_SHARE * known.budget_seconds * self._workers - known.rerun_seconds
+        if self._is_remote:  # another machine does not see what the other workers spend meanwhile
+            share /= self._workers
+        left = 0.0 if self._is_stopped else self._deadline - time.monotonic()
+        return reruns.RerunBudget(share, left, known.budget_seconds)
 
     def _build_replay_command(self, file: Path) -> list[str]:
-        return ["splitbrain", "replay", *scenario.suggest_trust_flag(file), str(file)]
+        assert self._rerun_script is not None
+        return ["splitbrain", "replay", *scenario.suggest_trust_flag(file, self._rerun_script[1]), str(file)]
 
     def _review_trial(self, nodes: Sequence[str], history: History, results: Results) -> bool:
         """Add a run's failures to its results, and return whether it shows anything new to the hunt."""
@@ -434,6 +453,12 @@ class EntryRunner:
             evidence = causes.describe_missing_verdict(results)
             reasons = list_failure_signatures(results)[:1]
             results.failures = [FailureRecord(symptom=reason, evidence=evidence) for reason in reasons]
+        if (
+            self._rerun_faults
+            and results.outcome in store.FAILED
+            and get_world_traits(self.entry.world).is_simulated
+        ):
+            return True  # it may be the smallest, which needs its scenario
         own = {name for run in self.entry.runs if run.trial for name in run.trial.symptoms}
         return self._role == "control" or not (
             own.union(known.known_symptoms).issuperset(list_failure_signatures(results))

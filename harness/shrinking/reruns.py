@@ -7,7 +7,7 @@ chance. A script keeps both, and repeats the faults before the failure many time
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from itertools import cycle, islice
 from random import Random
 
@@ -37,7 +37,7 @@ def list_rerun_scripts(
     2. only such rounds;
     3. all recorded faults in a loop, under more load.
     """
-    recorded = _bind_leaders_early(recorded)
+    recorded = bind_leaders_early(recorded, range(len(recorded)))
     steps = [one.step for one in recorded]
     starts = [position for position, step in enumerate(steps) if is_fault_start(step.f)]
     before = [position for position in starts if recorded[position].at <= failure.seen]
@@ -59,10 +59,15 @@ def list_rerun_scripts(
     return [fill_with_rounds(longer, prefix), fill_with_rounds(longer, []), everything]
 
 
-def _bind_leaders_early(recorded: Sequence[RecordedStep]) -> list[RecordedStep]:
-    """Where two faults in a row hit the leader, look it up only for the first, so that both hit one node."""
+def bind_leaders_early(recorded: Sequence[RecordedStep], kept: Container[int]) -> list[RecordedStep]:
+    """Where two faults in a row hit the leader, look it up only for the first, so that both hit one node.
+
+    `kept` has the positions of the faults that the script will have.
+    """
     steps = [one.step for one in recorded]
     for position in reversed(range(1, len(steps))):
+        if position - 1 not in kept or position not in kept:
+            continue
         first, second = steps[position - 1 : position + 1]
         if first.victims == second.victims == [second.leader] and not (first.moment or second.moment):
             steps[position - 1] = replace(first, leader=second.leader)

@@ -137,6 +137,7 @@ class ParallelTrialRunner:
         Once a cluster has failed to start, that holds for all trials but one.
         """
         self._follows_load = follows_load
+        self._kept: list[Scenario] = []
         self.slots = min(jobs, capacity.count_usable_cores()) if follows_load else jobs
         self._pool = LocalPool(self.slots, most=jobs, jobs_per_process=_TRIALS_PER_PROCESS, imports_main=True)
         self._group: JobGroup[_TrialJob] = JobGroup(self._pool)
@@ -152,10 +153,22 @@ class ParallelTrialRunner:
         trials: list[TrialResult] = []
         for ended in self._group.wait(seconds):
             trials += ended.updates or [ended.job.make_error_result(str(ended.death))]
+        for trial in trials:
+            self._keep_if_smallest(trial)
         if self._follows_load and not all(trial.has_started for trial in trials):
             self._pool.least = 1
         self.slots = self._pool.get_concurrency_limit()
         return trials
+
+    def _keep_if_smallest(self, trial: TrialResult) -> None:
+        """Keep one failed run of each script that had the fewest faults so far, and delete any other."""
+        if trial.directory is None:
+            return
+        size = len(get_script(trial.scenario).faults)
+        if any(one == trial.scenario or len(get_script(one).faults) < size for one in self._kept):
+            shutil.rmtree(trial.directory, ignore_errors=True)
+        else:
+            self._kept.append(trial.scenario)
 
     def close(self) -> None:
         """Abandon the running trials, and wait until their clusters are shut down."""
@@ -186,11 +199,16 @@ def _run_trial(scenario: Scenario, scratch: Path) -> TrialResult:
     began, root = time.monotonic(), Path(tempfile.mkdtemp(dir=scratch))
     try:
         run = run_script(scenario, root)
-    finally:
+    except BaseException:
         shutil.rmtree(root, ignore_errors=True)
+        raise
+    for unneeded in [*run.directory.glob("nodes/*/data")] if run.has_symptom else [root]:
+        shutil.rmtree(unneeded, ignore_errors=True)
     outcome, seconds = run.results.outcome, time.monotonic() - began
     if run.has_symptom or outcome in store.KEPT:
-        return TrialResult(scenario, run.has_symptom, seconds)
+        return TrialResult(
+            scenario, run.has_symptom, seconds, directory=run.directory if run.has_symptom else None
+        )
     if outcome == "setup failed":
         return TrialResult(scenario, False, seconds, run.results.summary, has_started=False)
     return TrialResult(

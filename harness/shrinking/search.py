@@ -22,6 +22,7 @@ import statistics
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Protocol
 
 import msgspec
@@ -69,6 +70,8 @@ class TrialResult:
     """Whether the cluster came up."""
     has_verdict: bool = True
     """Whether a trial that started then passed or failed."""
+    directory: Path | None = None
+    """The run, if it has the symptom. The runner keeps only the smallest ones, until it is closed."""
 
 
 class TrialRunner(Protocol):
@@ -138,6 +141,8 @@ class ScriptSearch:
         self._is_possible = is_possible
         self.best: CandidateScript | None = None
         self.trials: list[TrialResult] = []
+        self.is_finished = False
+        """Whether the search has ended because it has nothing more to try."""
         self._candidates: dict[bytes, CandidateScript] = {}
         self._first = {
             self._get_or_create_candidate(one): place / 2
@@ -169,6 +174,7 @@ class ScriptSearch:
             is_unconfirmed = best.failures < 2 and best.runs < 3 and not best.running
             is_due = is_short and (self._chosen % 4 == 0 or is_unconfirmed)
             options.insert(0 if is_due else len(options), best)
+        self.is_finished = not (options or only_best or any(one.running for one in self._candidates.values()))
         for candidate in options:
             if self.estimate_trial_seconds(candidate.scenario) <= seconds_left:
                 candidate.running += 1
@@ -192,6 +198,16 @@ class ScriptSearch:
             self._overhead = max(0.1, statistics.median(overheads))
         elif len(self.trials) >= _SETUP_FAILURES_MAX:
             raise TrialsCannotRun(f"the first {len(self.trials)} trials did not start: {trial.other}")
+        self._choose_best_script()
+
+    def add_earlier_runs(self, scenario: Scenario, runs: int, failures: int) -> None:
+        """Count the runs that a script had before this search, such as a hunt's reruns."""
+        candidate = self._get_or_create_candidate(scenario)
+        candidate.runs += runs
+        candidate.failures += failures
+        self._choose_best_script()
+
+    def _choose_best_script(self) -> None:
         failed = [one for one in self._candidates.values() if one.failures]
         best = max(failed, key=lambda one: (one.failures >= 2, self._compute_score(one)), default=None)
         if best is not None and best is not self.best:

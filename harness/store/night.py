@@ -36,6 +36,7 @@ from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
 from splitbrain.harness.store.records import FailureRecord
+from splitbrain.harness.store.repeats import FaultSet
 from splitbrain.harness.systems.known import KnownResult
 
 FOLDER = "nights"
@@ -66,7 +67,7 @@ Role = Literal["trial", "control", "failed start"]
 or a set-up that failed and was tried again."""
 
 RERUNS = 3
-"""How often a failed trial is rerun. In the simulator once is enough, because a seed determines the run."""
+"""How often a failed trial is rerun with all its faults, unless the failure repeats sooner."""
 
 _HUNTS = "hunts"
 _EARLIER_NIGHTS_MAX = 30
@@ -143,8 +144,10 @@ class RunRecord(msgspec.Struct, kw_only=True):
     trial: TrialRecord | None = None
     """The statistics of a hunt's run, once it has a verdict."""
     script: int = 0
-    """For a trial's rerun, the number of its `FAULT_SCRIPT` among the trial's; 0 if it repeats the seed."""
+    """For a trial's rerun, the number of its script or scenario among the trial's; 0 for the seed."""
     role: Role = "trial"
+    faults: FaultSet | None = None
+    """For a trial's rerun, which of the trial's faults it has."""
 
 
 class EntryRecord(msgspec.Struct, kw_only=True):
@@ -184,6 +187,10 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     runs: list[RunRecord] = []
     """The first run and its reruns. A rerun shows whether a failure is flaky, or whether an earlier one is
     fixed."""
+    fault_count: int = 0
+    """For a hunt's trial with a new cause, the number of faults from which its reruns choose."""
+    unfinished_causes: list[str] = []
+    """The trial's new causes for which there are more reruns to try."""
 
     def __post_init__(self) -> None:
         self.reason_code = self.reason_code or old_messages.derive_reason_code(self.reason)
@@ -207,6 +214,11 @@ class EntryRecord(msgspec.Struct, kw_only=True):
         The list is empty if the entry is not a trial of a hunt.
         """
         return self.list_checked_runs("trial")
+
+    @property
+    def rerun_seconds(self) -> float:
+        """The time that the reruns of this hunt trial have taken, including their failed set-ups."""
+        return sum(run.seconds or 0.0 for run in self.runs if run.faults is not None)
 
     def list_checked_runs(self, role: Role) -> list[RunRecord]:
         """Return the checked runs that have this role in a hunt's trial."""

@@ -10,10 +10,13 @@ from pathlib import Path
 from typing import Annotated, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from splitbrain.harness.store import formats, run_directory
 
 FILE = "repeats.json"
+SEED = "seed"
+"""The `FaultSet.key` of reruns that draw their faults from the seed of the original run."""
 
 ControlResult = Literal["same failure", "other failure", "passed", "no verdict", "not run"]
 """What a failed trial does without faults."""
@@ -67,6 +70,16 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
     def smallest_set(self) -> FaultSet | None:
         return None if self.smallest is None else self.sets[self.smallest]
 
+    def add_run(self, faults: FaultSet, *, has_failed: bool) -> Repeats:
+        """Return a copy that counts one more rerun. Of equally small sets, that with most failures wins."""
+        by_key = {one.key: one for one in self.sets}
+        known = by_key.get(faults.key, faults)
+        by_key[faults.key] = replace(known, runs=known.runs + 1, failures=known.failures + has_failed)
+        sets = tuple(by_key.values())
+        failed = (one for one in sets if one.failures)
+        best = min(failed, key=lambda one: (one.size, -one.failures), default=None)
+        return replace(self, sets=sets, smallest=sets.index(best) if best else None)
+
     def describe(self) -> list[str]:
         """Return up to three sentences on the reruns, for a reader who does not know splitbrain."""
         sentences = self.describe_smallest(), self.describe_others(), _CONTROLS[self.without_faults]
@@ -82,6 +95,10 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
         counts = f"The failure repeated in {best.failures} of {_count(best.runs, 'rerun')}"
         if not best.size:
             return f"{counts} without faults."
+        if best.key == SEED:
+            return f"{counts} with faults drawn as in the original run."
+        if best.size > self.fault_count:
+            return f"{counts} with {_count(best.size, 'fault')} ({', '.join(best.kinds)})."
         kinds = f" ({', '.join(best.kinds)})" * bool(best.kinds) + ", injected in a loop" * best.is_looped
         share = f"only {best.size} of " * (best.size < self.fault_count)
         return f"{counts} with {share}the original run's {_count(self.fault_count, 'fault')}{kinds}."
@@ -89,16 +106,15 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
     def describe_others(self) -> str:
         """Say what the reruns with other faults have shown, and what is still unknown."""
         best = self.smallest_set
-        if self.without_faults == "same failure" or not (self.fault_count if best is None else best.size):
-            return ""
         if best is None:
-            return "It is unknown which faults it needs" + ": the time ran out" * self.is_out_of_time + "."
+            unknown = "It is unknown which faults it needs" + ": the time ran out" * self.is_out_of_time
+            return f"{unknown}." if self.fault_count and self.without_faults != "same failure" else ""
         others, parts = [one for one in self.sets if one is not best], []
-        if runs := sum(one.runs for one in others if one.failures):
-            parts.append(f"other sets of faults failed in {sum(one.failures for one in others)} of {runs}")
-        if runs := sum(one.runs for one in others if not one.failures):
-            doubt = ", which does not rule them out" * (not self.is_simulated)
-            parts.append(f"{_count(runs, 'rerun')} with other faults did not show it{doubt}")
+        if runs := sum(one.runs for one in others):
+            failures = sum(one.failures for one in others)
+            has_doubt = failures < runs and best.size > 0 and not self.is_simulated
+            doubt = ", and a pass rules no fault out" * has_doubt
+            parts.append(f"it showed in {failures} of {_count(runs, 'other rerun')}{doubt}")
         if self.is_out_of_time and best.size > 1:
             parts.append("the time ran out, so fewer faults may be enough")
         return f"{'; '.join(parts).capitalize()}." if parts else ""

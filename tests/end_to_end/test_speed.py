@@ -41,7 +41,6 @@ def test_a_trial_that_misses_a_bound_gets_the_verdict_of_normal_speed(
     module.Slow, Slow.__module__ = Slow, module.__name__
     monkeypatch.setitem(sys.modules, module.__name__, module)
     monkeypatch.setattr("splitbrain.harness.run.crowding.SATURATED", 2.0)  # other tests may load the machine
-    monkeypatch.setattr("splitbrain.harness.night.work.RERUNS", 1)
     words = ["--world=netns", "--nodes=1", "--nemesis=none", "--time-limit=0.5", "--speed=2"]
     entry = plan.build_entry(parse_options(words), "own_workload:Slow", 1)
     entry.state = "running"

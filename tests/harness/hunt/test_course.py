@@ -103,18 +103,18 @@ RACE = ("setup failed", NOT_SET_UP)
 
 
 def test_failures_are_grouped_and_each_cause_is_rerun_once(script, tmp_path, capsys):
-    script += [LOST, VALID, LOST, PANIC, VALID, LOST, PANIC, PANIC, PANIC, PANIC, DOUBT]
+    script += [LOST, VALID, PANIC, LOST, VALID, LOST, PANIC, PANIC, DOUBT]
     assert main([*HUNT, "--trials=5"]) == 1
-    assert [len(entry.trial_runs) for entry in last(tmp_path).entries] == [4, 1, 1, 4, 1]
+    assert [len(entry.trial_runs) for entry in last(tmp_path).entries] == [4, 1, 1, 2, 1]
     printed = capsys.readouterr().out
     assert ": 3 failed (2 causes), 1 valid, 1 without a verdict." in printed
     lost, panic = summarize(last(tmp_path)).failures
     assert (lost.name, len(lost.trials), panic.name) == ("Lost", 2, "Panic")
     assert lost.description.endswith("It repeated in 1 of 3 reruns.")
-    assert panic.description.endswith("It repeated in 3 of 3 reruns.")
+    assert panic.description.endswith("It repeated in 1 of 1 rerun.")
     assert "No verdict in 1 trial: the checker gave up" in printed
     assert "trial 1, rerun 3:" in printed
-    assert "Faults that took effect: 22, " in printed
+    assert "Faults that took effect: 18, " in printed
 
 
 @pytest.mark.parametrize(
@@ -127,13 +127,14 @@ def test_failures_are_grouped_and_each_cause_is_rerun_once(script, tmp_path, cap
     ],
 )
 def test_a_new_failure_is_repeated_once_without_faults(script, tmp_path, capfd, control, result, sentence):
-    script += [LOST, ("control", control), *[VALID] * 3, LOST]
+    reruns = 0 if control == LOST else 3  # no set of faults is smaller than none
+    script += [LOST, ("control", control), *[VALID] * reruns, LOST]
     assert main([*HUNT, "--trials=2", "--json"]) == 1
     roles = [[run.role for run in entry.runs] for entry in last(tmp_path).entries]
-    assert roles == [["trial", "control", *["trial"] * 3], ["trial"]]
+    assert roles == [["trial", "control", *["trial"] * reruns], ["trial"]]
     printed = "".join(capfd.readouterr())
     [failure] = json.JSONDecoder().raw_decode(printed[printed.index("{\n") :])[0]["hunts"][0]["failures"]
-    assert (failure["without_faults"], failure["trials"], failure["reruns"]) == (result, 2, 3)
+    assert (failure["without_faults"], failure["trials"], failure["reruns"]) == (result, 2, reruns)
     assert f"  {sentence}" in printed and "trial 1, without faults: " in printed
     assert (last(tmp_path).entries[0].runs[1].folder in failure["command"]) == (control == LOST)
 
@@ -147,10 +148,10 @@ def test_the_run_without_faults_is_not_lost_to_the_budget(script, tmp_path, monk
 
 
 def test_a_start_up_race_costs_no_trial_or_rerun_and_is_reported(script, tmp_path, capsys):
-    script += [RACE, VALID, RACE, RACE, LOST, RACE, LOST, LOST, LOST]
+    script += [RACE, VALID, RACE, RACE, LOST, RACE, VALID, VALID, LOST]
     assert main([*HUNT, "--trials=2"]) == 1
     summary, printed = summarize(last(tmp_path)), capsys.readouterr().out
-    assert (summary.outcomes, summary.failures[0].repeats) == ({"valid": 1, "invalid": 1}, 3)
+    assert (summary.outcomes, summary.failures[0].repeats) == ({"valid": 1, "invalid": 1}, 1)
     assert printed.count("the set-up failed, and is tried again") == 4
     assert "4 set-ups failed, and were tried again" in printed
 
@@ -337,7 +338,7 @@ def test_a_failure_before_a_kill_fails_a_night_that_is_resumed_without_time(scri
     assert main(["night", "--resume", "--budget=1s"]) == 1
 
 
-@pytest.mark.parametrize(("first", "code"), [([VALID], 5), ([LOST] * 4, 1)])
+@pytest.mark.parametrize(("first", "code"), [([VALID], 5), ([LOST] * 2, 1)])
 def test_a_night_does_not_pass_if_a_hunt_stops_early(script, tmp_path, capsys, first, code):
     (tmp_path / "night.toml").write_text(PLAN.replace("trials = 2", "trials = 10"))
     script += [*first, *[VALID] * 4, *[DEAD] * 4]
@@ -396,7 +397,9 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
             run |= {"script": 0, "trial": run["trial"] and run["trial"] | added}
     for run in (run for entry in expected["entries"] for run in entry["runs"]):
         added = {"has_files": None, "idle": [], "load": None, "was_unserved": False, "workload_symptoms": []}
-        run |= {"role": "trial", "trial": run["trial"] and run["trial"] | added}
+        run |= {"role": "trial", "faults": None, "trial": run["trial"] and run["trial"] | added}
+    for entry in expected["entries"]:
+        entry |= {"fault_count": 0, "unfinished_causes": []}
     expected["hunt"].setdefault("places", None)
     assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected
     before = summarize(last(tmp_path))
@@ -448,9 +451,33 @@ def test_reruns_with_some_of_the_symptoms_count_as_repeats_and_as_causes(script,
     assert "It repeated in 2 of 3 reruns. In 2 of them, only its other symptoms showed." in printed
 
 
-def test_no_rerun_begins_that_would_outlast_the_budget(script, tmp_path, monkeypatch):
-    script += [LOST] * 4
-    clock = SimpleNamespace(monotonic=lambda: 25 * 60 * (4 - len(script)))
+@pytest.fixture
+def timed(monkeypatch):
+    """Lets each run take `timed.seconds` on the worker's clock."""
+    clock, run_once = SimpleNamespace(now=0, seconds=0, monotonic=lambda: clock.now), Scripted._run_once
+
+    def run_slowly(*arguments):
+        run = run_once(*arguments)
+        run.seconds, run.faults = clock.seconds, arguments[0]._rerun_faults
+        clock.now += clock.seconds
+        return run
+
+    monkeypatch.setattr(Scripted, "_run_once", run_slowly)
     monkeypatch.setattr("splitbrain.harness.night.work.time", clock)
+    return clock
+
+
+def test_no_rerun_begins_that_would_outlast_the_budget(script, tmp_path, timed, monkeypatch):
+    script += [LOST]
+    timed.seconds = 25 * 60
+    monkeypatch.setattr("splitbrain.harness.night.reruns.BUDGET_SHARE", 10)
     assert main([*HUNT, "--trials=1"]) == 1
-    assert len(last(tmp_path).entries[0].trial_runs) == 2
+    assert [run.role for run in last(tmp_path).entries[0].runs] == ["trial", "trial", "control"]
+
+
+def test_all_causes_share_a_fifth_of_the_budget(script, tmp_path, timed, capsys):
+    script += [LOST, VALID, VALID, PANIC, VALID, ("invalid", "Gap")]
+    timed.seconds = 200
+    assert main([*HUNT, "--trials=3"]) == 1
+    assert [entry.rerun_seconds for entry in last(tmp_path).entries] == [400, 200, 0]
+    assert capsys.readouterr().out.count("The time for reruns ran out") == 3

@@ -1,5 +1,6 @@
 """`splitbrain hunt` with real worker processes."""
 
+import html
 import shlex
 import shutil
 from pathlib import Path
@@ -12,6 +13,7 @@ from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.index.nights import read_store
 from splitbrain.harness.index.view import build_night_view
 from splitbrain.harness.options import parse_options, resolve
+from splitbrain.harness.scenarios.scenario import read, simulate
 from splitbrain.harness.store import read_test_record
 from tests.support.night_command import last
 
@@ -37,8 +39,8 @@ def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
     assert main(["hunt", *SMALL, "--trials=1", "--bug=AdvancesMatchIndexOnSend"]) == 1
     [cause] = summarize(last(tmp_path)).failures
     printed = capsys.readouterr().out
-    assert f"FAILED: {cause.name}\n  In 1 trial" in printed
-    assert "It repeated in 1 of 1 rerun." in printed
+    assert f"FAILED: {cause.name}\n" in printed and "\n  In 1 trial" in printed
+    assert "repeated in 1 of 1 rerun" in printed
     run = Path("store", cause.example_run_directory)
     assert {"report.html", "history.jsonl", "scenario.json"} <= {path.name for path in run.iterdir()}
     stored = read_test_record(run)
@@ -47,8 +49,20 @@ def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
     for name in again.__struct_fields__:
         assert getattr(record, name) == getattr(stored, name)
     for page in ("index.html", "summary.md"):
-        assert cause.description in Path("store", page).read_text()
+        assert cause.description in html.unescape(Path("store", page).read_text())
     assert "run that could show it" not in Path("store/index.html").read_text()
+
+
+def test_a_simulated_failure_is_narrowed_to_a_scenario_that_repeats(tmp_path, capsys):
+    bug = ["--bug=NeverSyncs", "--workload=set", "--rate=10", "--time-limit=11"]
+    faults = ["--nemesis=power:all[start=6s times=1],network[every=1s duration=0.5s]"]
+    assert main(["hunt", *SMALL, *bug, *faults, "--trials=1"]) == 1
+    cause = summarize(last(tmp_path)).failures[0]
+    assert cause.fault_sets.fault_count >= 5 and cause.fault_sets.smallest_set.kinds == ("power",)
+    file = Path("store", cause.smallest_run_directory, "scenario.json")
+    assert simulate(read(file)).symptom == cause.name
+    assert main(["shrink", "--runs=1", f"store/{cause.example_run_directory}"]) == 0
+    assert f"Continuing from {file.resolve()}" in capsys.readouterr().err
 
 
 def test_the_correct_agent_passes_the_same_trial_and_leaves_only_records(tmp_path):

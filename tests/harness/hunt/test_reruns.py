@@ -19,12 +19,13 @@ from splitbrain.harness.index.bugs import collect_bugs_with_status
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.index.nights import read_store
 from splitbrain.harness.log_errors.record import LoggedError
-from splitbrain.harness.night.work import EntryRunner
+from splitbrain.harness.night import transfer
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep
 from splitbrain.harness.shrinking.reruns import list_rerun_scripts
-from splitbrain.harness.store import night
+from splitbrain.harness.store import night, repeats
 from splitbrain.harness.store.records import FailureRecord
+from splitbrain.harness.systems.memory.adapter import MemoryKV
 from tests.support.night_command import last
 
 HUNT = ["hunt", "--system=memory", "--workload=set", "--nodes=3", "--rate=400", "--budget=1h", "--seed=1"]
@@ -67,9 +68,9 @@ def list_runs_with(name):
 def test_the_printed_command_repeats_the_failure_and_confirms_a_fix(capfd):
     code, hunt, printed = run_hunt(capfd, *BRIEF, "--setting=fault=lose-writes", "--trials=2")
     [failure] = (one for one in hunt["failures"] if one["name"] == LOST)
-    assert (code, failure["trials"], failure["repeats"]) == (1, 2, 3)
-    assert [[run.script for run in entry.runs] for entry in last(Path()).entries] == [[0, 1, 1, 1], [0]]
-    assert list_runs_with("report.html") == [True, False, False, False, False]
+    assert (code, failure["trials"], failure["repeats"]) == (1, 2, 1)
+    assert [[run.script for run in entry.runs] for entry in last(Path()).entries] == [[0, 1], [0]]
+    assert list_runs_with("report.html") == [True, True, False]
     assert all(list_runs_with("history.jsonl"))
     assert f"again:  {failure['command']}" in printed
     replay = [*shlex.split(failure["command"])[1:], "--budget=1s"]
@@ -84,17 +85,49 @@ def test_the_printed_command_repeats_the_failure_and_confirms_a_fix(capfd):
 
 
 def test_a_script_that_misses_gives_way_and_the_best_is_printed(monkeypatch):
-    list_scripts = EntryRunner._list_rerun_scripts
-
     def fix_first_script(*arguments):
-        scripts = list_scripts(*arguments)
-        return [(1, replace(scripts[0][1], extra={})), *scripts[1:]]
+        scripts = list_rerun_scripts(*arguments)
+        return [replace(scripts[0], extra={}), *scripts[1:]]
 
-    monkeypatch.setattr(EntryRunner, "_list_rerun_scripts", fix_first_script)
+    monkeypatch.setattr("splitbrain.harness.shrinking.reruns.list_rerun_scripts", fix_first_script)
     main([*HUNT, *BRIEF, "--setting=fault=lose-writes", "--trials=1"])
     group = summarize(last(Path())).failures[0]
-    assert [run.script for run in group.example.runs] == [0, 1, 2, 2]
+    assert [run.script for run in group.example.runs] == [0, 1, 2]
     assert group.example.runs[2].folder in group.format_best_command(Path("store"))
+
+
+def test_a_hunt_names_the_one_fault_that_matters_and_later_commands_go_on(monkeypatch, capfd):
+    def is_any_node_down(client):
+        return not all(map(client._cluster.is_process_running, client._cluster.nodes))
+
+    monkeypatch.setattr(MemoryKV, "_should_lose_write", is_any_node_down)
+    faults = ["--nemesis=kill:one,pause:one,partition:one", "--interval=0.6", "--fault-duration=0.25"]
+    _, hunt, printed = run_hunt(capfd, *faults, "--time-limit=3", "--rate=100", "--trials=1")
+    [failure] = (one for one in hunt["failures"] if one["name"] == LOST)
+    original, smallest = Path(failure["run"]), Path(failure["smallest_run"])
+    record = repeats.read(original)
+    assert record.fault_count >= 5 and (record.without_faults, record.is_out_of_time) == ("passed", False)
+    assert (record.smallest_set.size, record.smallest_set.kinds) == (1, ("kill",))
+    assert (original / record.run).samefile(smallest)
+    assert (smallest / repeats.read(smallest).original).samefile(original)
+    assert f"report: {smallest}/report.html" in printed and (smallest / "history.jsonl").exists()
+    assert f'{smallest.name}/report.html">Start with' in Path("store/index.html").read_text()
+    block = printed[printed.index(f"FAILED: {LOST}") :].partition("\n\n")[0]
+    assert len(re.findall(r"^ {0,2}\S", block, re.MULTILINE)) <= 10
+
+    replay = ["replay", str(smallest / "script.json"), "--budget=1s"]
+    assert (main(replay), main([*replay, "--agent=other"])) == (1, 1)
+    assert [repeats.read(one).smallest_set.failures for one in (original, smallest)] == [2, 2]
+    assert main(["shrink", str(original), "--budget=1s", "--jobs=1"]) == 2
+    errors = capfd.readouterr().err
+    assert "Continuing from a script that failed in 2 of 2 runs" in errors and "too short to judge" in errors
+
+    runs = last(Path()).entries[0].runs  # as from another machine, with names that are taken here
+    transfer.unpack_runs(runs, transfer.pack_runs(runs, Path("store")), Path("store"))
+    moved = Path("store", runs[0].folder)
+    assert (moved / repeats.read(moved).run).resolve() in [
+        Path("store", run.folder).resolve() for run in runs
+    ]
 
 
 def test_scripts_keep_roles_and_places_and_vary_the_faults_before_the_failure():

@@ -21,6 +21,7 @@ from splitbrain.harness.shrinking import script_runs
 from splitbrain.harness.shrinking.candidates import get_script
 from splitbrain.harness.shrinking.script_formatting import format_script_as_pytest_test
 from splitbrain.harness.shrinking.script_runs import repeat_script, run_script
+from splitbrain.harness.store import repeats
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 COMMAND = [sys.executable, "-m", "splitbrain.harness.cli"]
@@ -111,6 +112,18 @@ def test_a_replay_measures_skewed_clocks_unless_a_step_is_near(wait, is_read, tm
     history = History.read(run_script(scenario, tmp_path).directory / "history.jsonl")
     readings = [done.value["offsets"] for begun, done in history.nemesis if begun.f == "check-offsets"]
     assert readings[:1] == [{"n1": pytest.approx(60, abs=1)}] * is_read
+
+
+def test_a_search_keeps_its_smallest_failed_run_beside_the_original(tmp_path: Path) -> None:
+    original = run_script(LOSING, tmp_path).directory
+    repeats.write(original, repeats.Repeats(symptom=LOST, fault_count=3))
+    assert main(["shrink", "--trust", "--jobs=1", "--runs=2", str(original / "script.json")]) == 0
+    record = repeats.read(original)
+    assert sum(one.failures for one in record.sets) == 2 and record.is_out_of_time
+    smallest = (original / record.run).resolve()
+    assert {*store.list_runs(tmp_path)} == {original, smallest} != {original}
+    assert store.read_test_record(smallest).command[-1] == str(smallest / "script.json")
+    assert (smallest / "report.html").exists() and (tmp_path / "latest").samefile(original)
 
 
 def test_a_given_command_is_recorded(tmp_path: Path) -> None:
