@@ -36,10 +36,20 @@ class HuntError(Exception):
 class Hunt:
     """The hunt on one release. Its directory is a store that has no other hunt.
 
-    With `checkout`, the splitbrain of that source tree runs instead of the installed one.
+    With `checkout`, the splitbrain of that source tree runs instead of the installed one. With `executable`,
+    that program runs.
     """
 
-    def __init__(self, release: Release, directory: Path, budget: str, checkout: Path | None = None) -> None:
+    def __init__(
+        self,
+        release: Release,
+        directory: Path,
+        budget: str,
+        checkout: Path | None = None,
+        *,
+        executable: Path | None = None,
+    ) -> None:
+        self._executable = executable
         self._checkout = checkout
         self._release = release
         self._directory = directory
@@ -61,6 +71,13 @@ class Hunt:
         with self._start(*options, stdout=output, stderr=output) as process:
             code = process.wait()
         return code if code >= 0 else 128 - code
+
+    def finish(self, *options: str) -> None:
+        """Spend the rest of the budget, with the output in a file beside the store. Raises HuntError."""
+        with Path(f"{self._directory}.txt").open("ab") as output:
+            code = self.run(*options, output=output)
+        if not self.is_finished:
+            raise HuntError(f"a hunt ended early, with exit code {code}; see {output.name}")
 
     def find(self, rows: Mapping[Row, Result]) -> Iterator[tuple[Row, Failure]]:
         """Yield each row's first failure that was not rejected, hunting until all have one or time is up.
@@ -171,10 +188,14 @@ class Hunt:
     ) -> Iterator[subprocess.Popen[bytes]]:
         """Start splitbrain, and interrupt it at the end of the block."""
         environment = os.environ | ({"PYTHONPATH": str(self._checkout)} if self._checkout else {})
+        program, cwd = SPLITBRAIN, self._checkout
+        if self._executable:  # its subprocesses must not import this source tree
+            program, cwd = (str(self._executable),), self._executable.parent
+            environment.pop("PYTHONPATH", None)
         # In its own session, the hunt gets one SIGINT from here, and no second one from the terminal.
-        command = [*SPLITBRAIN, *arguments, f"--store={self._directory}"]
+        command = [*program, *arguments, f"--store={self._directory}"]
         with subprocess.Popen(
-            command, stdout=stdout, stderr=stderr, cwd=self._checkout, env=environment, start_new_session=True
+            command, stdout=stdout, stderr=stderr, cwd=cwd, env=environment, start_new_session=True
         ) as process:
             try:
                 yield process

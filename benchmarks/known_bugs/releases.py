@@ -93,7 +93,7 @@ def _conda(package: str, program: str) -> Source:
     return Source(install, lambda directory: [str(directory / "env" / program)])
 
 
-def _debian(program: str, *packages: str) -> Source:
+def debian_source(program: str, *packages: str) -> Source:
     """Unpack packages of Debian 12. The shared libraries that they need must be installed."""
 
     def install(version: str, directory: Path) -> None:
@@ -172,8 +172,8 @@ _SOURCES: Mapping[str, Source] = {
 
 _EXCEPTIONS: Mapping[tuple[str, str], Source] = {
     ("etcd", "3.4.3"): _conda("etcd", "bin/etcd"),
-    ("etcd", "3.4.23"): _debian("usr/bin/etcd", "etcd-server"),
-    ("nats", "2.9.10"): _debian("usr/sbin/nats-server", "nats-server"),
-    ("redis-cluster", "7.0.15"): _debian("usr/bin/redis-server", "redis-server", "redis-tools"),
+    ("etcd", "3.4.23"): debian_source("usr/bin/etcd", "etcd-server"),
+    ("nats", "2.9.10"): debian_source("usr/sbin/nats-server", "nats-server"),
+    ("redis-cluster", "7.0.15"): debian_source("usr/bin/redis-server", "redis-server", "redis-tools"),
 }
 """The releases that come from another registry than the system's other versions."""

@@ -34,12 +34,7 @@ def run_pass(rows: Sequence[Row], root: Path, checkout: Path) -> None:
         if not hunt.is_finished:
             release.install()
             print(f"{release}: hunting", flush=True)
-            with (root / f"{release.name}.txt").open("ab") as output:
-                code = hunt.run(f"--seed={SEED}", output=output)
-            if not hunt.is_finished:
-                raise HuntError(
-                    f"the hunt on {release} ended early, with exit code {code}; see {output.name}"
-                )
+            hunt.finish(f"--seed={SEED}")
         print(f"{release}: finished", flush=True)
 
 

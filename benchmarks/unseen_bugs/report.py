@@ -92,7 +92,7 @@ def format_bugs(rows: Mapping[Row, Sequence[Control]], *, blind: bool) -> Iterat
     yield f"Found: {sum(one.is_confirmed for some in rows.values() for one in some)} of {len(rows)}."
 
 
-def format_hunts(records: Mapping[Release, NightRecord]) -> Iterator[str]:
+def format_hunts(records: Mapping[Release, NightRecord] | Mapping[str, NightRecord]) -> Iterator[str]:
     """Yield the lines of a Markdown table of the hunts, and the share of causes that failed again."""
     yield "| release | commit | trials | without a verdict | causes | rerun | failed again |"
     yield "|---|---|--:|--:|--:|--:|--:|"
