@@ -2,14 +2,15 @@
 connection, or kills the caller.
 
 Each fault waits for the first request at its place. Unless the user names requests exactly, the faults take
-turns among those that have just been sent. Otherwise the most frequent one would get nearly all.
+turns among those that have just been sent. Otherwise the most frequent one would get nearly all. The links
+take turns first, and then the requests of each.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from itertools import cycle
@@ -46,7 +47,27 @@ class _ArmedFault:
     action: str
     nodes: Sequence[str]
     began: float
+    place: RequestPlace
     killer: asyncio.Task[None] | None = None
+
+
+class _Turns:
+    """A count of how often each action has met each link and each place."""
+
+    def __init__(self) -> None:
+        self._links: Counter[tuple[str, tuple[str, str]]] = Counter()
+        self._places: Counter[tuple[str, RequestPlace]] = Counter()
+
+    def take(
+        self, action: str, places: Sequence[RequestPlace], lag: Callable[[RequestPlace], float]
+    ) -> RequestPlace:
+        """Choose and count the least tried place of the least tried link. `lag` adds to a place's tries."""
+        place = min(
+            places, key=lambda one: (self._links[action, one.link], self._places[action, one] + lag(one))
+        )
+        self._links[action, place.link] += 1
+        self._places[action, place] += 1
+        return place
 
 
 class RequestNemesis:
@@ -59,8 +80,7 @@ class RequestNemesis:
 
     def __init__(self, actions: Sequence[str], places: Sequence[RequestPlace]) -> None:
         self._actions, self._places = cycle(actions), places
-        self._turns: Counter[tuple[str, RequestPlace]] = Counter()
-        self._given_turns: Counter[tuple[str, RequestPlace]] = Counter()
+        self._turns, self._given_turns = _Turns(), _Turns()
         self._armed: _ArmedFault | None = None
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
@@ -87,7 +107,7 @@ class RequestNemesis:
         links = _list_links(environment, place, action, victims)
         nodes = sorted({caller if caller in victims else callee for caller, callee in links})
         await cluster.arm_request_fault(action, links, place.request)
-        self._armed = armed = _ArmedFault(action, nodes, asyncio.get_running_loop().time())
+        self._armed = armed = _ArmedFault(action, nodes, asyncio.get_running_loop().time(), place)
         if action == KILL_CALLER:
             armed.killer = asyncio.create_task(self._kill_at_hit(environment, cluster))
         everywhere = environment.cluster.nodes
@@ -109,18 +129,14 @@ class RequestNemesis:
         self, environment: Environment, action: str, recent: Sequence[RequestPlace]
     ) -> RequestPlace:
         if self._places:
-            given = min(self._places, key=lambda one: self._given_turns[action, one])
-            self._given_turns[action, given] += 1
+            given = self._given_turns.take(action, self._places, lambda _: 0.0)
             names = sorted({one.request for one in recent if _is_within(environment, one, given)})
             if given.request in names or not names:  # the name of an HTTP request may itself end in *
                 return given
             recent = [given._replace(request=name) for name in names]
-        place = min(
-            recent or [RequestPlace("*")],
-            key=lambda one: (self._turns[action, one] + one.handicap, environment.random.random()),
+        return self._turns.take(
+            action, recent or [RequestPlace("*")], lambda one: one.handicap + environment.random.random() / 2
         )
-        self._turns[action, place] += 1
-        return place
 
     async def _kill_at_hit(self, environment: Environment, cluster: CallWatchingCluster) -> None:
         while self._armed is not None:
@@ -144,7 +160,11 @@ class RequestNemesis:
             caller if caller in armed.nodes else callee,
             _name_place(environment, caller, callee, request),
         )
-        note_places(environment.cluster.get_log_path(victim), hit=[f"request:{place}"])
+        # A table of 0.3.0 knows the call by its turn or size, and must not count that place as missed.
+        places = (
+            {place} if "*" in armed.place.request else {place, place._replace(request=armed.place.request)}
+        )
+        note_places(environment.cluster.get_log_path(victim), hit=[f"request:{one}" for one in places])
         hit = RequestPlace(request, caller, callee)
         outcome = {
             **hit._asdict(),

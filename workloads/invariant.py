@@ -45,6 +45,7 @@ from splitbrain.harness.systems.described.invariant_client import (
 from splitbrain.harness.systems.described.load import START_SECONDS
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds.cluster import OperationFollowingCluster
 from splitbrain.workloads._checkers import build_common_checkers
 
 BACKLOG_SECONDS = 60.0
@@ -93,7 +94,8 @@ class InvariantWorkload(Workload):
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         system: Any = test.system
-        return _Client(_get_invariant(test), system.open_invariant_client(cluster, node))
+        watcher = cluster if isinstance(cluster, OperationFollowingCluster) else None
+        return _Client(_get_invariant(test), system.open_invariant_client(cluster, node), watcher)
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
         return OperationsRecover(classify=_get_operation_name), EffectsAreSeen()
@@ -198,9 +200,12 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
 
 
 class _Client:
-    def __init__(self, invariant: Invariant, client: InvariantClient) -> None:
+    def __init__(
+        self, invariant: Invariant, client: InvariantClient, watcher: OperationFollowingCluster | None = None
+    ) -> None:
         self._invariant = invariant
         self._client = client
+        self._watcher = watcher
 
     async def close(self) -> None:
         await self._client.close()
@@ -209,6 +214,8 @@ class _Client:
         name = str(operation.key)
         match operation.f:
             case "submit":
+                if self._watcher is not None:
+                    await self._watcher.follow_operation(operation.value)
                 return await self._client.submit(name, operation.value) or operation.value
             case "stop-load":
                 assert self._client.load is not None

@@ -50,6 +50,10 @@ class RequestPlace(NamedTuple):
         )
 
     @property
+    def link(self) -> tuple[str, str]:
+        return self.caller, self.callee
+
+    @property
     def handicap(self) -> float:
         """How many tries the place lags behind in a search. Requests that may change data go first."""
         return 2.5 if _HOUSEKEEPING.fullmatch(self.request) else 0.5 if _READ.match(self.request) else 0.0

@@ -7,11 +7,12 @@ faults in a row, and no others.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import cycle, islice
 from random import Random
 
 from splitbrain.harness.faults.kinds import REQUEST
 from splitbrain.harness.faults.plan import FaultPlan, Place, PlannedFault, Trigger
-from splitbrain.harness.faults.requests import KILL_CALLER
+from splitbrain.harness.faults.requests import KILL_CALLER, RequestPlace
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.worlds.cluster import CLIENT
 from splitbrain.nemesis.schedule import LEAD_IN
@@ -51,7 +52,7 @@ def draw_request_plan(
         every = min(share * room, (duration + pause) * (random.choice(_STRETCHES) if due else 1))
         times = round(share * room / every)
         every = share * room / times
-        at = Place("request", "|".join(due[:times])) if due else None
+        at = Place("request", "|".join(_share_among_links(due, times))) if due else None
         faults.append(
             PlannedFault(
                 REQUEST.name,
@@ -65,6 +66,18 @@ def draw_request_plan(
         )
         start += share * room
     return FaultPlan(tuple(faults))
+
+
+def _share_among_links(due: Sequence[str], times: int) -> list[str]:
+    """Return the places for `times` faults. The links take turns, and then the places of each.
+
+    Otherwise a link with thirty kinds of request would leave nothing to one with a single kind.
+    """
+    links: dict[tuple[str, str], list[str]] = {}
+    for text in due:
+        links.setdefault(RequestPlace.parse(text).link, []).append(text)
+    turns = cycle([cycle(texts) for texts in links.values()])
+    return [*dict.fromkeys(map(next, islice(turns, times)))]
 
 
 def compute_retry_seconds(timeout: float) -> float:

@@ -70,8 +70,14 @@ def find_nearest_faulted_call(calls: Sequence[Call], rows: Sequence[OperationRow
     carrying = list_carrying_calls(calls, rows)
     if hit := next((call for call in carrying if call.fault), None):
         return hit
+    ends = {(call.caller, call.callee, call.ended) for call in carrying if call.outcome == "closed"}
+    if hit := next((one for one in calls if one.fault and (one.caller, one.callee, one.ended) in ends), None):
+        return hit  # it reset a connection that the operation shared
     steps = [*rows, *_list_steps(carrying, rows)]
-    pairs = [(call, step) for call in calls if call.fault for step in steps]
+    hits = [call for call in calls if call.fault]
+    if carrying:  # a call with other IDs belongs to other operations
+        hits = [call for call in hits if not (call.request_ids or call.response_ids)] or hits
+    pairs = [(call, step) for call in hits for step in steps]
     return min(pairs, key=lambda pair: _rank_call(*pair))[0] if pairs else None
 
 

@@ -481,6 +481,15 @@ class CallWatchingCluster(Protocol):
 
 
 @runtime_checkable
+class OperationFollowingCluster(Protocol):
+    """A cluster that notes which of its watched calls carry an operation's ID."""
+
+    async def follow_operation(self, identifier: int) -> None:
+        """Look for a nine-digit ID in the calls from now on. Does nothing if no calls are watched."""
+        ...
+
+
+@runtime_checkable
 class GoroutineHoldingCluster(Protocol):
     """A cluster that can hold single goroutines of its nodes' Go programs, at the entry of a function.
 

@@ -55,8 +55,9 @@ class Image:
 
         `module` is a module of `package`. It runs on the Python that splitbrain added to the image.
         """
+        libraries = [self.prefix + os.path.dirname(one) for one in bundle.find_hub_packages()]
         code = (
-            f"import sys; sys.path.insert(0, {self.prefix + str(ROOT)!r}); "
+            f"import sys; sys.path.insert(0, {self.prefix + str(ROOT)!r}); sys.path += {libraries!r}; "
             f"from {package} import {module}; {module}.main()"
         )
         return [*self.build_python_command(code), *arguments]

@@ -10,8 +10,11 @@ Rules
 4. `kill-caller` is like `reset`, but the caller hears nothing until the fault ends. The harness kills it.
 5. `delay` keeps the caller's packets from the request on, until the fault ends. If the caller has closed the
    connection by then, the callee learns that a little later, so that it has time to act on the request.
-6. If the start of a connection was not seen, the end with the higher port is the caller.
+6. If the start of a connection was not seen, the end with the higher port is the caller, until the
+   other end opens a stream of HTTP/2.
 7. A request has reached the callee once its TCP has acknowledged it. Earlier bytes are not its response.
+8. `lose-response` hits the first response to any matching request, so a long poll does not hold it up.
+9. A turn or size of 0.3.0 matches the HTTP/2 or MySQL call in that packet, or else the connection's next one.
 """
 
 from __future__ import annotations
@@ -19,13 +22,14 @@ from __future__ import annotations
 import heapq
 import math
 import struct
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
-from itertools import count, islice
+from itertools import count
 from typing import Any
 
+from splitbrain.harness.worlds.links.call_log import CallLog, encode_call
 from splitbrain.harness.worlds.links.held_packets import (
     ACK,
     FIN,
@@ -36,25 +40,30 @@ from splitbrain.harness.worlds.links.held_packets import (
     TcpSegment,
 )
 from splitbrain.harness.worlds.links.protocols import Conversation, WatchedCall
+from splitbrain.harness.worlds.links.wire import http2
+from splitbrain.harness.worlds.links.wire.ids import FollowedIds
 
 RECEIVER, SENDER = slice(10, 16), slice(16, 22)
 """The MAC addresses in one of the switch's frames."""
 _IP_OFFSET = 24
 
 _CONNECTIONS_MAX = 10_000
-_PAGE, _PLACES_MAX = 300, 600
-"""How many calls, and how many places, fit into one response to the harness."""
-_LATEST_CALLS, _CALLS_AROUND_FAULT, _KEPT_CALLS_MAX = 5000, 100, 15_000
+_PLACES_MAX = 600
+"""How many places fit into one response to the harness."""
+_EARLY_BYTES_MAX, _EARLY_SEGMENTS_MAX = 4 << 20, 512
 _CLOSE_DELAY_SECONDS = 0.25
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Connection:
     caller: bytes
     """The caller's address and port."""
     conversation: Conversation
+    is_caller_known: bool
     expected: dict[bytes, int] = field(default_factory=dict)
     """The next sequence number of each end."""
+    early: dict[bytes, dict[int, bytes]] = field(default_factory=dict)
+    """The payloads of each end that wait behind a gap, by sequence number."""
     is_broken: bool = False
     hides_close_until: float = 0.0
     closed_ends: set[bytes] = field(default_factory=set)
@@ -70,14 +79,28 @@ class _Fault:
     call: WatchedCall | None = None
     connection: _Connection | None = None
     held: list[bytes] = field(default_factory=list)
+    awaited: set[WatchedCall] = field(default_factory=set)
+    """The matching calls, while `lose-response` waits for a response."""
+    formerly_named: set[_Connection] = field(default_factory=set)
+    """The connections whose next call matches by a former name."""
 
-    def is_waiting_for(self, call: WatchedCall) -> bool:
-        """Return whether the call matches, and no earlier one has been hit or can still get its response."""
-        if [call.caller, call.callee] not in self.links or not fnmatchcase(call.request, self.pattern):
-            return False
-        if self.call is None or self.connection is None:
-            return True
-        return not (self.call.fault or self.connection.conversation.is_pending(self.call))
+    def choose_request(self, connection: _Connection, begun: Sequence[WatchedCall]) -> None:
+        """Look for the fault's call in the caller's last packet."""
+        conversation = connection.conversation
+        matching = [call for call in begun if fnmatchcase(call.request, self.pattern)]
+        if conversation.former_name and fnmatchcase(conversation.former_name, self.pattern):
+            self.formerly_named.add(connection)
+        if connection in self.formerly_named and (calls := [*begun, *conversation.continued]):
+            self.formerly_named.remove(connection)
+            matching = calls
+        if self.action == "lose-response":
+            self.awaited.update(matching)
+        elif matching:
+            self.call, self.connection = matching[0], connection
+
+    def choose_response(self, connection: _Connection, ended: Sequence[WatchedCall]) -> None:
+        if call := next((one for one in ended if one in self.awaited and one.has_response), None):
+            self.call, self.connection = call, connection
 
 
 class CallWatcher:
@@ -91,10 +114,8 @@ class CallWatcher:
         self._fault: _Fault | None = None
         self._places = OrderedDict[tuple[str, str, str], float]()
         """When each caller last sent each request to each callee."""
-        self._latest = deque[WatchedCall](maxlen=_LATEST_CALLS)
-        self._kept = set[WatchedCall]()
-        self._count = self._keep_until = 0
-        self._snapshot: list[WatchedCall] = []
+        self._log = CallLog()
+        self._followed = FollowedIds()
 
     def handle_request(self, request: Mapping[str, Any], now: float) -> Any:
         """Perform a step of `real.call_watching`, and return its result."""
@@ -103,10 +124,9 @@ class CallWatcher:
             case "places":
                 return [[*place, now - seen] for place, seen in self._places.items()]
             case "record":
-                if not (start := request["start"]):
-                    self._snapshot = [*dict.fromkeys([*self._latest, *self._kept])]
-                page = [*map(asdict, self._snapshot[start : start + _PAGE])]
-                return {"now": now, "calls": page, "count": self._count}
+                return {"now": now, "calls": self._log.read_page(request["start"]), "count": self._log.count}
+            case "follow":
+                self._followed.add_block_of(request["id"])
             case "arm":
                 self._disarm(now)
                 self._fault = _Fault(request["action"], request["links"], request["pattern"])
@@ -114,7 +134,7 @@ class CallWatcher:
                 self._disarm(now)
         return {
             "now": now,
-            "calls": [asdict(fault.call)] if fault and fault.call and fault.call.fault else [],
+            "calls": [encode_call(fault.call)] if fault and fault.call and fault.call.fault else [],
         }
 
     def inspect(self, frame: bytes, sender: str, receiver: str, now: float) -> None:
@@ -144,22 +164,28 @@ class CallWatcher:
             if not (flags & RST or is_muted):
                 self._send(_build_reset(frame, segment, is_reply=True), now)
             return True
+        _skip_missed_bytes(connection, source, segment)
         data = _take_new_bytes(connection, source, segment)
-        if not is_request:
-            _follow_callee(connection, segment, data, now)
-        elif data:
-            for call in connection.conversation.feed(data, is_request=True):
-                (call.caller, call.callee), call.sent = link, now
-                self._record(call, connection)
+        if is_request:
+            calls = connection.conversation.feed(data, is_request=True) if data else []
+        else:
+            calls = _follow_callee(connection, segment, data, now)
+        self._record(calls, link if is_request else link[::-1], now)
+        if data and fault and not fault.call:
+            if not is_request:
+                fault.choose_response(connection, calls)
+            elif link in fault.links:
+                fault.choose_request(connection, [call for call in calls if call.ended is None])
         if fault and fault.call and fault.connection is connection:
-            is_answered = fault.call.outcome in ("ok", "error")
-            if fault.action != "delay" and (fault.action != "lose-response" or is_answered):
+            if fault.action != "delay":
                 connection.is_broken = True
-                self._mark_as_hit(fault.call, fault.action)
+                # The diagram of another operation must not show a message of this packet as delivered.
+                for call in {fault.call, *(one for one in calls if one.has_ids and one.outcome != "closed")}:
+                    self._mark_as_hit(call, fault.action)
                 self._send(_build_reset(frame, segment, is_reply=False), now)
                 if fault.action != "kill-caller":
                     self._send(_build_reset(frame, segment, is_reply=True), now)
-            elif fault.action == "delay" and is_request and (segment.length or flags & RST):
+            elif is_request and (segment.length or flags & RST):
                 if not fault.held:
                     self._mark_as_hit(fault.call, fault.action)
                     connection.undelivered = fault.call, connection.expected[source]
@@ -183,11 +209,15 @@ class CallWatcher:
         key = frozenset(ends)
         if is_new or (segment.payload and key not in self._connections):
             caller, callee = ends if is_new else sorted(ends, reverse=True)
-            conversation = Conversation(int.from_bytes(callee[:2]), is_new=is_new)
             if len(self._connections) >= _CONNECTIONS_MAX:
                 self._connections.popitem(last=False)
-            self._connections[key] = _Connection(caller, conversation)
+            self._connections[key] = _Connection(caller, self._start_conversation(callee, is_new), is_new)
         if connection := self._connections.get(key):
+            if not connection.is_caller_known and http2.has_request(segment.payload):
+                connection.is_caller_known = True
+                if connection.caller != ends[0]:  # gRPC's usual port, 50051, is above many clients' ports
+                    connection.caller = ends[0]
+                    connection.conversation = self._start_conversation(ends[1], is_new=False)
             if header[13] & (FIN | RST):
                 connection.closed_ends.update(ends if header[13] & RST else ends[:1])
             # Closed connections are evicted first, so that they do not displace a pool's idle ones.
@@ -195,26 +225,27 @@ class CallWatcher:
             self._connections.move_to_end(key, last=bool(is_needed) or len(connection.closed_ends) < 2)
         return ends[0], connection
 
-    def _record(self, call: WatchedCall, connection: _Connection) -> None:
-        """Record a new call, and choose it for the fault if it is the first that matches."""
-        self._count += 1
-        self._latest.append(call)
-        if self._count <= self._keep_until:
-            self._kept.add(call)
-        place, fault = (call.caller, call.callee, call.request), self._fault
-        self._places[place] = call.sent
-        self._places.move_to_end(place)
-        if len(self._places) > _PLACES_MAX:
-            self._places.popitem(last=False)
-        if fault and fault.is_waiting_for(call):
-            fault.call, fault.connection = call, connection
+    def _start_conversation(self, callee: bytes, is_new: bool) -> Conversation:
+        return Conversation(int.from_bytes(callee[:2]), is_new=is_new, followed=self._followed)
+
+    def _record(self, calls: Sequence[WatchedCall], link: list[str], now: float) -> None:
+        """Record the calls that a packet begins or ends. `link` has the caller first."""
+        for call in calls:
+            if not call.number:
+                (call.caller, call.callee), call.sent = link, now
+                self._log.add(call)
+            if call.outcome != "unanswered":
+                call.ended = now
+                self._log.note_end(call)
+                continue
+            self._places[place := (call.caller, call.callee, call.request)] = now
+            self._places.move_to_end(place)
+            if len(self._places) > _PLACES_MAX:
+                self._places.popitem(last=False)
 
     def _mark_as_hit(self, call: WatchedCall, action: str) -> None:
-        self._kept.add(call)
-        if len(self._kept) < _KEPT_CALLS_MAX:
-            self._kept.update(islice(reversed(self._latest), _CALLS_AROUND_FAULT))
-            self._keep_until = self._count + _CALLS_AROUND_FAULT
         call.fault = action
+        self._log.note_hit(call)
 
     def _disarm(self, now: float) -> None:
         fault, self._fault = self._fault, None
@@ -226,35 +257,62 @@ class CallWatcher:
                 self._send(frame, now + _CLOSE_DELAY_SECONDS * is_close)
 
 
-def _follow_callee(connection: _Connection, segment: TcpSegment, data: bytes, now: float) -> None:
-    """Note the calls that the callee's segment acknowledges, and those that its new bytes answer."""
+def _follow_callee(
+    connection: _Connection, segment: TcpSegment, data: bytes, now: float
+) -> list[WatchedCall]:
+    """Note the calls that the callee's segment acknowledges. Return those that its new bytes end."""
     if connection.undelivered and segment.tcp_header[13] & (ACK | RST) == ACK:
         call, end = connection.undelivered
         if not _count_unacknowledged_bytes(segment, end):
             call.delivered, connection.undelivered = now, None
-    if data and connection.caller in connection.expected:
-        behind = _count_unacknowledged_bytes(segment, connection.expected[connection.caller])
-        for call in connection.conversation.feed(data, is_request=False, unacknowledged=behind):
-            call.ended = now
+    end = connection.expected.get(connection.caller)
+    behind = 0 if end is None else _count_unacknowledged_bytes(segment, end)
+    return connection.conversation.feed(data, is_request=False, unacknowledged=behind) if data else []
 
 
 def _count_unacknowledged_bytes(segment: TcpSegment, end: int) -> int:
     """Return how far the segment's acknowledgement is behind the sequence number `end`."""
-    behind = (end - int.from_bytes(segment.tcp_header[8:12])) % SEQUENCE_SPACE
-    return behind if behind < SEQUENCE_SPACE // 2 else 0
+    return max(0, _subtract_sequences(end, int.from_bytes(segment.tcp_header[8:12])))
 
 
 def _take_new_bytes(connection: _Connection, source: bytes, segment: TcpSegment) -> bytes:
-    """Return the part of the payload that is no retransmission."""
+    """Return the bytes that the receiver can read because of this segment.
+
+    A cut leaves a gap, which a retransmission fills. HTTP/2's headers cannot be decoded without those bytes.
+    """
     if not segment.payload:
         return b""
-    seen = (connection.expected.get(source, segment.sequence) - segment.sequence) % SEQUENCE_SPACE
-    if seen > SEQUENCE_SPACE // 2:  # a cut or a full buffer has left a gap
-        connection.conversation.forget()
-        seen = 0
-    if seen < len(segment.payload):
-        connection.expected[source] = segment.sequence + len(segment.payload)
-    return segment.payload[seen:]
+    start, data = connection.expected.get(source, segment.sequence), b""
+    early = connection.early.setdefault(source, {})
+    early[segment.sequence] = max(segment.payload, early.get(segment.sequence, b""), key=len)
+    for sequence in sorted(early, key=lambda one: _subtract_sequences(one, start)):
+        if (seen := _subtract_sequences(start + len(data), sequence)) < 0:
+            break
+        data += early.pop(sequence)[seen:]
+    connection.expected[source] = start + len(data)
+    if len(early) > _EARLY_SEGMENTS_MAX or sum(map(len, early.values())) > _EARLY_BYTES_MAX:
+        _give_up_on_gap(connection, source)
+    return data
+
+
+def _skip_missed_bytes(connection: _Connection, source: bytes, segment: TcpSegment) -> None:
+    """Give up on a gap whose bytes the segment acknowledges, because they will not be sent again."""
+    for end, early in connection.early.items():
+        if early and end != source and segment.tcp_header[13] & ACK:
+            acknowledged = int.from_bytes(segment.tcp_header[8:12])
+            if _subtract_sequences(acknowledged, connection.expected[end]) > 0:
+                _give_up_on_gap(connection, end)
+
+
+def _give_up_on_gap(connection: _Connection, source: bytes) -> None:
+    start, early = connection.expected[source], connection.early[source]
+    connection.expected[source] += max(_subtract_sequences(one + len(early[one]), start) for one in early)
+    early.clear()
+    connection.conversation.forget()
+
+
+def _subtract_sequences(later: int, earlier: int) -> int:
+    return (later - earlier + SEQUENCE_SPACE // 2) % SEQUENCE_SPACE - SEQUENCE_SPACE // 2
 
 
 def _build_reset(frame: bytes, segment: TcpSegment, *, is_reply: bool) -> bytes:

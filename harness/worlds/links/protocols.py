@@ -1,203 +1,159 @@
-"""Finds the requests and responses of HTTP/1, PostgreSQL and Redis in a connection's bytes, and names them.
+"""Recognises the protocol of a connection, and finds its requests and responses.
 
 The protocol is recognised from the start of a request, so watching may begin in the middle of a connection.
 Other bytes count as turns: the caller sends, and then the callee does. After the first turns, each of the
 caller's messages is named by its size. That tells a rare request from a frequent poll, even under TLS.
 
-The parsers only find boundaries, and skip bodies without storing them. They use no library: Docker's hub has
-only the standard one, and httptools cannot be told that a response answers HEAD, and so has no body.
+The parsers only find boundaries and IDs, and skip bodies without storing them. Besides the standard library,
+Docker's hub has only `real.bundle.HUB_PACKAGES`.
 
-To add a protocol, write a parser for each direction, and add a row to `_PROTOCOLS`.
+To add a protocol, write a parser for each direction in `wire/`, and add a row to `_PROTOCOLS`.
 """
 
 from __future__ import annotations
 
 import re
-from collections import deque
-from collections.abc import Callable, Generator, Iterable
-from dataclasses import dataclass
-from typing import NamedTuple, TypeVar
+from collections.abc import Callable, Sequence
 
-_Result = TypeVar("_Result")
-_Parser = Generator[None, None, _Result]
-"""A generator that yields whenever it needs more bytes, and raises ValueError at unexpected ones."""
+from splitbrain.harness.worlds.links.wire import http1, http2, mysql, postgres, resp
+from splitbrain.harness.worlds.links.wire.ids import FollowedIds
+from splitbrain.harness.worlds.links.wire.pending import (
+    REMEMBERED_MAX,
+    PendingCalls,
+    UnreadableConnection,
+    WatchedCall,
+)
+from splitbrain.harness.worlds.links.wire.stream import Parser, Stream
 
-_LINE_BYTES_MAX = 1 << 16
-_STATEMENT_BYTES_MAX = 4096
-_REMEMBERED_MAX = 2048
-"""The most unanswered requests, and the most prepared statements, of one connection."""
-_BATCH_CALLS_MAX = 32
+__all__ = ["Conversation", "WatchedCall"]
+
 _TURNS_NAMED = 4
 """The first turns are a handshake, and the same on each connection."""
 _EXACT_SIZE_BYTES, _LONG_MESSAGE_BYTES = 128, 1024
 """Messages below the first size are named exactly. From the second on, they may span several packets."""
-_IDENTIFIER_BYTES_MAX = 63
-"""PostgreSQL ignores the rest of a prepared statement's name."""
 
-_REQUEST_LINE = re.compile(rb"([A-Z]{3,12}) (?:https?://[^/ ]*+)?([^ ?#]*+)\S*+ HTTP/1\.[01]\r?\n")
-_ROUTE = re.compile(rb"(?:/(?:api|v\d{1,2})(?![^/])){0,2}(?:/[a-z][a-z_-]{0,23}(?![^/]))?")
-_POSTGRES_GREETING = re.compile(rb"\0\0\0\x08\x04\xd2\x16[\x2f\x30]")
-"""SSLRequest or GSSENCRequest. What follows may be encrypted."""
-_SQL_DATA = re.compile(
-    rb""""(\w+)"|"[^"]*"|'[^'\\]*'|--[^\r\n]*|/\*(?:(?!/\*).)*?\*/|(?:['"]|/\*|\$(?!\d)).*""", re.DOTALL
-)
-"""Quoted names, strings and comments. Where the end of one is in doubt, this takes all the rest."""
-_SQL_TABLE = re.compile(rb"\b(?:from|into|update|^copy)\s+(?:\w+\.)?([a-z_]\w{0,39})")
+_Parse = Callable[[Stream, PendingCalls], Parser[None]]
+_PROTOCOLS: list[tuple[re.Pattern[bytes], Sequence[_Parse]]] = [
+    (http1.REQUEST_LINE, (http1.parse_requests, http1.parse_responses)),
+    (resp.START, (resp.parse_requests, resp.parse_responses)),
+    (postgres.START, (postgres.parse_requests, postgres.parse_responses)),
+]
+"""The first bytes, and the parsers of requests and of responses. HTTP/2 and MySQL have no such pattern."""
 
 
-@dataclass(slots=True, eq=False)
-class WatchedCall:
-    """A call in progress. It has the fields of `harness.store.calls.Call`."""
-
-    request: str
-    caller: str = ""
-    callee: str = ""
-    sent: float = 0.0
-    ended: float | None = None
-    outcome: str = "unanswered"
-    fault: str = ""
-    delivered: float | None = None
-
-
-class _Stream:
-    """The bytes of one direction that its parser has not consumed."""
-
-    def __init__(self) -> None:
-        self.buffer = bytearray()
-
-    def read(self, size: int, kept: int = _STATEMENT_BYTES_MAX) -> _Parser[bytes]:
-        """Consume `size` bytes, and return the first `kept` of them."""
-        if size < 0:
-            raise ValueError("a negative length")
-        while len(self.buffer) < min(size, kept):
-            yield
-        head = bytes(self.buffer[: min(size, kept)])
-        while size > len(self.buffer):
-            size -= len(self.buffer)
-            self.buffer.clear()
-            yield
-        del self.buffer[:size]
-        return head
-
-    def read_line(self) -> _Parser[bytes]:
-        while not (size := self.buffer.find(b"\n") + 1):
-            if len(self.buffer) > _LINE_BYTES_MAX:
-                raise ValueError("an endless line")
-            yield
-        return (yield from self.read(size, size))
-
-
-class _Batch(NamedTuple):
-    """Calls that one response answers."""
-
-    offset: int
-    """How many bytes the caller had sent before the packet with the first call."""
-    calls: list[WatchedCall]
-
-
-class Conversation:
+class Conversation(PendingCalls):
     """The requests and responses on one connection."""
 
-    def __init__(self, port: int, *, is_new: bool) -> None:
-        self.statements: dict[bytes, str] = {}
-        """The request's name for each prepared statement."""
+    def __init__(self, port: int, *, is_new: bool, followed: FollowedIds | None = None) -> None:
+        super().__init__(port, followed or FollowedIds())
         self.protocols = _PROTOCOLS
         """The protocols that may still be recognised."""
-        self._pending = deque[_Batch](maxlen=_REMEMBERED_MAX)
-        self._deferred = deque[WatchedCall](maxlen=_REMEMBERED_MAX)
-        self._port, self._is_new = port, is_new
+        self.former_name = ""
+        """The turn or size by which 0.3.0 named the last packet, if that was HTTP/2's or MySQL's."""
+        self._is_new = is_new
+        self._is_http2 = self._is_mysql = self._is_greeted = False
         self._turns = 0 if is_new else _TURNS_NAMED
-        self._sent_bytes = self._received_bytes = 0
         self._previous_size = 0
         """The size of the last packet, or 0 if that was the callee's."""
-        self._parsers: list[tuple[_Stream, _Parser[None]]] = []
-        self._found: list[WatchedCall] = []
+        self._parsers: list[tuple[Stream, Parser[None]]] = []
 
     def feed(self, data: bytes, *, is_request: bool, unacknowledged: int = 0) -> list[WatchedCall]:
-        """Return the calls that the caller's next bytes begin, or that the callee's next bytes answer.
+        """Return the calls that the next bytes begin or end, and the callee's pushed messages.
 
         The callee cannot be answering the caller's last `unacknowledged` bytes.
         """
-        self._found, self._received_bytes = [], self._sent_bytes - unacknowledged
-        if is_request and not (self._previous_size or self._parsers):
-            self._recognise_protocol(data)
+        self._found, self.continued, self.former_name = [], [], ""
+        self._received_bytes = self._sent_bytes - unacknowledged
+        if not (is_request or self._sent_bytes):
+            self._is_greeted = mysql.is_greeting(data)
+        elif not self._parsers and (self._is_http2 or (is_request and not self._previous_size)):
+            self._start_parsers(self._recognise_protocol(data))
         if self._parsers:
-            stream, parser = self._parsers[not is_request]
-            stream.buffer += data
-            try:
-                next(parser)
-            except (ValueError, StopIteration):
-                self.forget()
-        if not (self._parsers or is_request):
-            while self.get_awaited_request():
-                self.answer()
+            self._parse(data, is_request=is_request)
+        if self._is_http2 or (self._is_mysql and self._parsers):
+            self.former_name = self._name_packet(data) if is_request else ""
+        elif not (self._parsers or is_request):
+            self._read_unknown_response(data)
         elif not (self._parsers or self._found):
-            self._begin_unknown_request(data)
+            self._read_unknown_request(data)
         self._previous_size = len(data) if is_request else 0
         self._sent_bytes += self._previous_size
         return self._found
 
-    def _recognise_protocol(self, data: bytes) -> None:
-        if self._is_new and self._turns >= _TURNS_NAMED:
-            return  # a match would be chance: MySQL's packet of 81 bytes starts like PostgreSQL's Query
-        for parse in next((both for start, both in self.protocols if start.match(data)), ()):
-            stream, self._is_new = _Stream(), False
-            self._parsers.append((stream, parse(stream, self)))
-
-    def _begin_unknown_request(self, data: bytes) -> None:
-        self._turns += not self._previous_size
-        if self._turns > _TURNS_NAMED:
-            if self._previous_size < _LONG_MESSAGE_BYTES:
-                self.begin(f"{_format_size(len(data))} bytes on port {self._port}")
-        elif _POSTGRES_GREETING.fullmatch(data):
-            self.begin("STARTUP")
-        elif not self._previous_size:
-            self.begin(f"turn {self._turns} on port {self._port}")
-
-    def list_pending_calls(self) -> list[WatchedCall]:
-        return [*self._deferred, *(call for batch in self._pending for call in batch.calls)]
-
-    def is_pending(self, call: WatchedCall) -> bool:
-        return call in self._deferred or any(call in batch.calls for batch in self._pending)
-
     def forget(self) -> None:
         """Give up on the pending calls, and recognise the protocol again at the next turn."""
+        super().forget()
+        self._start_parsers(())
+        self._previous_size = 0
+
+    def _recognise_protocol(self, data: bytes) -> Sequence[_Parse]:
+        if not self.protocols or (self._is_new and self._turns >= _TURNS_NAMED):
+            return ()  # a match would be chance
+        is_from_start = http2.has_preface(data)
+        if is_from_start or self._is_http2 or (not self._is_new and http2.has_whole_frames(data)):
+            self._is_http2, streams = True, http2.Http2Session(self, is_from_start=is_from_start)
+            return (
+                lambda stream, _: streams.parse(stream, is_request=True),
+                lambda stream, _: streams.parse(stream, is_request=False),
+            )
+        if (self._is_greeted and not self._sent_bytes) or (not self._is_new and mysql.is_command(data)):
+            self._is_mysql, session = True, mysql.MySqlSession()
+            return session.parse_requests, session.parse_responses
+        return next((both for start, both in self.protocols if start.match(data)), ())
+
+    def _start_parsers(self, both: Sequence[_Parse]) -> None:
         self._parsers = []
-        self._pending.clear()
-        self._deferred.clear()
+        for scanner in (scanners := (self.request_scanner, self.response_scanner)):
+            scanner.begin_message()
+            scanner.encoding = "text"
+        for parse, scanner in zip(both, scanners, strict=False):
+            stream, self._is_new = Stream(scanner), False
+            self._parsers.append((stream, parse(stream, self)))
 
-    def begin(self, request: str, *, shares_response: bool = False) -> None:
-        """Begin a call. With `shares_response`, the response to the previous call answers it too."""
-        if not (shares_response and self._pending):
-            if self._parsers and len(self._pending) == _REMEMBERED_MAX:
-                raise ValueError("too many requests without a response")
-            self._pending.append(_Batch(self._sent_bytes, []))
-        if len(calls := self._pending[-1].calls) < _BATCH_CALLS_MAX:
-            calls.append(WatchedCall(request))
-            self._found.append(calls[-1])
+    def _parse(self, data: bytes, *, is_request: bool) -> None:
+        stream, parser = self._parsers[not is_request]
+        stream.buffer += data
+        try:
+            next(parser)
+        except (ValueError, IndexError, StopIteration) as error:
+            if isinstance(error, UnreadableConnection):
+                self.protocols = []
+            self.forget()
 
-    def answer(self, *, is_error: bool = False) -> None:
-        if self.get_awaited_request():
-            self._end_calls(self._pending.popleft().calls, is_error=is_error)
+    def _read_unknown_request(self, data: bytes) -> None:
+        if not self._previous_size:
+            self.request_scanner.begin_part()
+        if name := self._name_packet(data):
+            if len(self._pending) == REMEMBERED_MAX:
+                self._pending.popleft()
+            self.request_scanner.found = set()
+            self.begin_transaction()
+            self.begin(name)
+        self.request_scanner.feed(data)
 
-    def defer(self) -> None:
-        """Set the awaited call aside until `answer_deferred`, because the callee has only queued it."""
-        if self.get_awaited_request():
-            self._deferred += self._pending.popleft().calls
+    def _read_unknown_response(self, data: bytes) -> None:
+        if self._previous_size:
+            self.response_scanner.begin_part()
+        self.response_scanner.found = ids = set[int]()
+        self.response_scanner.feed(data)
+        calls: list[WatchedCall] = []
+        while self.get_awaited_request():
+            calls += self._pending.popleft().calls
+        if len(calls) == 1:
+            self.end_calls(calls, "answered", ids)
+        else:  # no call is known to have asked for these IDs
+            self.end_calls(calls, "answered", set())
+            self.note_push(f"message from port {self.port}", ids)
 
-    def answer_deferred(self, *, is_error: bool) -> None:
-        self._end_calls(self._deferred, is_error=is_error)
-        self._deferred.clear()
-
-    def _end_calls(self, calls: Iterable[WatchedCall], *, is_error: bool) -> None:
-        for call in calls:
-            call.outcome = "error" if is_error else "ok"
-            self._found.append(call)
-
-    def get_awaited_request(self) -> str:
-        """Return the name of the oldest unanswered request, or "" if none has reached the callee."""
-        has_arrived = self._pending and self._pending[0].offset < self._received_bytes
-        return self._pending[0].calls[0].request if has_arrived else ""
+    def _name_packet(self, data: bytes) -> str:
+        """Count the caller's turn. Return the name of the message, or "" if the packet continues one."""
+        self._turns += not self._previous_size
+        if self._turns > _TURNS_NAMED:
+            is_start = self._previous_size < _LONG_MESSAGE_BYTES
+            return f"{_format_size(len(data))} bytes on port {self.port}" if is_start else ""
+        if postgres.GREETING.fullmatch(data):
+            return "STARTUP"
+        return "" if self._previous_size else f"turn {self._turns} on port {self.port}"
 
 
 def _format_size(size: int) -> str:
@@ -209,176 +165,3 @@ def _format_size(size: int) -> str:
     width = 1 << (size.bit_length() - 3)  # four ranges for each doubling
     least = size - size % width
     return f"{least}-{least + width - 1}"
-
-
-# --- HTTP/1 (RFC 9112)
-
-
-def _parse_http_requests(stream: _Stream, conversation: Conversation) -> _Parser[None]:
-    while True:
-        if (text := (yield from stream.read_line())).isspace():  # some clients send one after a body
-            continue
-        if not (line := _REQUEST_LINE.match(text)):
-            return
-        path = line[2].rstrip(b"/")
-        route = _ROUTE.findall(path)[0]  # the rest of a path usually has keys
-        name = route + b"/*" * (route != path) or b"/"
-        conversation.begin(f"{line[1].decode()} {name.decode()}")
-        yield from _skip_http_body(stream, (yield from _read_http_length(stream, 0)))
-
-
-def _parse_http_responses(stream: _Stream, conversation: Conversation) -> _Parser[None]:
-    while line := re.match(rb"HTTP/1\.[01] (\d{3})", (yield from stream.read_line())):
-        status, method = int(line[1]), conversation.get_awaited_request().partition(" ")[0]
-        if status >= 200 or status == 101:
-            conversation.answer(is_error=status >= 400)
-        if status == 101 or method == "CONNECT":
-            return
-        length = yield from _read_http_length(stream, 1 << 62)
-        if status >= 200 and status not in (204, 304) and method != "HEAD":
-            yield from _skip_http_body(stream, length)
-
-
-def _read_http_length(stream: _Stream, default: int) -> _Parser[int | None]:
-    """Consume the headers. Return the length of the body, or None if it is chunked."""
-    length, is_chunked = default, False
-    while line := (yield from stream.read_line()).strip():
-        name, _, value = line.lower().partition(b":")
-        length = int(value) if name == b"content-length" else length
-        is_chunked |= name == b"transfer-encoding" and value.endswith(b"chunked")
-    return None if is_chunked else length
-
-
-def _skip_http_body(stream: _Stream, length: int | None) -> _Parser[None]:
-    if length is not None:
-        yield from stream.read(length, 0)
-        return
-    while size := int((yield from stream.read_line()).partition(b";")[0], 16):
-        yield from stream.read(size + 2, 0)
-    yield from _read_http_length(stream, 0)  # the trailers
-
-
-# --- Redis (RESP2 and RESP3)
-
-
-def _parse_redis_requests(stream: _Stream, conversation: Conversation) -> _Parser[None]:
-    while (line := (yield from stream.read_line())).startswith(b"*"):
-        command = yield from _read_redis_string(stream)
-        if not re.fullmatch(rb"[A-Za-z_.]{1,32}", command):
-            return
-        name, arguments = command.decode().upper(), int(line[1:]) - 1
-        conversation.begin(name)
-        if name == "CLIENT" and arguments:
-            command, arguments = (yield from _read_redis_string(stream)), arguments - 1
-        if command.upper() in (b"PSYNC", b"SYNC", b"MONITOR", b"REPLY"):
-            conversation.protocols = []  # from here on, commands and replies do not pair up
-            return
-        for _ in range(arguments):
-            yield from _skip_redis_value(stream, (yield from stream.read_line()))
-
-
-def _parse_redis_responses(stream: _Stream, conversation: Conversation) -> _Parser[None]:
-    is_in_transaction = False
-    while True:
-        line = yield from stream.read_line()
-        awaited, is_error = conversation.get_awaited_request(), line[0] in b"-!"
-        if line[0] in b"*>" and (awaited.endswith("SUBSCRIBE") or awaited == "PING"):
-            # Only its first element tells a subscriber's reply from a published message.
-            kind = yield from _read_redis_string(stream)
-            if kind.upper() in (awaited.encode(), b"PONG"):
-                conversation.answer()
-            line = b"*%d" % (int(line[1:]) - 1)
-        elif is_in_transaction and line == b"+QUEUED\r\n":
-            conversation.defer()
-        elif line[0] not in b">|":  # pushes and attributes
-            is_in_transaction |= awaited == "MULTI"
-            if awaited in ("EXEC", "DISCARD", "RESET"):
-                is_in_transaction = False
-                conversation.answer_deferred(is_error=not re.match(rb"\*\d", line))
-            conversation.answer(is_error=is_error)
-        yield from _skip_redis_value(stream, line)
-
-
-def _read_redis_string(stream: _Stream) -> _Parser[bytes]:
-    return (yield from stream.read(int((yield from stream.read_line())[1:]) + 2))[:-2]
-
-
-def _skip_redis_value(stream: _Stream, line: bytes) -> _Parser[None]:
-    """Consume the rest of the value whose first line is `line`."""
-    left = 0
-    while True:
-        if line[0] in b"$=!" and (size := int(line[1:])) >= 0:
-            yield from stream.read(size + 2, 0)
-        elif line[0] in b"*~>%|":
-            left += max(0, int(line[1:])) * (2 if line[0] in b"%|" else 1)
-        if not left:
-            return
-        line = yield from stream.read_line()
-        left -= line[0] not in b"|"
-
-
-# --- PostgreSQL (protocol 3). One ReadyForQuery answers a Query, or each Execute up to a Sync.
-
-
-def _parse_postgres_requests(stream: _Stream, conversation: Conversation) -> _Parser[None]:
-    if stream.buffer.startswith(b"\0"):
-        yield from stream.read(int.from_bytes(stream.buffer[:4]), 0)
-        conversation.begin("STARTUP")
-    statements, bound = conversation.statements, "EXECUTE"
-    executed = ""  # the last call that still awaits its Sync
-    is_extended = False
-    while True:
-        kind, body = yield from _read_postgres_message(stream)
-        first, second, *_ = (body + b"\0").split(b"\0", 2)
-        if kind == b"P":
-            statements[first[:_IDENTIFIER_BYTES_MAX]] = _name_statement(second)
-            if len(statements) > _REMEMBERED_MAX:
-                del statements[next(iter(statements))]
-        elif kind == b"B":
-            bound = statements.get(second[:_IDENTIFIER_BYTES_MAX], "EXECUTE")
-        elif kind == b"E" and bound != executed:  # a COMMIT takes effect here, before the Sync
-            conversation.begin(bound, shares_response=bool(executed))
-            executed, is_extended = bound, True
-        elif kind in b"cf" and is_extended:  # the server ignores a Sync during COPY, so another follows
-            executed = bound
-        elif kind == b"S":
-            if not executed:
-                conversation.begin("PREPARE")
-            executed = ""
-        elif kind in b"QF":
-            name = _name_statement(first) if kind == b"Q" else "CALL"
-            conversation.begin(name, shares_response=bool(executed))
-            executed, is_extended = "", False
-
-
-def _parse_postgres_responses(stream: _Stream, conversation: Conversation) -> _Parser[None]:
-    while True:
-        kinds = set[bytes]()
-        while b"Z" not in kinds:
-            kinds.add((yield from _read_postgres_message(stream))[0])
-        conversation.answer(is_error=b"E" in kinds)
-
-
-def _read_postgres_message(stream: _Stream) -> _Parser[tuple[bytes, bytes]]:
-    header = yield from stream.read(5)
-    if not header[:1].isalnum():
-        raise ValueError("an unknown type of message")
-    return header[:1], (yield from stream.read(int.from_bytes(header[1:]) - 4))
-
-
-def _name_statement(sql: bytes) -> str:
-    """Return a statement's verb and its first table, such as "INSERT orders"."""
-    code = _SQL_DATA.sub(lambda found: found[1] or b" ? ", sql).lower()
-    verb, table = re.search(rb"[a-z]{1,16}", code), _SQL_TABLE.search(code)
-    return ((verb[0].upper() if verb else b"PING") + (b" " + table[1] if table else b"")).decode()
-
-
-_PROTOCOLS: list[tuple[re.Pattern[bytes], tuple[Callable[[_Stream, Conversation], _Parser[None]], ...]]] = [
-    (_REQUEST_LINE, (_parse_http_requests, _parse_http_responses)),
-    (re.compile(rb"\*\d+\r\n\$\d+\r\n"), (_parse_redis_requests, _parse_redis_responses)),
-    (
-        re.compile(rb"\0\0..\0\x03\0.(?:.*\0)?user\0|[QPB]\0\0..[\0\s -~]{4}", re.DOTALL),
-        (_parse_postgres_requests, _parse_postgres_responses),
-    ),
-]
-"""Each protocol's first bytes, with its parsers of requests and of responses."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 import ctypes
 import hashlib
 import importlib.metadata
+import importlib.util
 import os
 import re
 import shutil
@@ -30,6 +31,8 @@ PREFIX = "/splitbrain"
 TOP_LEVEL = ("__init__.py", "_compat")
 """The files of `splitbrain` that every import of it loads."""
 _PACKAGES = (*TOP_LEVEL, "harness", "impl")
+HUB_PACKAGES = ("hpack",)
+"""The libraries that the watcher of calls imports. Each is pure Python, and has no dependencies."""
 
 _PROGRAMS = (
     *("sh", "bash", "env", "true", "false", "id", "sleep", "timeout", "date", "ps", "kill", "nproc"),
@@ -66,6 +69,18 @@ def list_splitbrain_source_files(*packages: str) -> list[str]:
     )
 
 
+def find_hub_packages() -> list[str]:
+    """Return the directory of each of `HUB_PACKAGES`. Raises MissingFileError."""
+    directories = []
+    for name in HUB_PACKAGES:
+        if (spec := importlib.util.find_spec(name)) is None or spec.origin is None:
+            raise MissingFileError(
+                f"{name} is not installed. Install it: {sys.executable} -m pip install {name}"
+            )
+        directories.append(os.path.dirname(spec.origin))
+    return directories
+
+
 @cache
 def list_runtime_files() -> tuple[str, ...]:
     """Return the paths of the files to copy to nodes: Python, its standard library, a shell and basic tools.
@@ -87,6 +102,7 @@ def list_runtime_files() -> tuple[str, ...]:
         files.add(str(configuration))
     stdlib = sysconfig.get_path("stdlib")
     files.update(file for file in _list_files(stdlib) if not _UNUSED.match(file))
+    files.update(file for directory in find_hub_packages() for file in _list_files(directory))
     # The installed splitbrain, not the metadata of a clone that happens to be the current directory.
     for distribution in importlib.metadata.distributions(
         name="splitbrain", path=[sysconfig.get_path("purelib")]

@@ -10,16 +10,26 @@ from splitbrain.harness.worlds import Link, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from splitbrain.harness.worlds.cluster import CLIENT
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
+from splitbrain.harness.worlds.links.wire.ids import BLOCK_IDS
 from splitbrain.harness.worlds.real.bridged import BridgedCluster
 
 
 class CallWatching(BridgedCluster):
-    """The implementation of `worlds.cluster.CallWatchingCluster`."""
+    """The implementation of `worlds.cluster.CallWatchingCluster` and `OperationFollowingCluster`."""
 
     async def enable_request_faults(self) -> None:
         """Pass all TCP packets through the switch. Call this before the first client is created."""
         await self._send_request_to_hub({"op": "watch", "names": [*self._index, CLIENT]})
         self.capabilities |= {REQUEST_FAULTS}
+        self._followed_ids, self._announced_blocks = set[int](), set[int]()
+
+    async def follow_operation(self, identifier: int) -> None:
+        if REQUEST_FAULTS not in self.capabilities:
+            return
+        self._followed_ids.add(identifier)
+        if (block := identifier // BLOCK_IDS) not in self._announced_blocks:
+            await self._ask_watcher("follow", id=identifier)
+            self._announced_blocks.add(block)
 
     async def list_recent_requests(self, seconds: float) -> Sequence[tuple[str, str, str]]:
         places = await self._ask_watcher("places")
@@ -39,9 +49,12 @@ class CallWatching(BridgedCluster):
         while page["calls"]:
             calls += page["calls"]
             page = await self._ask_watcher("record", start=len(calls))
-        calls.sort(key=lambda call: call["sent"])
+        calls = _convert_times({**page, "calls": calls}, began)
+        for call in calls:
+            for name in ("request_ids", "response_ids"):  # a number that no operation sent is payload
+                call[name] = [one for one in call[name] if one in self._followed_ids]
         return {
-            "calls": _convert_times({**page, "calls": calls}, began),
+            "calls": calls,
             "left_out": first["count"] - len(calls),
         }
 

@@ -1,11 +1,13 @@
 """A hunt of an application learns its requests, and gives each its turn."""
 
 from itertools import islice, product
+from random import Random
 
 import pytest
 
 from splitbrain.harness.faults.requests import ACTIONS
 from splitbrain.harness.hunt.places import PlaceSearch
+from splitbrain.harness.hunt.requests import draw_request_plan
 from splitbrain.harness.hunt.session import create_hunt_record
 from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.hunt.trials import draw_trials
@@ -90,3 +92,12 @@ def test_a_client_librarys_requests_leave_half_of_the_first_trials_to_other_faul
     record = create_hunt_record(space, 3600, 1, None)
     trials = islice(draw_trials(space, record, PlaceSearch(space, record, tmp_path, pytest.fail)), 4)
     assert [one.plan_names == ["requests"] for one in trials] == [True, False] * 2
+
+
+def test_a_link_with_one_request_is_in_each_phase_beside_one_with_many():
+    due = [
+        *(f"gRPC /a.B/M{number} from worker to queue" for number in range(99)),
+        "POST / from worker to bank",
+    ]
+    for fault in draw_request_plan(60, lambda action: due, Random(0)).faults:
+        assert [*fault.trigger.at.alternatives][:2] == [due[0], due[-1]]

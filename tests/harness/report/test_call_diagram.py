@@ -40,3 +40,39 @@ def test_another_request_that_arrives_late_during_the_operation_is_named():
     text = describe_faulted_call(own, [early, late, own], [ORDER])
     assert "COMMIT from worker to db was delayed until 1.150 s" in text
     assert "BEGIN" not in text
+
+
+FOLLOWED = ORDER._replace(identifier=7)
+JOURNEY = [
+    Call("worker", "queue", "gRPC /jobs.Queue/Poll", 0.1, 5.0, "ok", response_ids=(7,)),
+    Call("api", "queue", "gRPC /jobs.Queue/Add", 1.1, 1.15, "answered", request_ids=(7,)),
+    Call("api", "queue", "gRPC /jobs.Queue/Add", 1.1, fault="reset", request_ids=(8,)),
+    Call("worker", "bank", "POST /pay", 5.1, 5.2, "ok", "lose-response", request_ids=(7,)),
+    Call("worker", "bank", "POST /pay", 9.0, 9.1, "ok", request_ids=(7,)),
+]
+
+
+def test_the_id_is_followed_past_a_nearer_fault_to_the_last_effect():
+    drawn = lay_out_diagram(JOURNEY, [FOLLOWED], [])
+    assert (drawn.followed, drawn.lanes) == ("7", ["client", "api", "queue", "worker", "bank"])
+    assert [one.text for one in drawn.messages] == [
+        *("order", "Add", "answered", "ok", "Poll: ok"),
+        *("POST /pay", "ok: response lost", "POST /pay", "ok"),
+    ]
+    hit = find_nearest_faulted_call(JOURNEY, [FOLLOWED])
+    assert "ID 7: at 5.100 s, the response to POST /pay" in describe_faulted_call(hit, JOURNEY, [FOLLOWED])
+    assert lay_out_diagram(JOURNEY, [ORDER._replace(identifier=9)], []).followed == ""
+
+
+def test_repeated_reads_do_not_crowd_out_the_effects():
+    reads = [Call("api", "db", "SELECT", at / 10, at / 10, "ok", response_ids=(7,)) for at in range(20, 200)]
+    drawn = lay_out_diagram([*JOURNEY, *reads], [FOLLOWED], [])
+    assert [one.at for one in drawn.messages if one.text == "POST /pay"] == [5.1, 9.0]
+    assert (drawn.messages[-1].at, drawn.left_out) == (9.1, 164)
+
+
+def test_a_fault_right_after_a_workers_step_is_drawn_as_doubtful():
+    calls = [*JOURNEY[:3], Call("worker", "queue", "ACK", 5.01, fault="reset")]
+    assert (
+        lay_out_diagram(calls, [FOLLOWED], []).messages[-1].text == "ACK: connection reset (without the ID)"
+    )

@@ -2,11 +2,28 @@
 
 from random import Random
 
+import hpack
+
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from tests.harness.worlds.socket_peer import PORT, SocketPeer
 
 INCR, GET, ONE = b"*2\r\n$4\r\nINCR\r\n$6\r\nsecret\r\n", b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", b":1\r\n"
 RESET, SILENCE = "ConnectionResetError", "TimeoutError"
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+
+
+def encode_frame(kind, flags, stream, payload):
+    return len(payload).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4) + payload
+
+
+def encode_grpc_request(encoder, stream):
+    headers = {
+        ":method": "POST",
+        ":scheme": "http",
+        ":path": "/shop.Shop/Pay",
+        "content-type": "application/grpc",
+    }
+    return encode_frame(1, 4, stream, encoder.encode(headers)) + encode_frame(0, 1, stream, bytes(5))
 
 
 class Pair:
@@ -48,6 +65,14 @@ async def lose_response(pair):
     record = await pair.cluster.fetch_calls(0.0)
     assert [one["fault"] for one in record["calls"][-3:]] == ["", "lose-response", ""]
     assert "secret" not in str(record)
+
+
+async def lose_grpc_response(pair):
+    await pair.arm("lose-response", "*/Pay")
+    request, ping = PREFACE + encode_grpc_request(hpack.Encoder(), 1), encode_frame(6, 0, 0, bytes(8))
+    assert await pair.call("a", request, ping) == ping
+    assert await pair.call("a", ping, encode_frame(0, 0, 1, bytes(5))) == RESET
+    assert await pair.disarm() == ("gRPC /shop.Shop/Pay", "answered", "lose-response")
 
 
 async def reset(pair):
@@ -99,6 +124,6 @@ async def pass_unknown_bytes(pair):
 
 
 CASES = [
-    *(lose_response, reset, keep_the_caller_waiting_for_its_kill),
+    *(lose_response, lose_grpc_response, reset, keep_the_caller_waiting_for_its_kill),
     *(deliver_late, miss_without_a_response, pass_unknown_bytes),
 ]

@@ -2,11 +2,12 @@
 
 import struct
 
+import hpack
 import pytest
 
-from splitbrain.harness.worlds.links import call_watcher
+from splitbrain.harness.worlds.links import call_log, call_watcher
 from splitbrain.harness.worlds.links.held_packets import ACK, FIN, RST, SEQUENCE_SPACE, SYN, TcpSegment
-from tests.harness.worlds.request_cases import GET, INCR, ONE
+from tests.harness.worlds.request_cases import GET, INCR, ONE, PREFACE, encode_frame, encode_grpc_request
 
 
 class Watcher(call_watcher.CallWatcher):
@@ -28,9 +29,9 @@ class Watcher(call_watcher.CallWatcher):
 class Connection:
     """A connection from api to db, whose sequence numbers wrap after two bytes."""
 
-    def __init__(self, watcher, port=40000):
-        self.watcher, self.ports, self.sent = watcher, {"api": port, "db": 1}, {"api": -2, "db": -2}
-        self.send("api", flags=SYN)
+    def __init__(self, watcher, port=40000, callee_port=1, flags=SYN):
+        self.watcher, self.ports, self.sent = watcher, {"api": port, "db": callee_port}, {"api": -2, "db": -2}
+        self.send("api", flags=flags)
 
     def send(self, sender, data=b"", flags=ACK, unacknowledged=0):
         receiver = "db" if sender == "api" else "api"
@@ -121,9 +122,57 @@ def test_closed_connections_do_not_displace_an_idle_one(watcher, monkeypatch):
 
 
 def test_a_full_record_still_keeps_each_call_that_was_hit(monkeypatch):
-    monkeypatch.setattr(call_watcher, "_KEPT_CALLS_MAX", 0)
-    monkeypatch.setattr(call_watcher, "_LATEST_CALLS", 2)
+    monkeypatch.setattr(call_log, "_KEPT_CALLS_MAX", 0)
+    monkeypatch.setattr(call_log, "_LATEST_CALLS", 2)
     (watcher := Watcher()).arm("reset")
     for port in range(100, 110):
         Connection(watcher, port).send("api", INCR)
     assert sorted(watcher.list_calls("fault")) == ["", "", "reset"]
+
+
+def test_headers_behind_a_gap_are_decoded_once_it_is_filled(watcher):
+    connection, encoder = Connection(watcher), hpack.Encoder()
+    connection.send("api", PREFACE)
+    start, (first, second) = connection.sent["api"], (encode_grpc_request(encoder, one) for one in (1, 3))
+    for connection.sent["api"], data in ((start + len(first), second), (start, first)):
+        connection.send("api", data)
+    assert watcher.list_calls("request") == ["gRPC /shop.Shop/Pay"] * 2
+
+
+def test_the_end_that_opens_a_stream_is_the_caller_whatever_its_port(watcher):
+    connection, encoder = Connection(watcher, callee_port=50051, flags=ACK), hpack.Encoder()
+    encode_grpc_request(encoder, 1)
+    connection.send("api", encode_grpc_request(encoder, 3))
+    connection.send("db", encode_frame(0, 0, 3, bytes(5)))
+    found = [watcher.list_calls(name) for name in ("caller", "request", "outcome")]
+    assert found == [["api"], ["HTTP/2 stream on port 50051"], ["answered"]]
+
+
+@pytest.mark.parametrize(("former", "hit"), [("turn 2", 1), ("27 bytes", 4), ("17 bytes", 5)])
+def test_a_released_name_hits_the_call_in_that_packet_or_the_next(watcher, former, hit):
+    watcher.arm("reset", f"{former} on port 1")
+    connection, encoder = Connection(watcher), hpack.Encoder()
+    connection.send("api", PREFACE)
+    for stream in range(1, 13, 2):
+        connection.send("api", encode_grpc_request(encoder, stream))
+        connection.send("db", encode_frame(0, 1, stream, bytes(5)))
+        connection.send("api", encode_frame(6, 0, 0, bytes(8)) * (stream == 9))
+    assert watcher.list_calls("fault") == [""] * hit + ["reset"]
+
+
+def test_an_open_poll_does_not_hold_up_a_lost_response(watcher):
+    watcher.arm("lose-response")
+    for port, response in ((100, b""), (101, ONE)):
+        (connection := Connection(watcher, port)).send("api", GET)
+        connection.send("db", response)
+    assert watcher.list_calls("fault") == ["", "lose-response"]
+
+
+def test_a_long_poll_with_an_id_outlasts_later_calls(watcher, monkeypatch):
+    monkeypatch.setattr(call_log, "_LATEST_CALLS", 2)
+    watcher.handle_request({"step": "follow", "id": 123456789}, 0)
+    poll, busy = Connection(watcher, 100), Connection(watcher, 101)
+    for sender, data in (("api", GET), ("db", b":123456789\r\n")):
+        poll.send(sender, data)
+        busy.send("api", INCR * 10)
+    assert watcher.list_calls("response_ids") == [[123456789], [], []]

@@ -1,12 +1,15 @@
 """The names and the boundaries of requests in a connection's bytes."""
 
 import tracemalloc
+from fnmatch import fnmatchcase
 
+import hpack
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.worlds.links.protocols import Conversation
+from tests.harness.worlds.request_cases import PREFACE, encode_frame, encode_grpc_request
 
 
 def encode_postgres(*messages):
@@ -169,3 +172,70 @@ def test_a_long_response_is_not_stored(protocol, start):
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert peak < 2 << 20
+
+
+@pytest.mark.parametrize(
+    ("path", "name", "released"),
+    [
+        ("/orders/1/pay", "/orders/*/pay", "/orders/*"),
+        ("/orders/1/cancel", "/orders/*/cancel", "/orders/*"),
+        ("/v1.0/orders", "/v1.0/orders", "/*"),
+        ("/api/v1/orders/", "/api/v1/orders", "/api/v1/orders"),
+        ("/shop.v1.Shop/Pay", "/shop.v1.Shop/Pay", "/*"),
+        ("/_matrix/client/v3/rooms/!a:b/send/m.room.message/1", "/_matrix/client/v3/rooms/*/send/*", "/*"),
+        ("/_matrix/client/v3/createRoom", "/_matrix/client/v3/createRoom", "/*"),
+        ("/v1/kv/secret/secret", "/v1/kv/*", "/v1/kv/*"),
+        ("/S3cret/secret", "/*", "/*"),
+    ],
+)
+def test_a_path_keeps_its_route_and_matches_its_released_name(path, name, released):
+    [[found]] = exchange(Conversation(1, is_new=True), f"PUT {path} HTTP/1.1\r\n".encode())
+    assert found == f"PUT {name}"
+    assert fnmatchcase(found, f"PUT {released}")
+
+
+def encode_mysql(sequence, *packets):
+    return b"".join(
+        len(one).to_bytes(3, "little") + bytes([at]) + one for at, one in enumerate(packets, sequence)
+    )
+
+
+@pytest.mark.parametrize(
+    ("sql", "name"),
+    [
+        (b"insert ignore into `shop`.`Orders` values (1)".ljust(80), "INSERT orders"),  # starts with "Q"
+        (b'select "from", "secret" # from secret', "SELECT"),
+        (rb'select "\" from secret"', "SELECT"),
+        (b"select 1--'\n from secret'", "SELECT"),
+        (b"\0\1update ignore t set a=1", "UPDATE t"),
+    ],
+)
+def test_a_mysql_statement_is_answered_after_its_rows_also_without_eof_packets(sql, name):
+    rows, end = encode_mysql(1, b"\1", b"\3def", b"\0"), encode_mysql(4, b"\xfe\0\0\2\0\0\0")
+    assert exchange(Conversation(1, is_new=False), encode_mysql(0, b"\3" + sql), rows, end) == [
+        [name],
+        [],
+        [name],
+    ]
+
+
+def test_mysql_with_tls_has_turns():
+    conversation = Conversation(1, is_new=True)
+    conversation.feed(encode_mysql(0, b"\x0a8.0.1\0"), is_request=False)
+    assert (
+        exchange(conversation, encode_mysql(1, b"\0\x0a" + bytes(30)), b"\x16\3")
+        == [["turn 1 on port 1"]] * 2
+    )
+
+
+FRAMES = st.builds(encode_frame, st.integers(0, 10), st.integers(0, 63), st.integers(0, 3), st.binary())
+
+
+@given(st.lists(st.tuples(FRAMES, st.booleans())))
+def test_no_frames_turn_http2_into_sizes(frames):
+    conversation = Conversation(1, is_new=True)
+    conversation.feed(PREFACE + encode_grpc_request(hpack.Encoder(), 1), is_request=True)
+    for data, is_request in frames:
+        assert not any(
+            fnmatchcase(one.request, "[t0-9]*") for one in conversation.feed(data, is_request=is_request)
+        )

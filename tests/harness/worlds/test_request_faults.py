@@ -98,3 +98,18 @@ def test_memory_is_bounded_for_a_response_of_1_gb(run_on_pair):
     [hub] = _list_children(run_on_pair(download))
     for pid in _list_children(hub):
         assert int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) < 100_000
+
+
+def test_faults_are_shared_among_links_before_places(run_on_pair):
+    async def list_places(pair):
+        environment = Environment(
+            system=None, cluster=pair.cluster, options=Options(("n1", "n2"), 2), random=Random(0)
+        )
+        nemesis = RequestNemesis(
+            ["reset"], [*(RequestPlace(name, "n1") for name in "ABC"), RequestPlace("D", "n2")]
+        )
+        starts = [await nemesis.invoke(environment, Operation("start-request", "all")) for _ in range(6)]
+        await nemesis.invoke(environment, Operation("stop-request"))
+        return "".join(one["place"][0] for one in starts)
+
+    assert run_on_pair(list_places) == "ADBDCD"
