@@ -101,7 +101,7 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
     if _was_wrongly_stored_as_invalid(test, results):
         results = msgspec.structs.replace(results, outcome="allowed")
     return RunSummary(
-        format=formats.DIGEST,
+        format=formats.DIGEST if results.format > 2 else 2,  # older results have older names
         run=run,
         night=night,
         system=test.system,

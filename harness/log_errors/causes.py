@@ -3,54 +3,56 @@
 Rules
 -----
 1. A report that ends a process with the observed status comes first, because a long dump may follow it.
-2. Otherwise only the end of the log counts: first a programming error or a critical line, then any other
-   error, then a warning. Among equals, the last one wins.
-3. A routine line or a usage text explains nothing, and the lines of a node's other processes come last.
+2. Otherwise the most severe of the last entries counts: first a programming error or a critical line, then
+   any other error, then a warning. Among equals the last one wins, unless an earlier one led to it.
+3. An entry includes its stack and its causes. A line without a level is an error if its words say so.
+4. A routine line or a usage text explains nothing, and the lines of a node's other processes come last.
 """
 
 from __future__ import annotations
 
-import math
-import re
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from enum import IntEnum
 from typing import BinaryIO, NamedTuple
 
-from splitbrain.harness.log_errors.formats import GO_RUNTIME
-from splitbrain.harness.log_errors.lines import (
-    LogLine,
-    convert_to_plain_text,
-    find_marked_lines,
-    read_raw_lines,
+from msgspec.structs import replace
+
+from splitbrain.harness.log_errors.entries import Entry, read_last_entries
+from splitbrain.harness.log_errors.formats import GO_RUNTIME, search
+from splitbrain.harness.log_errors.former_names import name_crash_as_before
+from splitbrain.harness.log_errors.messages import (
+    is_about_failure,
+    is_about_progress,
+    mask_operands,
+    shorten_name,
 )
 from splitbrain.harness.log_errors.record import LoggedError
-from splitbrain.harness.log_errors.severity import parse_level
-from splitbrain.harness.log_errors.traces import Trace, build_record, find_traces, remove_variable_words
+from splitbrain.harness.log_errors.severity import ROUTINE
+from splitbrain.harness.log_errors.traces import Trace, build_record, find_traces, read_stack_after
 
 _DUMP_BYTES = 8 << 20
-_TAIL_BYTES = 128 << 10
 _TRACES_MAX = 50
 _RECENT_ENTRIES = 30
+_CASCADE_ERRORS = 3
 _BUG_ENTRIES = 5
 """A process that logs so many entries after a programming error may have survived it."""
 
-_PREFIX = r"^(?:[^A-Za-z\s]++\s+|[\[<]?\d\S*\s+|\s+)*"
-_FAREWELL = (
-    r"(?i)^(?:\S+ - )?(?:exit(?:ing|ed)?|abort(?:ing|ed)|shutting down|terminating|bye)\b[^:]{0,25}$"
-    r"|^Node\.js v|^Crash dump is|^note: run with"
-)
-_USAGE = r"(?i)usage(?: of \S+)?:"
-_USAGE_HEADING = rf'{_USAGE}|[a-z ]{{1,30}}:\s*$|use ".*--help"'
+_NETWORK = r"(?i)connection|unreachable|timed? ?out|deadline"
+_CONSEQUENCE = r"PoisonError|JoinError|Any \{|cannot unwind|in a destructor"
+"""The messages with which Rust passes on an earlier panic."""
 
 
 class _Rank(IntEnum):
     SIDECAR = 0
     FAREWELL = 1
     WARNING = 2
-    ERROR = 3
-    CRITICAL = 4
-    FATAL = 5
+    """Also a line of which neither a level nor its words tell how severe it is."""
+    DISTANT = 3
+    """A critical entry that is not among the last."""
+    ERROR = 4
+    CRITICAL = 5
+    FATAL = 6
 
 
 class Cause(NamedTuple):
@@ -74,28 +76,30 @@ def find_cause(
     size = file.seek(0, 2)
     begin = begin if begin <= size else 0  # the log was shortened
     traces = deque(find_traces(file, max(begin, size - _DUMP_BYTES)), _TRACES_MAX)
-    start = next(find_marked_lines(file, [b""], max(begin, size - _TAIL_BYTES)), (size, 1))
-    tail = [
-        LogLine(n, convert_to_plain_text(raw).partition("\n")[0], raw)
-        for n, raw in read_raw_lines(file, *start)
-    ]
-    last_line = tail[-1].raw[:400].strip() if tail else ""
-    candidates = [*_rank_recent_entries(tail, traces, status, is_sidecar)]
+    entries, last_line = read_last_entries(file, max(begin, size - _DUMP_BYTES), traces)
+    candidates = [*_rank_entries(entries, status, is_sidecar)]
     candidates += [
-        (_Rank.FATAL, one)
+        (_Rank.CRITICAL if search(_CONSEQUENCE, one.message) else _Rank.FATAL, Entry(one.lines, "", one))
         for one in reversed(traces)
         if one.format.kind != "exception" and one.is_fatal(status) and not is_sidecar(one.lines[0].raw)
     ]
-    if "killed by" in status and "SIGABRT" not in status:  # the process did not choose to end
-        candidates = [one for one in candidates if one[0] == _Rank.FATAL and "SIGKILL" not in status]
-    if not candidates:
-        return Cause(build_record("message", status, status, node, []), last_line)
-    _, best = max(candidates, key=lambda one: one[0])
-    if isinstance(best, Trace):
-        return Cause(best.to_record(node, nodes), last_line, best.format is GO_RUNTIME)
-    message = _remove_prefix(best.text)
-    name = ", ".join(filter(None, (status, remove_variable_words(message, nodes))))
-    return Cause(build_record("message", name, message, node, [best]), last_line)
+    if "killed by" in status and "SIGABRT" not in status:  # the process may not have chosen to end
+        is_trap = search(r"SIG(?:ILL|TRAP|SEGV)", status)
+        candidates = [
+            (rank, one)
+            for rank, one in candidates
+            if (rank == _Rank.FATAL and "SIGKILL" not in status)
+            or (is_trap and rank == _Rank.CRITICAL and one.level == "critical")
+        ]
+    best = max(candidates, key=lambda one: one[0])[1] if candidates else None
+    error = (
+        _to_record(best, status, node, nodes) if best else build_record("message", status, status, node, [])
+    )
+    if (former := name_crash_as_before(file, begin, status, nodes, is_sidecar)) != error.name:
+        error = replace(error, former_name=former)
+    return Cause(
+        error, last_line[:400].strip(), bool(best and best.trace and best.trace.format is GO_RUNTIME)
+    )
 
 
 def find_bugs(file: BinaryIO, begin: int) -> Iterator[Trace]:
@@ -104,42 +108,86 @@ def find_bugs(file: BinaryIO, begin: int) -> Iterator[Trace]:
     return filter(Trace.is_bug, find_traces(file, max(begin if begin <= size else 0, size - _DUMP_BYTES)))
 
 
-def _rank_recent_entries(
-    tail: Sequence[LogLine], traces: Collection[Trace], status: str, is_sidecar: Callable[[str], bool]
-) -> Iterator[tuple[_Rank, Trace | LogLine]]:
-    """Yield the traces and lines at the end of the log that could explain an exit, the last one first."""
-    owners = {line.number: trace for trace in traces for line in trace.lines}
-    texts = {line.number: line.text for line in tail}
-    later_entries = 0
-    has_own_lines = any(not is_sidecar(line.raw) and parse_level(line.text)[0] for line in tail)
-    usage = next((line.number for line in reversed(tail) if re.match(_USAGE, line.text)), math.inf)
-    for line in reversed(tail):
-        trace, level = owners.get(line.number), parse_level(line.text)[0]
-        if later_entries > _RECENT_ENTRIES:
-            return
-        if line.number >= usage and re.match(_USAGE_HEADING, line.text):
+def _rank_entries(
+    entries: Sequence[Entry], status: str, is_sidecar: Callable[[str], bool]
+) -> Iterator[tuple[_Rank, Entry]]:
+    """Yield the entries that could explain an exit, the last one first."""
+    own = [one for one in entries if not is_sidecar(one.lines[0].raw)]
+    if not any(one.level for one in own):
+        yield from ((_Rank.SIDECAR, one) for one in reversed(entries) if one.level in ("error", "critical"))
+    later = 0
+    until_error = 0  # unlike `later`, it does not depend on the routine lines at the end
+    has_unmarked = False
+    for entry in reversed(_drop_cascade(_drop_details(own))):
+        if later > _RECENT_ENTRIES and entry.level != "critical":
             continue
-        if is_sidecar(line.raw):
-            if level in ("error", "critical") and not has_own_lines:
-                yield _Rank.SIDECAR, trace or line
-        elif trace is not None:
-            if line.number == trace.lines[0].number:
-                is_warning = later_entries and parse_level(texts.get(line.number - 1, ""))[0] == "warn"
-                is_critical = trace.is_fatal(status) or (trace.is_bug() and later_entries < _BUG_ENTRIES)
-                yield _Rank.CRITICAL if is_critical else _Rank.WARNING if is_warning else _Rank.ERROR, trace
-                later_entries += 1
-        elif re.search(_FAREWELL, message := _remove_prefix(line.text)):
-            if level in ("", "error", "critical"):
-                yield _Rank.FAREWELL, line
-        elif re.search("[A-Za-z]", message) and (level or not line.text[0].isspace()):
-            if level == "critical":
-                yield _Rank.CRITICAL, line
-            elif level == "error" or (not level and not later_entries):
-                yield _Rank.ERROR, line
-            elif level == "warn" and not later_entries:
-                yield _Rank.WARNING, line
-            later_entries += 1
+        if entry.is_farewell():
+            if entry.level in ("", "error", "critical"):
+                yield _Rank.FAREWELL, entry
+        elif entry.trace or search("[A-Za-z]", entry.message):
+            rank = _rank_entry(entry, status, later, until_error)
+            if rank == _Rank.ERROR and has_unmarked and not entry.trace and search(_NETWORK, entry.message):
+                rank = _Rank.WARNING  # such errors are routine under faults
+            if rank is not None:
+                yield rank, entry
+            later += 1
+            until_error += bool(until_error or (rank and rank >= _Rank.ERROR))
+            has_unmarked |= rank == _Rank.WARNING and not entry.level
 
 
-def _remove_prefix(text: str) -> str:
-    return re.sub(_PREFIX, "", text[parse_level(text)[1] :][:1000])
+def _rank_entry(entry: Entry, status: str, later: int, until_error: int) -> _Rank | None:
+    """Rank an entry that is `later` entries before the log's end, and `until_error` before its last error."""
+    if entry.level == "critical":
+        return _Rank.CRITICAL if later <= _RECENT_ENTRIES else _Rank.DISTANT
+    if trace := entry.trace:
+        if trace.is_fatal(status) or (trace.is_finding() and until_error < _BUG_ENTRIES):
+            return _Rank.CRITICAL
+        return _Rank.WARNING if entry.level == "warn" and later else _Rank.ERROR
+    is_failure = is_about_failure(mask_operands(entry.message))
+    if entry.level == "error" or (not entry.level and is_failure):
+        return _Rank.ERROR
+    if entry.level in ROUTINE or (later and search(r"status 0\b", status)):
+        return None
+    if entry.level == "warn":
+        return _Rank.WARNING if is_failure or not later else None
+    return None if is_about_progress(entry.message) else _Rank.WARNING
+
+
+def _drop_details(entries: Sequence[Entry]) -> list[Entry]:
+    """Drop the critical lines directly after a critical failure, and the advice after a failed assertion."""
+    kept = [*entries[:1]]
+    has_levels = any(one.level for one in entries)
+    for entry in entries[1:]:
+        last = kept[-1]
+        is_detail = last.level == entry.level == "critical" and (last.trace or is_about_failure(last.message))
+        is_advice = has_levels and not entry.level and last.trace and last.trace.format.kind == "assertion"
+        if entry.trace or not (is_detail or is_advice):
+            kept.append(entry)
+    return kept
+
+
+def _drop_cascade(entries: list[Entry]) -> list[Entry]:
+    """If each layer of the program has logged an error before it gave up, end the log at the first one."""
+    *_, end = 0, *(at for at, one in enumerate(entries) if one.level in ("error", "critical") or one.trace)
+    if not (end and entries[end].is_farewell()):
+        return entries
+    first, messages = end, set()
+    for at in reversed(range(max(end - _RECENT_ENTRIES, 0), end)):
+        one = entries[at]
+        if first - at > 2 or one.trace or one.level == "critical" or search(_NETWORK, one.message):
+            break
+        if one.level == "error":
+            first = at
+            messages.add(mask_operands(one.message))
+    return entries[: first + 1] if len(messages) >= _CASCADE_ERRORS else entries
+
+
+def _to_record(entry: Entry, status: str, node: str, nodes: Collection[str]) -> LoggedError:
+    if entry.trace:
+        return entry.trace.to_record(node, nodes)
+    stack = read_stack_after(entry.lines)
+    frame = stack.frame if stack else ""
+    name = ", ".join(filter(None, (status, shorten_name(mask_operands(entry.message, nodes)))))
+    return build_record(
+        "message", name + f" (in {frame})" * bool(frame), entry.message, node, entry.lines, frame
+    )

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from typing import BinaryIO, NamedTuple
+from itertools import takewhile
+from typing import Any, BinaryIO, NamedTuple
 
 import msgspec
+
+from splitbrain.harness.log_errors.severity import parse_level
 
 _BLOCK_BYTES = 256 << 10
 """The size of one read. A longer line is treated as several."""
@@ -15,6 +18,10 @@ _TEXT_MAX = 2_000
 
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _LOGFMT_PAIR = re.compile(r'(?<!\S)([\w.]+)=("[^"\\]*(?:\\.[^"\\]*)*"|\S*)')
+_BRACKETED_FIELD = re.compile(r'\[(?:([\w.-]+)=)?("(?:[^"\\]|\\.)*+"|[^\[\]"]*+)\]')
+_PANIC_FRAME = re.compile(r"rust_begin_unwind|panic_with_hook|runtime\.gopanic|\npanic\(")
+_SYNONYMS = dict.fromkeys(("lvl", "l", "loglevel", "log_level", "level_name", "severity_text"), "level")
+_SYNONYMS |= dict.fromkeys(("m", "mt", "reason", "cause", "recover", "error.message", "errmsg"), "msg")
 _LEVEL_KEYS = ("level", "severity", "levelname", "log.level", "s")
 _TEXT_KEYS = ("msg", "message", "log", "event", "error", "err", "panic", "expr")
 _LEVELS = {"I": "INFO", "W": "WARN", "E": "ERROR", "F": "FATAL"}  # MongoDB
@@ -61,37 +68,89 @@ def read_raw_lines(file: BinaryIO, offset: int = 0, number: int = 1) -> Iterator
         number += data.endswith(b"\n")
 
 
-def read_lines(file: BinaryIO, offset: int, first_number: int) -> Iterator[LogLine]:
+def convert_to_plain_text(raw: str) -> str:
+    """Convert a structured entry to "LEVEL message: error", followed by its multi-line values."""
+    fields = _parse_bracketed_fields(raw) or parse_fields(raw.replace('{ "', '{"', 1))
+    if not fields:
+        return raw
+    fields = [(_SYNONYMS.get(key, key), _format_exceptions(value) or value) for key, value in fields]
+    values = dict(fields)
+    first, newline, rest = format_fields(fields).partition("\n")
+    if (
+        (values.get("panic") not in (None, False, "", "false") or _PANIC_FRAME.search(rest))
+        and not re.search(r"(?i)panic|runtime error", first)
+        and not re.search(r"panic: |panicked at", rest)
+    ):
+        level_end = parse_level(first)[1]
+        first = f"{first[:level_end]} panic: {first[level_end:].strip()}".lstrip()
+    if re.search(r"(?i)panic|assert|invariant", first):
+        if place := values.get("location") or values.get("panic.location"):
+            first += f" at {place}"
+        elif "file" in values and "line" in values:
+            first += f" at {values['file']}:{values['line']}"
+    return first + newline + rest
+
+
+def read_lines(
+    file: BinaryIO, offset: int, first_number: int, convert: Callable[[str], str] = convert_to_plain_text
+) -> Iterator[LogLine]:
     """Yield the lines from `offset` on, with structured entries converted to plain text."""
     for number, raw in read_raw_lines(file, offset, first_number):
         start = raw[:_TEXT_MAX]
-        for text in convert_to_plain_text(raw).split("\n"):
+        for text in convert(raw).split("\n"):
             yield LogLine(number, text[:_TEXT_MAX], start)
 
 
-def convert_to_plain_text(raw: str) -> str:
-    """Convert an entry in JSON or logfmt to "LEVEL message: error", followed by its multi-line values."""
-    fields: list[tuple[str, str]] = []
+def parse_fields(raw: str) -> list[tuple[str, object]]:
+    """Return the keys and values of an entry in JSON or logfmt. Any other line has none."""
     if raw.endswith("}") and (start := raw.find('{"')) >= 0:
         with suppress(ValueError, msgspec.DecodeError, RecursionError):
-            fields = [("msg", raw[:start]), *_list_fields("", msgspec.json.decode(raw[start:]))]
+            return [("msg", raw[:start]), *_list_fields("", msgspec.json.decode(raw[start:]))]
     elif '="' in raw and ("\\n" in raw or "msg=" in raw):
-        fields = [("msg", _LOGFMT_PAIR.sub("", raw))]
-        for key, value in _LOGFMT_PAIR.findall(raw):
-            fields.append(
-                (key, value.strip('"').replace("\\n", "\n").replace("\\t", "\t").replace('\\"', '"'))
-            )
-    if not fields:
-        return raw
-    level = next((value.upper() for key, value in fields if key in _LEVEL_KEYS), "")
-    message = ": ".join(value.rstrip() for key, value in fields if key in _TEXT_KEYS and value.strip())
-    traces = [value for key, value in fields if key not in _TEXT_KEYS and "\n" in value]
+        pairs = ((key, _unquote(value)) for key, value in _LOGFMT_PAIR.findall(raw))
+        return [("msg", _LOGFMT_PAIR.sub("", raw)), *pairs]
+    return []
+
+
+def format_fields(fields: list[tuple[str, object]]) -> str:
+    texts = [(key, "\n".join(map(str, one)) if isinstance(one, list) else str(one)) for key, one in fields]
+    level = next((value.upper() for key, value in texts if key in _LEVEL_KEYS), "")
+    message = ": ".join(value.rstrip() for key, value in texts if key in _TEXT_KEYS and value.strip())
+    traces = [value for key, value in texts if key not in _TEXT_KEYS and "\n" in value]
     return "\n".join([f"{_LEVELS.get(level, level)} {message}" if level else message, *traces])
 
 
-def _list_fields(key: str, value: object) -> Iterator[tuple[str, str]]:
+def _parse_bracketed_fields(raw: str) -> list[tuple[str, object]]:
+    """Parse an entry of the form `[time] [LEVEL] [source] ["message"] [key=value]`."""
+    found = _BRACKETED_FIELD.findall(raw) if raw.endswith("]") and "] [" in raw else []
+    plain = [value for key, value in found if not key]
+    if len(plain) < 4 or not (plain[-3].isalpha() and plain[-3].isupper() and f"] [{plain[-1]}]" in raw):
+        return []
+    named = ((key, _unquote(value)) for key, value in found if key)
+    return [("level", plain[-3]), ("msg", _unquote(plain[-1])), *named]
+
+
+def _format_exceptions(chain: Any) -> str:
+    """Return the traceback of the root cause if the value lists exceptions as structlog does, or else ""."""
+    if isinstance(chain, list):
+        with suppress(LookupError, TypeError):
+            *_, root = chain[0], *takewhile(lambda one: one["is_cause"], chain[1:])
+            frames = (
+                f'  File "{one["filename"]}", line {one["lineno"]}, in {one["name"]}'
+                for one in root["frames"]
+            )
+            message = f"{root['exc_type']}: {root['exc_value']}"
+            return "\n".join(["Traceback (most recent call last):", *frames, message])
+    return ""
+
+
+def _unquote(value: str) -> str:
+    return value.strip('"').replace("\\n", "\n").replace("\\t", "\t").replace('\\"', '"')
+
+
+def _list_fields(key: str, value: object) -> Iterator[tuple[str, object]]:
     if isinstance(value, dict):
         for name, item in value.items():
             yield from _list_fields(name.lower().lstrip("@"), item)
     elif value is not None:
-        yield key, "\n".join(map(str, value)) if isinstance(value, list) else str(value)
+        yield key, value

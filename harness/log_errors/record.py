@@ -27,6 +27,8 @@ class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
     """The number of occurrences, on all nodes."""
     excerpt: str = ""
     """The first lines of the first occurrence."""
+    former_name: str = ""
+    """The name that release 0.3.0 gave to this crash, if it was another one."""
 
     @property
     def title(self) -> str:

@@ -4,38 +4,46 @@ from __future__ import annotations
 
 import re
 
+_WORDS = {
+    "trace": "trace trc trce",
+    "debug": "debug dbg dbug debu verbose d . -",
+    "info": "info inf information notice note log i n *",
+    "warn": "warn warning wrn w #",
+    "error": "error err erro eror severe fail dpanic traceback e",
+    "critical": "critical crit fatal fata ftl panic pnc emerg emergency c f",
+}
+_LEVELS = {word: level for level, words in _WORDS.items() for word in words.split()}
+_WORD = "|".join(word for word in _LEVELS if len(word) > 1 and word not in ("log", "fail", "traceback"))
+
 _LEVEL = re.compile(
-    r"""(?![a-z])(?:                                      # rejects most positions at once
-      \[(TRACE|DEBUG|INFO|WARN|WARNING|ERR|ERROR)\]       # Consul
-    | \[(TRC|DBG|INF|WRN|FTL)\]                           # NATS
-    | \[(debug|info|notice|warning|error)\]               # RabbitMQ
-    | ^\d+:[MSCX][ ].{24}[ ]([-.*\#])[ ]                  # Redis
+    rf"""^(info|warn|warning|debug|dbug|trce|fail|crit|fatal):[ ]
+    | (?![a-z])(?:                                        # rejects most positions at once
+      [\[<\t|][ ]?((?i:{_WORD}))[ ]*[\]>\t|]
+    | (?:(?<=level)|(?<=lvl))(?:=|":[ ]?)"?((?i:{_WORD}))\b"?
+    | (?<=[\dZ\]])[ ](info|debug|warn|fatal):?[ ]
+    | (?<!\S)([IWEF])\d{{4,8}}[ ]\d\d:\d\d:\S+            # glog and klog
+    | \[([DIWECF])\]
+    | ^\d+:[MSCX][ ].{{24}}[ ]([-.*\#])[ ]                # Redis
     | "s":"([IWEF])"                                      # MongoDB
     | [ ]([DINWEC])[ ]\|                                  # etcd 3.4 (capnslog)
-    | "level":"(debug|info|warn|error|dpanic|panic|fatal)" # zap
-    | \[(Note|Warning)\]                                  # MariaDB
     | [ ](LOG):[ ]                                        # PostgreSQL
-    | \b(DEBUG|INFO|WARN|WARNING|ERROR|SEVERE|CRITICAL|FATAL|PANIC)\b
+    | \b(?=[A-Z]{{3}})({_WORD.upper()})\b(?!\.\w)
     | ^(Traceback)\b)""",
-    re.VERBOSE,
+    re.VERBOSE | re.ASCII,
 )
-_LEVEL_ALIASES = {
-    "d": "debug", "i": "info", "n": "info", "w": "warn", "e": "error", "c": "critical", "warning": "warn",
-    "err": "error", "note": "info", "log": "info", "fatal": "error", "panic": "critical",
-    "traceback": "error", "trc": "trace", "dbg": "debug", "inf": "info", "wrn": "warn", "ftl": "critical",
-    "notice": "info", "f": "error", ".": "debug", "-": "debug", "*": "info", "#": "warn",
-    "dpanic": "error", "severe": "error",
-}  # fmt: skip
+
+ROUTINE = ("trace", "debug", "info")
 
 
 def parse_level(line: str) -> tuple[str, int]:
     """Return the line's level and the index after it, or ("", 0).
 
-    The levels are trace, debug, info, warn, error and critical. FATAL is only an error, because in PostgreSQL
+    The levels are trace, debug, info, warn, error and critical. PostgreSQL's FATAL is only an error, because
     it ends one session.
     """
     match = _LEVEL.search(line[:200])
     if match is None:
         return "", 0
-    word = next(group for group in match.groups() if group).lower()
-    return _LEVEL_ALIASES.get(word, word), match.end()
+    if line.startswith("FATAL:  ", match.start()):
+        return "error", match.end()
+    return _LEVELS[next(filter(None, match.groups())).lower()], match.end()

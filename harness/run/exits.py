@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import io
 import math
+import signal
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from typing import BinaryIO, NamedTuple
@@ -24,6 +25,7 @@ from msgspec.structs import replace
 from splitbrain.harness.history import Op
 from splitbrain.harness.log_errors.causes import Cause, find_bugs, find_cause
 from splitbrain.harness.log_errors.formats import GO_RUNTIME
+from splitbrain.harness.log_errors.former_names import name_trace_as_before
 from splitbrain.harness.log_errors.lines import LogLine, read_raw_lines
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.log_errors.traces import Trace, build_record, find_traces
@@ -40,6 +42,7 @@ from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
 from splitbrain.harness.worlds.services import RestartPolicy, SupervisingCluster, Supervision
 
 _POLL_SECONDS = 0.1
+_BUG_SIGNALS = (signal.SIGABRT, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, signal.SIGTRAP)
 _NAMES_MAX = 20
 _FURTHER_ERRORS = f"Further errors, beyond the first {_NAMES_MAX} kinds"
 
@@ -70,6 +73,8 @@ class CrashTracker:
         self._timeline = DependencyTimeline()
         self._exit_times: dict[str, float] = {}
         self._crashes: list[_Crash] = []
+        self._failed_stops: list[LoggedError] = []
+        """The fatal signals of processes that were being stopped, if their logs have no report of them."""
         self._offsets: dict[str, int] = {}
         """Where the output of each node's current process begins in its log."""
 
@@ -80,8 +85,8 @@ class CrashTracker:
         """Record an exit that happened `seconds` after the first operation."""
         node = exit_.node
         with _open_log(cluster, node) as log:
+            begin, code = self._offsets.get(node, 0), exit_.returncode or 0
             if not (exit_.expected or exit_.lost):
-                begin = self._offsets.get(node, 0)
                 cause = find_cause(log, begin, exit_.status, node, cluster.nodes, self._patterns.is_sidecar)
                 crash = _Crash(exit_, seconds, cause, self._exit_times.get(node, 0.0))
                 if _get_supervision(cluster, node) is not None and exit_.returncode is not None:
@@ -90,8 +95,22 @@ class CrashTracker:
                     )
                     crash = crash._replace(is_covered=_will_restart(cluster, node), is_orderly=is_orderly)
                 self._crashes.append(crash)
+            elif (-code in _BUG_SIGNALS or code - 128 in _BUG_SIGNALS) and not exit_.was_held:
+                self._record_failed_stop(cluster, exit_, log, begin)
             self._offsets[node] = log.seek(0, 2)
         self._exit_times[node] = seconds or 0.0
+
+    def _record_failed_stop(self, cluster: Cluster, exit_: Exit, log: BinaryIO, begin: int) -> None:
+        error = find_cause(
+            log, begin, exit_.status, exit_.node, cluster.nodes, self._patterns.is_sidecar
+        ).error
+        name = f"{error.name}, while stopping"
+        if error.kind == "message" and not self._patterns.is_ignored(name):
+            line = error.line or max((number for number, _ in read_raw_lines(log)), default=1)
+            message = f"{exit_.status} while stopping" + f": {error.message}" * bool(error.line)
+            self._failed_stops.append(
+                replace(error, kind="signal", name=name, message=message, line=line, former_name="")
+            )
 
     def add_restarts_to_message(self, message: str) -> str:
         """Add the last exit of each restarted node to the message of a failed set-up.
@@ -197,19 +216,22 @@ class CrashTracker:
         counts: Counter[str] = Counter()
         for error in (one for node in cluster.nodes for one in self._find_errors(cluster, node)):
             if error.name not in crash_names:
-                if len(first) >= _NAMES_MAX and error.name not in first and error.kind != "pattern":
+                # Each kind has its own limit, so that a flood of exceptions hides no panic.
+                names = sum(one.kind == error.kind for one in first.values())
+                if names >= _NAMES_MAX and error.name not in first and error.kind != "pattern":
                     error = replace(error, name=_FURTHER_ERRORS, message=_FURTHER_ERRORS, frame="")
                 first.setdefault(error.name, error)
                 counts[error.name] += 1
         return [replace(error, count=counts[name]) for name, error in first.items()]
 
     def _find_errors(self, cluster: Cluster, node: str) -> Iterator[LoggedError]:
+        yield from (one for one in self._failed_stops if one.node == node)
         patterns = self._patterns
         was_held = any(one.was_held for one in cluster.exits if one.node == node)
         with _open_log(cluster, node) as log:
             ignored: set[int] = set()
             for trace in find_traces(log):
-                is_finding = trace.is_bug() and not (was_held and trace.format is GO_RUNTIME)
+                is_finding = trace.is_finding() and not (was_held and trace.format is GO_RUNTIME)
                 # Other threads may write between the frames, so only the message is exempt from `fail`.
                 own = (one for one in trace.lines if trace.message in one.text)
                 failing = [one.number for one in own if patterns.find_failing_pattern(one.raw)]
@@ -225,7 +247,8 @@ class CrashTracker:
 
     def _is_ignored(self, trace: Trace, cluster: Cluster, node: str) -> bool:
         texts = {text for one in trace.lines for text in (one.text, one.raw)}
-        return any(map(self._patterns.is_ignored, (trace.to_record(node, cluster.nodes).name, *texts)))
+        names = trace.to_record(node, cluster.nodes).name, name_trace_as_before(trace, cluster.nodes)
+        return any(map(self._patterns.is_ignored, (*names, *texts)))
 
 
 def _get_supervision(cluster: Cluster, node: str) -> Supervision | None:

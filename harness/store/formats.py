@@ -19,16 +19,17 @@ TEST = 4
 """test.json. Format 1 has no `judging`; `harness.execution.recheck` completes it. Format 2 has no
 `judging.evidence`, `share`, `roles` or options for Kubernetes, and format 3 no `egress` or
 `said.works_without_messages`."""
-VERDICTS = 2
-"""verdicts.json. Format 1 has no `tested` or `untested`, and `harness.old_messages` derives its codes."""
+VERDICTS = 3
+"""verdicts.json. Format 1 has no `tested` or `untested`, and `harness.old_messages` derives its codes.
+In format 2, an error has no `former_name`."""
 HISTORY = 3
 """history.jsonl. Each of its lines is an event, so test.json holds its version. Format 1 has no codes,
 and format 2 no responses, and no `fault_id`, which tells overlapping faults apart."""
 TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
-DIGEST = 2
+DIGEST = 3
 """A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated.
-Format 1 has no `causes` or `former_names`."""
+Format 1 has no `causes` or `former_names`, and format 2 names crashes as release 0.3.0 did."""
 NIGHT = 4
 """night.json. Format 1 has no hunts, format 2 no codes, and format 3 no `--egress` or `role`."""
 CALLS = 2

@@ -198,8 +198,13 @@ def list_workload_symptoms(results: Results) -> list[str]:
 
 def map_former_names(results: Results) -> dict[str, str]:
     """Map the symptoms that earlier releases gave to the run's crashes to today's."""
-    crashes = (one for one in results.problems if one.kind == "crash" and one.error is not None)
-    return {_name_crash(replace(one, error=None)): _name_crash(one) for one in crashes}
+    names = {}
+    for one in results.problems:
+        if one.kind == "crash" and one.error is not None:
+            names[_name_crash(replace(one, error=None))] = _name_crash(one)
+            if one.error.former_name:
+                names[f"{CRASHED}: {one.error.former_name}"] = _name_crash(one)
+    return {old: new for old, new in names.items() if old == new or old not in names.values()}
 
 
 def choose_title(symptom: str, evidence: str) -> str:

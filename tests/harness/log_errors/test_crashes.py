@@ -25,14 +25,14 @@ PANIC = "index out of range in main.(*Store).apply"
 def report(tmp_path):
     """Return the problems of a node whose processes each write a text, and may end with a status."""
 
-    def report_processes(*processes, patterns=None, was_held=False):
+    def report_processes(*processes, patterns=None, **exit_):
         cluster = SimpleNamespace(nodes=["n1", "n2"], exits=[], get_log_path=tmp_path.joinpath)
         tracker, problems = CrashTracker(patterns), Problems()
         for text, status in processes:
             with (tmp_path / "n1").open("a") as log:
                 log.write(text)
             if status:
-                cluster.exits.append(Exit("n1", status, expected=False, was_held=was_held))
+                cluster.exits.append(Exit("n1", status, **{"expected": False, **exit_}))
                 tracker.record_exit(cluster, cluster.exits[-1], 1.0)
         tracker.report_crashes(cluster, problems)
         return [(one.kind, one.error and one.error.name, one.error and one.error.count) for one in problems]
@@ -54,8 +54,8 @@ def report(tmp_path):
             "IOException in Store.main",
         ),
         (SAMPLE["node-type"], "exit status 1", "TypeError in Store.apply"),
-        (SAMPLE["node-disk"], "exit status 1", "Error in store.js:9"),
-        (SAMPLE["rust-disk"], "exit status 101", "panic in store.rs:7"),
+        (SAMPLE["node-disk"], "exit status 1", "Error in store.js:9: ENOSPC: no space left on device, write"),
+        (SAMPLE["rust-disk"], "exit status 101", "panic in store.rs:7: Os: No space left on device"),
         (SAMPLE["erlang-boot"], "exit status 1", "exception in store.commit"),
         (
             "02:15:00,177 CRITICAL: system ID mismatch: 7312 != 7390\n" + ROUTINE + ETCD,
@@ -110,6 +110,31 @@ def test_an_error_that_is_ignored_by_name_does_not_fail_the_run(report, frame, k
 def test_a_flood_of_different_errors_is_counted(report):
     problems = report(("".join(SAMPLE["go-index"].replace("apply", f"f{n}") for n in range(50)), None))
     assert [count for _, _, count in problems] == [1] * 20 + [30]
+
+
+def test_a_flood_of_exceptions_hides_no_panic(report):
+    flood = "".join(SAMPLE["java-null"].replace("propose", f"f{n}") for n in range(25))
+    assert ("logged", PANIC, 1) in report((flood + SAMPLE["go-http"], None))
+
+
+@pytest.mark.parametrize(
+    ("text", "status", "returncode", "names"),
+    [
+        ("panic: assertion failed: tx closed\n", "exit status 2", 2, ["panic: assertion failed: tx closed"]),
+        ("panic: server stopped\n\ngorout", "killed by SIGKILL", -9, ["panic: server stopped"]),
+        (SAMPLE["c-assert"], "killed by SIGABRT", -6, ["assertion “index < 3” failed in commit"]),
+        (ROUTINE, "killed by SIGSEGV", -11, ["killed by SIGSEGV, while stopping"]),
+        (ROUTINE, "killed by SIGTERM", -15, []),
+    ],
+)
+def test_a_failure_during_a_stop_or_a_kill_is_a_finding(report, text, status, returncode, names):
+    assert report((text, status), expected=True, returncode=returncode) == [
+        ("logged", one, 1) for one in names
+    ]
+
+
+def test_a_finding_is_still_ignored_by_its_former_name(report):
+    assert report((SAMPLE["rust-index"], None), patterns=LogPatterns(ignore=r"^panic in store\.rs:1$")) == []
 
 
 SERVER = """

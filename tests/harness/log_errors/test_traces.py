@@ -20,7 +20,7 @@ FINDINGS = {
     "c-assert": "assertion “index < 3” failed in commit",
     "c-free": "free(): double free detected in tcache",
     "c-thread": "race in elect",
-    "c-throw": "vector::_M_range_check: __n this->size()",
+    "c-throw": "vector::_M_range_check: __n >= this->size()",
     "c-undefined": "signed integer overflow in store.c:12",
     "erlang-boot": "exception in store.commit",
     "erlang-disk": None,
@@ -32,30 +32,34 @@ FINDINGS = {
     "go-index": "index out of range in main.(*Store).apply",
     "go-json": "index out of range in main.(*Store).apply",
     "go-logfmt": "index out of range in main.(*Store).apply",
-    "go-logger": "panic in main.(*Store).commit",
+    "go-logger": "panic in main.(*Store).commit: commit is out of range",
     "go-nil": "nil pointer dereference in main.(*Store).apply",
     "go-race": "race in main.(*Store).grow",
     "go-signal": "SIGTRAP in main.main",
     "go-unlock": "fatal error in main.main",
-    "java-assert": "AssertionError in Store.commit",
+    "java-assert": "AssertionError in Store.commit: commit is too high",
     "java-chained": "IndexOutOfBoundsException in Store.apply",
     "java-disk": None,
     "java-null": "NullPointerException in Store.propose",
-    "node-assert": "AssertionError in Store.commit",
+    "node-assert": "AssertionError in Store.commit: The expression evaluated to a falsy value",
     "node-chained": "TypeError in Store.apply",
     "node-disk": None,
     "node-json": "TypeError in Store.apply",
     "node-type": "TypeError in Store.apply",
-    "rust-assert": "panic in store.rs:2",
-    "rust-backtrace": "panic in store.rs:1",
-    "rust-disk": None,
-    "rust-index": "panic in store.rs:1",
+    "python-json": "KeyError in store.pay",
+    "python-rich": "KeyError in store.pay",
+    "ruby-logged": "NoMethodError in store.pay",
+    "ruby-uncaught": "NoMethodError in store.pay",
+    "rust-assert": "panic in store.rs:2: assertion `left == right` failed",
+    "rust-backtrace": "panic in store.rs:1: index out of bounds: the len is but the index is",
+    "rust-disk": "panic in store.rs:7: Os: No space left on device",
+    "rust-index": "panic in store.rs:1: index out of bounds: the len is but the index is",
 }
 
 
 def list_names(text):
     traces = find_traces(io.BytesIO(text.encode()))
-    return [one.to_record("n1", ["n1"]).name for one in traces if one.is_bug()]
+    return [one.to_record("n1", ["n1"]).name for one in traces if one.is_finding()]
 
 
 def assert_finding_in_every_form(text, name):
@@ -66,7 +70,7 @@ def assert_finding_in_every_form(text, name):
         "".join(f"12:00:01.{8 + n} [error] <0.11.0> {line}\n" for n, line in enumerate(lines)),
         "".join(f"\x1b[36mdb-1  |\x1b[0m \x1b[31m{line}\x1b[0m\r\n" for line in lines),
     ]
-    if "\\n" not in text:  # it is not structured yet
+    if "\\n" not in text and not text.startswith('{"event'):  # it is not structured yet
         forms.append(json.dumps({"level": "error", "msg": "request failed", "exception": text}))
         forms.append("".join(json.dumps({"log": line + "\n", "stream": "stderr"}) + "\n" for line in lines))
     for form in forms:
@@ -86,7 +90,7 @@ def test_reports_that_follow_each_other_are_all_found():
 @pytest.mark.parametrize(
     ("body", "handler", "name"),
     [
-        ("assert 0, 'timeout is negative'", "raise", "AssertionError in store.apply"),
+        ("assert 0, 'timeout is negative'", "raise", "AssertionError in store.apply: timeout is negative"),
         ("__import__('os').environ['?']", "raise", "KeyError in store.apply"),
         ("__import__('json').dumps(apply)", "raise OSError('failed') from error", "TypeError in store.apply"),
         ("[][1]", "raise ExceptionGroup('tasks', [error]) from None", "IndexError in store.apply"),
@@ -104,7 +108,18 @@ def test_a_python_traceback_is_named_after_its_cause(tmp_path, body, handler, na
 
 
 def test_mere_words_are_no_report():
-    lines = ["panic: none so far", "ignored java.lang.NullPointerException", "TypeError: x", "got signal 15"]
+    lines = [
+        "INFO panic: none so far",
+        "ignored java.lang.NullPointerException",
+        "TypeError: x",
+        "got signal 15",
+    ]
+    lines += [
+        "restart on panic: yes",
+        "  panic: false",
+        "WARN Health Check failed: db",
+        "0 assertion failures",
+    ]
     assert (
         list_names("\n".join([*lines, "Traceback (most recent call last):", '{"panic":' * 5000 + "}"])) == []
     )
@@ -122,11 +137,14 @@ def test_a_large_log_with_an_endless_line_takes_little_memory():
     assert trace.to_record("n1", ()).line == 500_002
 
 
-@pytest.mark.parametrize("line", ["Caused by: java.io.IOException: x", "2026-01-01\tERROR\tpanic: x"])
-def test_the_work_for_a_repeated_message_is_linear(line):
+@pytest.mark.parametrize(
+    ("line", "names"),
+    [("Caused by: java.io.IOException: x", []), ("2026-01-01\tERROR\tpanic: x", ["panic: x"])],
+)
+def test_the_work_for_a_repeated_message_is_linear(line, names):
     def count_searches(lines):
-        with mock.patch.object(traces, "_search", wraps=traces._search) as search:
-            assert list_names(f"{line}\n" * lines) == []
+        with mock.patch.object(traces, "search", wraps=traces.search) as search:
+            assert list_names(f"{line}\n" * lines) == names * lines
         return search.call_count
 
     assert count_searches(120) < 3 * count_searches(60)

@@ -105,6 +105,14 @@ def test_any_other_exit_is_a_crash(judge, fault, times, more, why):
     assert why in message
 
 
+@pytest.mark.parametrize(
+    ("message", "kinds"),
+    [("connection refused", ["untested", "logged"]), ("assertion failed: tx closed", ["crash"])],
+)
+def test_a_panic_is_reported_even_if_its_exit_is_excused(judge, message, kinds):
+    assert [kind for kind, _ in judge(KILL_DB, [12], code=2, log=f"panic: {message}\n")] == kinds
+
+
 def test_the_dependencies_of_compose_services():
     services = {
         "db": {"environment": {"POSTGRES_USER": "api"}},

@@ -19,6 +19,8 @@ rustc -g store.rs
 for case in assert index disk; do RUST_BACKTRACE=0 record rust-$case ./store $case; done
 RUST_BACKTRACE=1 record rust-backtrace ./store index
 for case in assert type disk chained json; do record node-$case node store.js $case; done
+for case in json rich; do record python-$case python3 store.py $case; done  # needs structlog and Rich
+for case in logged uncaught; do record ruby-$case ruby store.rb $case; done
 erlc store.erl
 for case in boot process server disk timeout; do record erlang-$case erl -noshell -s store main $case -s init stop; done
 for case in assert segfault; do
