@@ -18,7 +18,7 @@ _TEXT_MAX = 2_000
 
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _LOGFMT_PAIR = re.compile(r'(?<!\S)([\w.]+)=("[^"\\]*(?:\\.[^"\\]*)*"|\S*)')
-_BRACKETED_FIELD = re.compile(r'\[(?:([\w.-]+)=)?("(?:[^"\\]|\\.)*+"|[^\[\]"]*+)\]')
+_BRACKETED_FIELD = re.compile(r'\[(?:([\w.-]+)=)?("(?:[^"\\]|\\.)*"|[^\[\]"]*+)\]')
 _PANIC_FRAME = re.compile(r"rust_begin_unwind|panic_with_hook|runtime\.gopanic|\npanic\(")
 _SYNONYMS = dict.fromkeys(("lvl", "l", "loglevel", "log_level", "level_name", "severity_text"), "level")
 _SYNONYMS |= dict.fromkeys(("m", "mt", "reason", "cause", "recover", "error.message", "errmsg"), "msg")

@@ -14,9 +14,9 @@ _DATE = (
     r"\b(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun),? +)?(?:\d+ )?"
     r"(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) +\d+|(?<=\d)\s(?:[AP]M|UTC|GMT)\b"
 )
-_PREFIX = rf"^(?:{_DATE}|\[[^\[\]]*\]:?(?=.*\w)|[^A-Za-z\s]++(?=\s)|[\[<]?\d\S*(?=\s)|\S+\.\w+:\d+\S*|\s)*+"
-_QUOTED = r""""(?:[^"\\]|\\.)*+"?|(?<!\w)(?<!instance of )[`'][^'`]*'|\u2039[^\u203a]*\u203a"""
-_QUOTED_TEXT = r'(?:^|\b(?:err|error|message|msg|description|reason)(?:=|: ))"((?:[^"\\]|\\.)*+)"'
+_PREFIX = rf"^(?:{_DATE}|\[[^\[\]]*\]:?(?=.*\w)|[^A-Za-z\s]++(?=\s)|[\[<]?\d\S*(?=\s)|\S+\.\w+:\d+\S*|\s)*"
+_QUOTED = r""""(?:[^"\\]|\\.)*"?|(?<!\w)(?<!instance of )[`'][^'`]*'|\u2039[^\u203a]*\u203a"""
+_QUOTED_TEXT = r'(?:^|\b(?:err|error|message|msg|description|reason)(?:=|: ))"((?:[^"\\]|\\.)*)"'
 """A quoted message, as opposed to a quoted key or name."""
 _GROUP = r"\([^()\d]*\d[^()]*\)|\[[^\[\]]*\]|\{[^{}]*\}"
 _OPERAND = r"\d|^\W*/|/.*[/.]|^\W*[a-fA-F-]{6,}\W*$|^[\w.-]+=(?!=)|\w@\w"

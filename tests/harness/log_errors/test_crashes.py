@@ -70,6 +70,7 @@ def report(tmp_path):
         (ROUTINE + ETCD, "exit status 1", "exit status 1"),
         (SAMPLE["java-disk"] + ROUTINE * 40, "exit status 1", "exit status 1"),
         ("ERROR no leader\n", "killed by SIGKILL", "killed by SIGKILL"),
+        ("a gap\n\nNode.js v20.20.2\n", "exit status 1", "exit status 1, a gap"),
         ("", "exit status 0", "exit status 0"),
     ],
     ids=lambda value: value if "\n" not in value else "",
