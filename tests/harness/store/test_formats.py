@@ -34,7 +34,7 @@ def whole_store(tmp_path, monkeypatch):
     monkeypatch.setattr("socketserver.BaseServer.serve_forever", lambda server: None)
     run = shutil.copytree(SAMPLE, Path(RUN))
     store.write_test_record(run, replace(store.read_test_record(run), history_format=formats.HISTORY))
-    store.write_results(run, store.read_results(run))
+    store.write_results(run, replace(store.read_results(run), format=formats.VERDICTS))
     Path(NIGHT).mkdir(parents=True)
     plan = night.PlanRecord(path=None, text="")
     record = night.NightRecord(
