@@ -68,8 +68,8 @@ def test_a_miss_is_reported(tmp_path):
 def test_a_failure_shrinks_to_the_lost_response(tmp_path):
     found = get_only_run(run_plan(tmp_path, ("reset", "GET"), ("lose-response", "INCRBY")))
     done = run([*SPLITBRAIN, "shrink", found["path"], "--trust", "--budget=2min"], tmp_path)
-    assert "lose-response at INCRBY" in done.stdout, done
-    assert "reset at" not in done.stdout
+    assert "lose the response to INCRBY" in done.stdout, done
+    assert "reset the connection at" not in done.stdout
 
 
 @pytest.mark.nightly
