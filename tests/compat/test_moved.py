@@ -26,6 +26,7 @@ UNRELATED = {
     "checkers.elle._graph.Rows",
     "checkers.elle._guarantees.Observed",
     "checkers.linearizability._configurations.run",
+    "checkers.linearizability._search.search",
     "checkers.versions._versions.versions",
     "checkers.membership._instances.Instance",
     "checkers.membership._membership.Membership",
