@@ -16,6 +16,7 @@ from splitbrain.harness import store
 from splitbrain.harness.cli._output import print_error, print_lines
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.report.story import read_terminal_lines
 from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.shrinking.candidates import get_script
@@ -26,6 +27,8 @@ from splitbrain.harness.store import paths, repeats
 from splitbrain.harness.store.repeats import Repeats
 from splitbrain.harness.store.signatures import list_symptoms
 from splitbrain.harness.worlds.catalogue import get_world_traits
+
+_STORY_LINES = 7
 
 
 @contextmanager
@@ -120,7 +123,15 @@ def record_shrunk_scenario(file: Path, small: Scenario) -> None:
 
 
 def print_result(failure: RepeatedFailure) -> None:
-    """Print the counts of all reruns so far, and where the smallest failed one is."""
+    """Print the story of the smallest failed run, the counts of all reruns so far, and the run's files."""
     if failure.smallest is not None:
+        for line in read_terminal_lines(failure.smallest, _STORY_LINES, failure.record.symptom):
+            print_lines(line)
         print_lines(" ".join(failure.record.describe()))
         print_lines(f"report with the fewest faults: {failure.smallest / 'report.html'}")
+        print_issue_path(failure.smallest)
+
+
+def print_issue_path(directory: Path) -> None:
+    if (issue := directory / "issue.md").exists():
+        print_lines(f"issue: {issue}")

@@ -361,6 +361,7 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
     index.update_or_print_error(options.store, sys.stderr)
     symptom, seconds = candidates.get_script(script).symptom, time.monotonic() - began
     if shown.has_symptom:
+        _repeats.print_issue_path(shown.directory)
         print_lines(f"the failure returned after {seconds:.0f} s: {symptom}")
     elif all(run.results.outcome not in store.KEPT | store.FAILED for run in runs):
         print_lines(f"no run came to a verdict, so it is unknown whether the failure returns: {symptom}")

@@ -253,6 +253,8 @@ def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) 
 
 def _format_failure(cause: FailureGroup, root: Path, flags: Sequence[str]) -> list[str]:
     """Return a failure's block: its story, its counts and its files, in at most `_FAILURE_LINES` lines."""
+    from splitbrain.harness.report.story import read_terminal_lines  # slow to import
+
     directory = cause.find_best_run(root)
     rest = [cause.description, f"{cause.describe_control()} {cause.describe_consequences()}".rstrip()]
     rest.append(f"report: {directory / 'report.html'}")
@@ -267,7 +269,7 @@ def _format_failure(cause: FailureGroup, root: Path, flags: Sequence[str]) -> li
         for symptom, runs in cause.others.items()
     ]:
         rest.append(f"also, {'; '.join(others)}")
-    told = [cause.evidence]
+    told = read_terminal_lines(directory, _FAILURE_LINES - 1 - len(rest), cause.name) or [cause.evidence]
     return [
         f"FAILED: {cause.title}",
         *(f"  {line}" for line in (*told, *rest) if line not in ("", cause.title)),
