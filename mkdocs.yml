@@ -69,6 +69,7 @@ nav:
       - reference/workloads.md
       - reference/faults.md
       - reference/plans.md
+      - reference/hunt.md
       - reference/requests.md
       - reference/disks.md
       - reference/clocks.md

@@ -1,4 +1,4 @@
-"""The named plans that hunts and sweeps draw. Add a row here, and to the table in docs/how-to/hunt.md.
+"""The named plans that hunts and sweeps draw. Add a row here, and to the table in docs/reference/hunt.md.
 
 Times are in units of `System.get_fault_duration_seconds`, which is ample for one failover. Each list holds
 alternatives, and one that is listed twice is drawn twice as often. `sampler` makes the choices.
