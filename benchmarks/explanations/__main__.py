@@ -11,6 +11,7 @@ import signal
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import nullcontext
 from dataclasses import asdict
 from itertools import count, islice
 from pathlib import Path
@@ -25,16 +26,34 @@ from benchmarks.known_bugs.releases import InstallError, Release
 from splitbrain.harness.report import screenshot
 from splitbrain.harness.store import StoreError
 
-
-def read_visible_text(page: Path) -> str:
-    """Return the text that a browser shows of the whole page, without its folded parts."""
-    with screenshot.start_browser() as driver:
-        screenshot.open_page(driver, page)
-        return str(driver.execute_script("return document.body.innerText"))
+_PAGE_SECONDS = 110
+"""A busy machine needs longer to draw a page than Selenium waits by default."""
 
 
-def collect(case: Case, label: str, options: argparse.Namespace, stop: Event) -> dict[str, Any]:
-    """Hunt until the case fails, write its text, and return its entry in the key. Raises HuntError."""
+def write_texts(key: dict[str, Any], directory: Path, *, from_pages: bool) -> None:
+    """Write the masked text of each case that has failed and has none yet."""
+    directory.mkdir(exist_ok=True)
+    with screenshot.start_browser() if from_pages else nullcontext() as browser:
+        # In the order of CASES, the files' times would tell them apart.
+        for case in sorted(CASES, key=lambda one: key[one.name]["text"]):
+            entry = key[case.name]
+            file = directory / f"{entry['text']}.md"
+            if "run" not in entry or file.exists():
+                continue
+            try:
+                if browser is None:
+                    text = Path(entry["run"], "issue.md").read_text()
+                else:
+                    browser.set_script_timeout(_PAGE_SECONDS)
+                    screenshot.open_page(browser, Path(entry["run"], "report.html"))
+                    text = browser.execute_script("return document.body.innerText")
+                file.write_text(case.mask(text))
+            except OSError as error:
+                print(f"{case.name}: {error}", file=sys.stderr)
+
+
+def hunt_case(case: Case, label: str, options: argparse.Namespace, stop: Event) -> dict[str, Any]:
+    """Hunt until the case fails, and return its entry in the key. Raises HuntError."""
     stores, began = options.output / "stores" / label, time.monotonic()
     unused = (seed for seed in count(1) if not (stores / str(seed)).exists())
     for seed in islice(unused, options.attempts):
@@ -44,13 +63,10 @@ def collect(case: Case, label: str, options: argparse.Namespace, stop: Event) ->
         if isinstance(found, str):
             print(f"{case.name}: {found}", flush=True)
             continue
-        run = found.run
-        text = read_visible_text(run / "report.html") if options.pages else (run / "issue.md").read_text()
-        (options.output / "texts" / f"{label}.md").write_text(case.mask(text))
         return {
             "answer": asdict(case.answer),
             "source": case.source,
-            "run": str(run),
+            "run": str(found.run),
             "trial": str(found.trial),
             "fault_count": sum(found.faults.values()),
             "faults": found.faults,
@@ -62,7 +78,7 @@ def collect(case: Case, label: str, options: argparse.Namespace, stop: Event) ->
 
 def run_pass(cases: list[Case], options: argparse.Namespace) -> bool:
     """Collect the texts that are missing, and return whether each case has one. Raises InstallError."""
-    (options.output / "texts").mkdir(parents=True, exist_ok=True)
+    options.output.mkdir(parents=True, exist_ok=True)
     file, stop = options.output / "key.json", Event()
     if not file.exists():
         shuffled = enumerate(random.sample(CASES, len(CASES)), 1)
@@ -74,7 +90,9 @@ def run_pass(cases: list[Case], options: argparse.Namespace) -> bool:
             case.system.install()
     pool = ThreadPoolExecutor(options.jobs)
     try:
-        names = {pool.submit(collect, one, key[one.name]["text"], options, stop): one.name for one in waiting}
+        names = {
+            pool.submit(hunt_case, one, key[one.name]["text"], options, stop): one.name for one in waiting
+        }
         for future in as_completed(names):
             name = names[future]
             try:
@@ -83,12 +101,14 @@ def run_pass(cases: list[Case], options: argparse.Namespace) -> bool:
                 print(f"{name}: {error}", file=sys.stderr)
             else:
                 file.write_text(json.dumps(key, indent=2) + "\n")
-                print(f"{name}: collected after {key[name]['seconds']} s", flush=True)
+                print(f"{name}: found after {key[name]['seconds']} s", flush=True)
     finally:
         stop.set()
         pool.shutdown(cancel_futures=True)
-    done = sum("run" in key[case.name] for case in cases)
-    print(f"{done} of {len(cases)} texts are in {options.output / 'texts'}; the answers are in {file}")
+    texts = options.output / "texts"
+    write_texts(key, texts, from_pages=options.pages)
+    done = sum((texts / f"{key[case.name]['text']}.md").exists() for case in cases)
+    print(f"{done} of {len(cases)} texts are in {texts}; the answers are in {file}")
     return done == len(cases)
 
 

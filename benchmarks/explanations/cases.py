@@ -37,6 +37,8 @@ class Case:
     faults: tuple[str, ...]
     symptom: str
     """A regular expression for the start of a line of `describe_failures`."""
+    logged: str = ""
+    """A regular expression for what a node logs, if the symptom can have another cause."""
     answer: Answer
     hints: tuple[str, ...] = ()
     """The words that give the answer away, apart from the source and the bug's name."""
@@ -52,6 +54,9 @@ class Case:
 
     def has_symptom(self, results: Results) -> bool:
         return any(re.match(self.symptom, line) for line in describe_failures(results))
+
+    def is_logged_in(self, run: Path) -> bool:
+        return any(re.search(self.logged.encode(), log.read_bytes()) for log in run.glob("nodes/*/log"))
 
     def mask(self, text: str) -> str:
         """Replace the words that give the answer away."""
@@ -75,16 +80,19 @@ CASES = (
         name="temporal-charge",
         source="docs/examples/programs/temporal/checkout.toml",
         system=_SYSTEMS / "checkout.toml",
-        options="--rate=3 --time-limit=13",
+        options="--rate=1 --time-limit=16",
         faults=(
             _fault("pause:db", 1, 0.5),
-            _request("reset", "* from worker to db", 2, 2),
-            _request("lose-response", "POST /v1/charges from worker to payments", 5, 2),
-            _fault("partition:db", 7.5),
-            _request("lose-response", "* from worker to db", 9, 2),
-            _fault("pause:api", 11.5, 0.5),
+            _request("reset", "* from worker to db", 2, 3),
+            _fault("pause:api", 4, 0.5),
+            _request("lose-response", "POST /v1/charges from worker to payments", 5.5, 5),
+            _fault("partition:db", 10),
+            _request("lose-response", "* from worker to db", 11, 4),
+            _fault("pause:payments", 13, 0.3),
         ),
-        symptom="invariant/repeated.*charged",
+        # On a saturated machine, activities also time out and repeat without the fault.
+        symptom="invariant/repeated.*charged.* 1 ID ",
+        logged=r"(?s)in getresponse.{,1000}ConnectionResetError",
         answer=Answer(
             "a lost response",
             "POST /v1/charges from the worker to the payment service",
@@ -173,14 +181,12 @@ CASES = (
         name="etcd-write",
         source=f"{_ETCD}/14370",
         system=Release("etcd", "3.4.3"),
-        options="--workload=set --nodes=1 --rate=30 --time-limit=12",
+        options="--workload=set --nodes=1 --rate=40 --time-limit=20",
         faults=(
-            _fault("pause:one", 1, 0.5),
-            _fault("maintenance:compaction", 2),
-            _fault("syscall:hold-kill", 3.5, 3, 'at="call:write member/wal/#-#.wal"'),
-            _fault("pause:one", 8, 0.5),
-            _fault("maintenance:defragmentation", 9),
-            _fault("clock:jump", 10),
+            _fault("pause:one", 0.5, 0.3, "every=6 times=3"),
+            _fault("maintenance:compaction", 1, 0.5, "every=6 times=3"),
+            _fault("syscall:hold-kill", 2, 2, 'every=3 times=6 at="call:write member/wal/#-#.wal"'),
+            _fault("clock:jump", 7),
         ),
         symptom="set-full/lost",
         answer=Answer(
@@ -206,24 +212,6 @@ CASES = (
         answer=Answer("a stalled disk", "the leader", "leases that were kept alive, with their keys"),
     ),
     Case(
-        name="etcd-read",
-        source=f"{_ETCD}/20418",
-        system=Release("etcd", "3.4.23"),
-        options="--workload=register --nodes=3 --rate=100 --time-limit=22",
-        faults=(
-            _fault("kill:follower", 1, 0.5),
-            _fault("pause:held-leader", 3, 3, "every=4.5 times=4"),
-            _fault("maintenance:compaction", 2, 0.5, "every=4.5 times=4"),
-            _fault("clock:jump", 8, 4),
-        ),
-        symptom="linearizable/stale-read",
-        answer=Answer(
-            "a pause, with delayed messages",
-            "the leader, which is deposed meanwhile",
-            "a read missed an acknowledged write",
-        ),
-    ),
-    Case(
         name="nats-vote",
         source="https://github.com/nats-io/nats-server/issues/5536",
         system=Release("nats", "2.10.16"),
@@ -236,7 +224,8 @@ CASES = (
             _fault("syscall:kill:follower", 5.5, 4, 'at="call:write jetstream/$SYS/_js_/_meta_/tav.idx"'),
             _fault("maintenance:meta-step-down", 6.5),
         ),
-        symptom="problem/crash.*(index out of range|readTermVote)",
+        symptom="problem/crash",
+        logged="readTermVote",
         answer=Answer(
             "a kill at a write to a file, during an election",
             "the killed server, at its write to tav.idx",
@@ -258,6 +247,7 @@ CASES = (
             _fault("power:all", 7),
         ),
         symptom="problem/crash",
+        logged="corrupted cluster config file",
         answer=Answer(
             "a power cut",
             "the node that then refuses to start",
@@ -280,21 +270,41 @@ CASES = (
         answer=Answer("a partition", "the leader", "the writes that it acknowledged while it was cut off"),
     ),
     Case(
-        name="proconsul-session",
+        name="proconsul-disk",
         source="impl/bugs",
-        system="EndsSessionsByTheWallClock",
-        options="--workload=leader --nodes=3 --rate=20 --time-limit=16",
+        system="IgnoresDiskFullErrors",
+        options="--workload=set --nodes=3 --rate=30 --time-limit=11",
         faults=(
-            _fault("pause:follower", 1, 0.4, "every=4 times=3"),
-            _fault("clock:jump:leader", 2, 2, "every=4 times=3"),
-            _fault("network:duplication", 3, 1, "every=4 times=3"),
-            _fault("partition:follower", 13, 0.5),
+            _fault("pause:follower", 0.5, 0.3),
+            _fault("partition:follower", 1.5, 0.5),
+            _fault("network:duplication", 2.5),
+            _fault("broken-disk:full:all", 4, 3.5),
+            _fault("kill:all", 6.5, 2),
+            _fault("network:latency", 9.5),
         ),
-        symptom="locks/",
+        symptom="set-full/lost",
         answer=Answer(
-            "a jump of the clock",
-            "the Raft leader",
-            "a session ended before its time, so that its lock had two holders",
+            "full disks, and then a kill",
+            "all nodes",
+            "the writes that were acknowledged while the disks were full",
+        ),
+    ),
+    Case(
+        name="proconsul-read",
+        source="impl/bugs",
+        system="ReadsWithoutQuorum",
+        options="--workload=register --nodes=3 --rate=60 --time-limit=19",
+        faults=(
+            _fault("pause:follower", 0.5, 0.3),
+            _fault("network:duplication", 1.5),
+            _fault("processor:one", 3, 0.5),
+            _fault("partition:leader", 4, 3.5, "every=5 times=3"),
+        ),
+        symptom="linearizable/stale-read",
+        answer=Answer(
+            "a partition",
+            "the leader, which is deposed meanwhile",
+            "its reads missed writes that the new leader had acknowledged",
         ),
     ),
 )

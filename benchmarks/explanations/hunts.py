@@ -71,7 +71,7 @@ def _read_trial(root: Path) -> tuple[Path, dict[str, int]] | None:
 
 def _find_objection(case: Case, trial: Path, faults: dict[str, int]) -> str | None:
     results = store.read_results(trial)
-    if not case.has_symptom(results):
+    if not (case.has_symptom(results) and case.is_logged_in(trial)):
         return f"{results.outcome}, without the symptom"
     count = sum(faults.values())
     return f"only {count} faults took effect" if count < FAULTS_MIN else None
