@@ -1,6 +1,5 @@
 """The benchmark of explanations takes the right report, and gives no answer away."""
 
-from dataclasses import replace
 from threading import Event
 
 import pytest
@@ -33,11 +32,12 @@ def test_a_refused_command_is_an_error_and_no_miss(tmp_path):
 
 @pytest.mark.nightly
 def test_the_printed_report_is_taken(tmp_path):
-    case, root = replace(CASE, symptom=".*(Leader Completeness|lost)"), tmp_path / "store"
-    options = (
-        "--world=sim --workload=set --nemesis=partition --nodes=3 --rate=10 --trials=1 --jobs=1 --seed=1"
-    )
-    command = [*SPLITBRAIN, "hunt", f"--bug={case.system}", "--budget=2min", *options.split()]
+    case, root = next(one for one in CASES if one.name == "proconsul-read"), tmp_path / "store"
+    faults = f"--nemesis={','.join(one for one in case.faults if not one.startswith('processor'))}"
+    hunt = ["hunt", "--world=sim", "--budget=1min", "--trials=1", "--jobs=1", "--seed=1"]
+    command = [*SPLITBRAIN, *hunt, f"--bug={case.system}", *case.options.split(), faults]
     found = run_hunt(case, command, root, Event(), awaits_reruns=True)
+    assert not isinstance(found, str), found
     assert sum(found.faults.values()) >= FAULTS_MIN
     assert f"report: {found.run}/report.html" in (root / OUTPUT).read_text()
+    assert "stale" in (found.run / "issue.md").read_text().lower()
