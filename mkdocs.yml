@@ -76,6 +76,7 @@ nav:
       - reference/simulator.md
   - Checking:
       - reference/results.md
+      - reference/explanations.md
       - reference/log-errors.md
       - reference/checkers.md
       - reference/transactions.md

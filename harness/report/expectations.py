@@ -61,7 +61,7 @@ def describe_expectation(test: TestRecord | None, results: Results) -> str:
     if results.outcome == "crashed":
         return "A node does not exit by itself, and it starts again after it was stopped."
     if results.outcome == "no liveness":
-        bound = test.said and max(test.said.recovery_bound, test.said.recovery_limit or 0)
+        bound = test and test.said and max(test.said.recovery_bound, test.said.recovery_limit or 0)
         return (
             f"The system works again {f'within {bound:g} s ' if bound else ''}after the last fault has ended."
         )

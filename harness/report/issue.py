@@ -20,6 +20,7 @@ from splitbrain.harness.report.run_files import StoredRun, read_config_files
 from splitbrain.harness.report.story import Analysis, Story
 from splitbrain.harness.store import FAILED, TestRecord, redaction
 from splitbrain.harness.store.setup_record import SetupRecord, read_secrets
+from splitbrain.harness.store.software_versions import CHECKOUT
 from splitbrain.harness.systems.described.credentials import Credentials
 
 FILE = "issue.md"
@@ -78,6 +79,8 @@ def _build_cleaner(directory: Path, setup: SetupRecord) -> Callable[[str], str]:
 def _list_environment(test: TestRecord, setup: SetupRecord) -> list[str]:
     images = ", ".join(f"`{one}`" for one in sorted({node.image for node in setup.nodes.values()} - {""}))
     version = test.versions.get(test.system) or (images and f"the images {images}")
+    if not version and (commit := test.versions.get(CHECKOUT)):
+        version = f"not reported; the test was started in a checkout of the commit {commit}"
     kernel = (
         f", on Linux {test.versions['kernel']}" if test.world == "netns" and "kernel" in test.versions else ""
     )

@@ -45,7 +45,7 @@ def choose_key_faults(
         return KeyFaults([], "The failure came before any fault." if spans else "No fault took effect.")
     at_requests = [one for one in earlier if one.is_at_request]
     hits = [
-        min(at_requests, key=lambda one: (one.compute_distance_seconds(call.sent), -one.begin))
+        min(at_requests, key=lambda one: abs(one.begin - get_fault_time(call)))
         for call in carrying
         if call.fault and at_requests
     ]
@@ -67,6 +67,11 @@ def choose_key_faults(
         reasons.append(f"the nearest in time of {kinds}, which does not prove a cause")
     count = f"{len(chosen)} of the {len(earlier)} faults before the failure"
     return KeyFaults(chosen, f"Shown: {count}, namely {' and '.join(reasons)}.")
+
+
+def get_fault_time(call: Call) -> float:
+    """Return when a call met its fault. The response to a long poll is lost long after the request."""
+    return call.ended or call.sent if call.fault == "lose-response" else call.sent
 
 
 def _rank(spans: Sequence[FaultSpan], finding: Finding | None) -> list[FaultSpan]:

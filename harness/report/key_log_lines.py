@@ -38,7 +38,7 @@ def choose_key_lines(logs: Sequence[Log], story: Story) -> list[QuotedLine]:
         (QuotedLine(at, log.node, text), level, _compute_form(text))
         for log in logs
         for at, text, level in zip(log.times, log.lines, log.levels, strict=True)
-        if text[:1].strip()
+        if text[:1].strip() and not text.endswith("):")  # one line of a trace says nothing
     ]
     routine = {form for line, _, form in lines if line.at is not None and line.at < first_fault}
     counts = Counter(form for _, _, form in lines)

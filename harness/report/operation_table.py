@@ -59,6 +59,8 @@ def _build_row(history: History, place: int, *, is_marked: bool) -> OperationRow
     text = format_operation(begun, ended, outcome)
     if begun.f == "cas":
         text = text.replace("cas", "compare-and-set", 1)
+    if begun.f == "write" and begun.value is None:
+        text = "delete"
     if begun.key is not None:
         text += f" on key {format_value(begun.key)}"
     response = ended.response if ended and isinstance(ended.response, str) else ""

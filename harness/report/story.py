@@ -17,17 +17,19 @@ from splitbrain.harness.report.expectations import describe_expectation
 from splitbrain.harness.report.explanation import Explanation
 from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
 from splitbrain.harness.report.formatting import build_headline, format_seconds, pluralize
-from splitbrain.harness.report.key_faults import choose_key_faults
+from splitbrain.harness.report.key_faults import choose_key_faults, get_fault_time
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.roles import LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.anomalies import rank_anomalies
+from splitbrain.harness.store.calls import Call
 from splitbrain.harness.store.signatures import choose_title, list_failure_signatures
 from splitbrain.harness.terminal import make_printable
 
 TERMINAL_LINES_MAX = 10
 _LINE_LENGTH_MAX = 400
+_REPORT_SECONDS_MAX = 2.0
 
 
 class Step(NamedTuple):
@@ -121,6 +123,7 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
     assert results is not None and run.results is not None
     finding = main.finding if main else None
     spans = list_fault_spans(run.history, run.nodes) if run.history is not None and len(run.history) else []
+    spans = [_place_at_call(one, run.calls) for one in spans]
     carrying = call_diagram.list_carrying_calls(run.calls, main.operations) if main else []
     chosen = choose_key_faults(spans, finding, carrying, run.repeats)
     roles = explanation.build_role_timeline(run, spans, logs)
@@ -144,7 +147,7 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
     return Story(
         headline,
         describe_expectation(run.test, results),
-        sorted(Step(one.begin, _describe(one, roles, until), rank) for rank, one in enumerate(chosen.spans)),
+        _list_steps(chosen.spans, roles, until),
         chosen.basis,
         [Step(one.begin, f"{one.sentence}.") for one in spans if one not in chosen.spans],
         [*dict.fromkeys(filter(None, proof))] or [results.summary],
@@ -155,16 +158,27 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
     )
 
 
-def _describe(span: FaultSpan, roles: RoleTimeline, until: float) -> str:
-    """Return the fault's sentence, with what the nodes' logs add about the leader up to the time `until`."""
-    sentences = [f"{span.sentence}."]
-    if succession := roles.describe_succession(span, until):
-        sentences.append(succession)
-    elif not (span.was_aimed_at_leader or span.is_ambient or span.is_at_request):
+def _place_at_call(span: FaultSpan, calls: Sequence[Call]) -> FaultSpan:
+    """Give a fault on a request the time of its arrow in the diagram. The history learns of it later."""
+    if not span.is_at_request or not (times := [get_fault_time(one) for one in calls if one.fault]):
+        return span
+    at = min(times, key=lambda one: abs(one - span.begin))
+    return replace(span, requested=at, begin=at) if abs(at - span.begin) < _REPORT_SECONDS_MAX else span
+
+
+def _list_steps(spans: Sequence[FaultSpan], roles: RoleTimeline, until: float) -> list[Step]:
+    """Put ranked faults in order, with what the logs add about the leader up to the time `until`."""
+    steps, told = [], list[str]()
+    for rank, span in sorted(enumerate(spans), key=lambda pair: pair[1].begin):
         leaders = [node for node in roles.datacenters if roles.find_role(node, span.requested) == LEADER]
-        if len(leaders) == 1 < len(roles.datacenters):
-            sentences.append(f"The leader before it was {leaders[0]}.")
-    return " ".join(sentences)
+        note = roles.describe_succession(span, until)
+        if not (span.is_ambient or span.is_at_request):
+            is_news = not (note or span.was_aimed_at_leader) and leaders != told
+            if is_news and len(leaders) == 1 < len(roles.datacenters):
+                note = f"The leader before it was {leaders[0]}."
+            told = leaders
+        steps.append(Step(span.begin, f"{span.sentence}. {note}".rstrip(), rank))
+    return steps
 
 
 def _shorten(line: str) -> str:

@@ -17,6 +17,7 @@ The index matches old runs by these names, so changing a name makes a known bug 
 from __future__ import annotations
 
 import re
+import textwrap
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
@@ -210,7 +211,11 @@ def map_former_names(results: Results) -> dict[str, str]:
 def choose_title(symptom: str, evidence: str) -> str:
     """Return the text to show for a symptom: its name, or its evidence if parts of the name are masked."""
     title = f"A node crashed{symptom.removeprefix(CRASHED)}" if symptom.startswith(CRASHED) else symptom
-    return (evidence.strip().partition("\n")[0] if "…" in symptom else "") or title
+    line = evidence.strip().partition("\n")[0]
+    checker, _, summary = line.partition(": ")
+    if summary and symptom == f"{_capitalize(checker)} broken":  # the name has only the checker
+        return f"{symptom}: {textwrap.shorten(summary, _NAME_MAX, placeholder=' …')}"
+    return (line if "…" in symptom else "") or title
 
 
 def list_verdict_anomaly_names(verdict: Verdict) -> list[str]:

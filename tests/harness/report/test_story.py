@@ -14,6 +14,7 @@ from splitbrain.harness.report.markdown import Document
 from splitbrain.harness.report.story import analyze, read_terminal_lines
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import repeats
+from splitbrain.harness.store.signatures import choose_title
 from splitbrain.harness.suite.run import explain_failure
 from tests.harness.report.stories import Story
 from tests.support.pages import text_of
@@ -130,3 +131,7 @@ def test_a_systems_text_never_becomes_markup(text):
     tokens = MarkdownIt("commonmark").enable(["table", "strikethrough"]).parse(str(document))
     assert {one.type for token in tokens for one in token.children or ()} <= {"text", "code_inline"}
     assert [one.type for one in tokens if one.type in ("fence", "html_block", "heading_open")] == ["fence"]
+
+
+def test_a_title_is_more_than_a_checkers_name():
+    assert choose_title("Ledger broken", "ledger: 3 sums are wrong") == "Ledger broken: 3 sums are wrong"
