@@ -265,8 +265,8 @@ def _follow_callee(
         call, end = connection.undelivered
         if not _count_unacknowledged_bytes(segment, end):
             call.delivered, connection.undelivered = now, None
-    end = connection.expected.get(connection.caller)
-    behind = 0 if end is None else _count_unacknowledged_bytes(segment, end)
+    sent = connection.expected.get(connection.caller)
+    behind = 0 if sent is None else _count_unacknowledged_bytes(segment, sent)
     return connection.conversation.feed(data, is_request=False, unacknowledged=behind) if data else []
 
 
@@ -284,6 +284,9 @@ def _take_new_bytes(connection: _Connection, source: bytes, segment: TcpSegment)
         return b""
     start, data = connection.expected.get(source, segment.sequence), b""
     early = connection.early.setdefault(source, {})
+    if not early and start % SEQUENCE_SPACE == segment.sequence:
+        connection.expected[source] = start + len(segment.payload)
+        return segment.payload
     early[segment.sequence] = max(segment.payload, early.get(segment.sequence, b""), key=len)
     for sequence in sorted(early, key=lambda one: _subtract_sequences(one, start)):
         if (seen := _subtract_sequences(start + len(data), sequence)) < 0:

@@ -239,3 +239,11 @@ def test_no_frames_turn_http2_into_sizes(frames):
         assert not any(
             fnmatchcase(one.request, "[t0-9]*") for one in conversation.feed(data, is_request=is_request)
         )
+
+
+def test_the_same_header_bytes_name_another_path_once_the_table_has_changed():
+    conversation, encoder = Conversation(1, is_new=True), hpack.Encoder()
+    conversation.feed(PREFACE, is_request=True)
+    for number, path in enumerate(["/a"] * 3 + ["/b"] * 3):
+        frame = encode_frame(1, 5, 2 * number + 1, encoder.encode({":method": "GET", ":path": path}))
+        assert exchange(conversation, frame) == [[f"GET {path}"]]

@@ -40,6 +40,7 @@ _END_STREAM, _END_HEADERS, _PADDED, _HAS_PRIORITY = 0x01, 0x04, 0x08, 0x20
 _HEADER_BYTES_MAX = 1 << 20
 _TABLE_BYTES = 1 << 16
 """The assumed size of the table until the sender states it. Too large a table only keeps unused entries."""
+_CACHED_BLOCKS_MAX, _CACHED_BLOCK_BYTES_MAX = 16, 1024
 _GRPC_PREFIX_BYTES = 5
 _GRPC_GAVE_UP = (b"1", b"4")
 
@@ -102,6 +103,12 @@ def has_request(data: bytes) -> bool:
 class _PartialTable(HeaderTable):
     """A table whose oldest entries may be missing. Indexes count from the newest, so the others are right."""
 
+    additions = 0
+
+    def add(self, name: bytes, value: bytes) -> None:
+        self.additions += 1
+        super().add(name, value)
+
     def get_by_index(self, index: int) -> tuple[bytes, bytes]:
         is_missing = index > self.STATIC_TABLE_LENGTH + len(self.dynamic_entries)
         return (b"", b"") if is_missing else super().get_by_index(index)
@@ -110,14 +117,24 @@ class _PartialTable(HeaderTable):
 class _HeaderDecoder:
     def __init__(self) -> None:
         self._decoder = decoder = hpack.Decoder(_HEADER_BYTES_MAX)
-        decoder.header_table = _PartialTable()
+        self._table = decoder.header_table = _PartialTable()
         decoder.header_table_size, decoder.max_allowed_table_size = _TABLE_BYTES, _HEADER_BYTES_MAX
+        self._cache: dict[bytes, list[tuple[bytes, bytes]]] = {}
+        """Blocks since the table last changed. Most repeat, and decoding them would dominate the latency."""
 
     def decode(self, block: bytes) -> list[tuple[bytes, bytes]]:
+        if (headers := self._cache.get(block)) is not None:
+            return headers
+        before = self._table.additions, self._table.maxsize
         try:
-            return [(name, value) for name, value in self._decoder.decode(block, raw=True)]
+            headers = [(name, value) for name, value in self._decoder.decode(block, raw=True)]
         except hpack.HPACKError as error:
             raise ValueError("damaged headers") from error
+        if before != (self._table.additions, self._table.maxsize) or len(self._cache) == _CACHED_BLOCKS_MAX:
+            self._cache.clear()
+        elif len(block) <= _CACHED_BLOCK_BYTES_MAX:
+            self._cache[block] = headers
+        return headers
 
 
 @dataclass(slots=True)
@@ -174,8 +191,10 @@ class Http2Session:
                     _read_response_headers(self._exchanges[frame.stream_id], headers)
             elif frame.kind == _DATA:
                 yield from self._read_data(stream, frame, is_request=is_request)
+            elif frame.size <= _HEADER_BYTES_MAX:
+                yield from stream.take(frame.size)
             else:
-                yield from stream.read(frame.size, 0)
+                raise ValueError("an endless control frame")
             if frame.kind == _RST_STREAM:
                 self._close(frame.stream_id, is_reset=True)
             elif frame.kind in (_DATA, _HEADERS) and frame.flags & _END_STREAM and not is_request:

@@ -107,7 +107,7 @@ class IdScanner:
         earlier, self._provisional, self._tail = self._provisional, None, window[-_TAIL_BYTES:]
         if earlier and not self._is_end_of_number(window, seen):
             earlier[0].discard(earlier[1])
-        for name in patterns.keys() & {"text", self.encoding}:
+        for name in ("text",) if self.encoding.endswith("text") else ("text", self.encoding):
             position = 0
             while match := patterns[name].search(window, position):
                 if len(self.found) >= MESSAGE_IDS_MAX:

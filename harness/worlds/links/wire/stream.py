@@ -50,7 +50,9 @@ class Stream:
 
     def take(self, size: int) -> Parser[bytes]:
         """Consume and return `size` bytes, without searching them."""
-        data = yield from self.peek(size)
+        while len(self.buffer) < size:
+            yield
+        data = bytes(self.buffer[:size])
         del self.buffer[:size]
         return data
 
