@@ -90,6 +90,11 @@ def test_temporal_charges_twice_without_an_idempotency_key(run, idempotent, outc
     directory = run("temporal/checkout.toml", outcome, *options)
     killed = {node for one in list_faults(directory, "kill") for node in one["nodes"]}
     assert killed == {"api", "db", "temporal", "worker"}
+    if outcome == "invalid":
+        page = (directory / "report.html").read_text()
+        diagram = page.partition('<figure class="calls')[2].partition("</figure>")[0]
+        assert diagram.count("<span>POST /v1/charges</span>") >= 2
+        assert "StartWorkflowExecution" in diagram
 
 
 def test_etcd_gets_maintenance_and_new_members(run):

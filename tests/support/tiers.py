@@ -41,6 +41,7 @@ _SAMPLES = """
     impl/simulation/test_shell_invariants.py harness/worlds/test_clocks.py harness/worlds/test_disks.py
     harness/worlds/kubernetes/test_manifests.py harness/worlds/test_temporary_directories.py
     workloads/test_agent.py workloads/test_model.py
+    harness/worlds/test_operation_ids.py
 """
 """Short files of the directories that are otherwise slow, so that each package has a quick test."""
 _OF_KERNELS = "checkers/* harness/history/*"

@@ -11,7 +11,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.faults import places as place_notes
 from splitbrain.harness.index import digests
 from splitbrain.harness.scenarios import scenario
-from splitbrain.harness.store import EXIT_CODES, night, places, protocol_trace
+from splitbrain.harness.store import EXIT_CODES, calls, night, places, protocol_trace
 
 RELEASES = Path(__file__).parent / "releases"
 """One directory per release, named after its commit. `report.html` is cut down to the embedded run."""
@@ -120,6 +120,8 @@ def assert_contains(found, stored):
         ("1ef762c/scenario.json", scenario.read),
         ("1ef762c/places.json", places.read_table),
         ("1ef762c/hunt.json", lambda path: night.read(Path(shutil.copy(path, "night.json")).parent)),
+        ("1ef762c/runs/application/calls.json", lambda path: calls.read(path.parent)),
+        ("format-4/calls.json", lambda path: calls.read(path.parent)),
         ("format-4/night.json", lambda path: night.read(path.parent)),
     ],
 )
