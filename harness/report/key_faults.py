@@ -61,6 +61,11 @@ def choose_key_faults(
     if len(chosen) == len(earlier):
         later = len(spans) - len(earlier)
         return KeyFaults(chosen, f"{pluralize(later, 'more fault')} came after the failure." * bool(later))
+    if repeats and smallest and smallest.is_looped and repeats.original and smallest.size <= len(chosen):
+        loop = f"This rerun injected {pluralize(smallest.size, 'fault')} in a loop"
+        return KeyFaults(
+            chosen, f"{loop}. Shown: {len(chosen)} of the {len(earlier)} injections before the failure."
+        )
     reasons = ["those on calls with the failed request's ID"] * bool(hits)
     if len(chosen) > len(hits):
         kinds = "the kinds with which a rerun failed" if is_narrowed else "each kind"
