@@ -71,8 +71,8 @@ def new_test_record(spec: Spec) -> TestRecord:
         get_plan_name(spec.plan_file)
         if spec.plan_file
         else spec.nemesis
-        if plan.has_only_options
-        else "-".join(plan.kinds)
+        if plan.has_only_options and not plan.images
+        else "-".join(filter(None, (plan.mixture, *plan.kinds, plan.images and plan.images.kind)))
     )
     name = re.sub(r"[^\w.-]+", "-", f"{workload.name}-{faults}")
     spec = _add_required_settings(spec, get_traits(workload).features, plan.list_words(MAINTENANCE.name))
@@ -158,6 +158,10 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0, nodes=options.nodes
     )
     plan = record.plan
+    if plan.images and record.speed != 1:
+        raise NemesisError(
+            "--speed: a node would restart on a crash image with its clock set back; leave it out"
+        )
     # Simulated time is cheap, so each seed draws a timing.
     if get_world_traits(record.world).is_simulated and plan.has_only_options:
         timing = schedule.vary_timing(timing, Random(f"{record.seed}/timing"))
@@ -323,7 +327,10 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
     plan = _load_plan_if_valid(nemesis)
     holds_messages = {"held", *HELD_TARGETS}.intersection(plan.list_words(PAUSE.name))
     depends_on_host = (
-        plan.mixture or holds_messages or any(get_fault_kind(kind).depends_on_host for kind in plan.kinds)
+        plan.mixture
+        or plan.images
+        or holds_messages
+        or any(get_fault_kind(kind).depends_on_host for kind in plan.kinds)
     )
     if not isinstance(world, WorldWithHostSpecificCapabilities):
         return {}

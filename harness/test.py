@@ -10,6 +10,7 @@ import inspect
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from random import Random
 from types import SimpleNamespace
 from typing import (
@@ -499,6 +500,30 @@ class Script:
 
 
 @dataclass(frozen=True, slots=True)
+class Resumption:
+    """The state from which a run continues in place of a set-up. All nodes are down until the heal."""
+
+    events: Sequence[Op]
+    """The history so far. No operation is open."""
+    reads: Sequence[Operation]
+    """What every node is asked before the workload's final operations."""
+    create_nodes_directory: Callable[[Path], None]
+
+
+class ClusterObserver(Protocol):
+    """An observer of a run that needs its cluster."""
+
+    async def begin(self, cluster: Cluster) -> None:
+        """Use the cluster between the set-up and the first operation."""
+
+    def on_phase(self, phase: str, cluster: Cluster, now: Callable[[], int]) -> None:
+        """Handle the start of a phase after the set-up. `now` returns the history's time."""
+
+    async def finish(self, cluster: Cluster) -> None:
+        """Use the cluster for the last time. The run has collected its problems by then."""
+
+
+@dataclass(frozen=True, slots=True)
 class Test:
     """The immutable description of one run: system, workload, nemesis and parameters.
 
@@ -543,6 +568,10 @@ class Test:
     """Whether `rate` is only an upper bound, which the set-up lowers to what the system can bear."""
     build_longer_nemesis: Callable[[float], Package] | None = None
     """Returns the same faults for a longer time limit. None if the set-up may not raise `time_limit`."""
+    resumption: Resumption | None = None
+    """The crash image that the run continues."""
+    cluster_observer: ClusterObserver | None = None
+    """The recorder of one run for its crash images."""
 
     def __post_init__(self) -> None:
         accept_old_names(self.system, System)

@@ -74,10 +74,11 @@ class NamedPlan:
     """Whether it is drawn only while a declared event has not happened. Its trials have all settings."""
 
 
-_ANY = " ".join(name for name in KINDS if name not in ("maintenance", "upgrade"))
+_LIVE_KINDS = {name: kind for name, kind in KINDS.items() if name != "crash-images"}
+_ANY = " ".join(name for name in _LIVE_KINDS if name not in ("maintenance", "upgrade"))
 _ISOLATING = "partition pause kill power"
 _OTHER_ISOLATING = [
-    name for name, kind in KINDS.items() if kind.isolates_nodes and name not in _ISOLATING.split()
+    name for name, kind in _LIVE_KINDS.items() if kind.isolates_nodes and name not in _ISOLATING.split()
 ]
 _ANY_ISOLATING = " ".join([_ISOLATING, *_OTHER_ISOLATING])
 _WITHOUT_RESTART = "partition network clock disk processor"

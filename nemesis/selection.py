@@ -15,6 +15,7 @@ from splitbrain.harness.faults.plan_text import format_place, format_plan, parse
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import shapes
+from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.nemesis import custom
 from splitbrain.nemesis.catalogue import list_all_factories, list_nemesis_factories
 from splitbrain.nemesis.composition import (
@@ -70,6 +71,19 @@ def build_package(
     plan = parse_plan(names, moment, timing.interval, timing.duration) if isinstance(names, str) else names
     timing = replace(timing, interval=plan.interval or 0.0, duration=plan.duration or 0.0)
     name, forbidden, given = names if isinstance(names, str) else format_plan(plan), forbidden or {}, plan
+    if plan.images is not None:
+        if lacking := frozenset({DISK_JOURNAL}) - capabilities:
+            raise NemesisError(f"{plan.images.kind}: {describe_missing_capabilities(lacking, forbidden)}")
+        live = build_package(
+            structs.replace(plan, images=None),
+            capabilities=capabilities,
+            nodes=nodes,
+            timing=timing,
+            seed=seed,
+            from_record=from_record,
+            forbidden=forbidden,
+        )
+        return replace(live, name=name, capabilities=live.capabilities | {DISK_JOURNAL})
     if nodes < 2:
         capabilities -= _LINK_CAPABILITIES
     if plan.is_empty:

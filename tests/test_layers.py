@@ -20,7 +20,7 @@ LAYERS = {
         night scripted
         index shrinking
         execution simulation
-        scenarios
+        crash_images scenarios
         options runner.py
         assembly.py results.py
         report run trust

@@ -12,6 +12,7 @@ from splitbrain.harness import registry
 from splitbrain.harness.assembly import probe_world_capabilities
 from splitbrain.harness.cli._output import print_line, print_lines
 from splitbrain.harness.cli.machine_output import add_json_option
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.store.spec import generate_node_names
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.declared import get_search_space
@@ -77,7 +78,7 @@ def _examine_faults(world: World) -> dict[str, str | None]:
     probed = probe_world_capabilities(world, "all")
     capabilities = world.capabilities.union(probed.get("besides", ()))
     faults: dict[str, str | None] = {}
-    for name in list_all_factories():
+    for name in (*list_all_factories(), CRASH_IMAGES.name):
         if name in _OF_ADAPTERS:
             continue
         try:

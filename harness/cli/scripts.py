@@ -16,6 +16,7 @@ from contextlib import closing, suppress
 from functools import partial
 from itertools import chain
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
@@ -69,6 +70,7 @@ NOT_REPRODUCED = store.EXIT_CODES["unknown"]
 _SILENCE_SECONDS_MAX = 15.0
 _TRIALS_TO_JUDGE = 20
 """Most trials try another script, so fewer passes than this say little even about a frequent failure."""
+_Recorded = TypeVar("_Recorded", Scenario, store.TestRecord)
 
 
 def find_script_search_input(path: Path) -> Path | None:
@@ -87,7 +89,7 @@ def find_script_search_input(path: Path) -> Path | None:
     return None if get_world_traits(store.read_test_record(directory).world).is_simulated else directory
 
 
-def _parse_budget(options: argparse.Namespace, default: float) -> float:
+def parse_budget(options: argparse.Namespace, default: float) -> float:
     try:
         return default if options.budget is None else parse_duration(options.budget)
     except PlanError as error:
@@ -113,7 +115,7 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
 
     `source` is the directory of a failed run, or the file of an earlier fault script.
     """
-    budget = _parse_budget(options, BUDGET_SECONDS)
+    budget = parse_budget(options, BUDGET_SECONDS)
     first = (
         _build_scripts_from_failed_run(options, source)
         if source.is_dir()
@@ -234,6 +236,10 @@ def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path)
             f"{directory}: each trial needs new nodes, not hosts or containers that exist; repeat the run in "
             "netns, or with --compose or --manifests"
         )
+    if (image := directory / store.run_directory.CRASH_IMAGE).exists():
+        raise WrongOption(
+            f"{directory}: a crash image needs no shrinking; give {image} to `splitbrain replay`"
+        )
     if record.nemesis == SCRIPT:
         raise WrongOption(f"{directory}: the run is a scripted test; shorten the test itself")
     if known := _repeats.read_failure(directory):
@@ -309,6 +315,10 @@ def apply_replay_options(options: argparse.Namespace, recorded: Scenario) -> Sce
             raise WrongOption("--symptom: it applies only to a fault script; leave it out")
         script = msgspec.structs.replace(recorded.script, symptom=options.symptom, runs=0, failures=0)
         recorded = msgspec.structs.replace(recorded, script=script)
+    return apply_agent_and_settings(options, recorded)
+
+
+def apply_agent_and_settings(options: argparse.Namespace, recorded: _Recorded) -> _Recorded:
     extra = dict(recorded.extra)
     for setting in options.setting:
         name, _, value = setting.partition("=")
@@ -336,7 +346,7 @@ def replay_script(options: argparse.Namespace, script: Scenario, world: str) -> 
         raise WrongOption(f"--world={world}: a fault script is for real processes")
     if script.placement and world != script.world:
         raise WrongOption(f"--world={world}: the script's nodes are containers of the {script.world} world")
-    script, budget = msgspec.structs.replace(script, world=world), _parse_budget(options, REPLAY_SECONDS)
+    script, budget = msgspec.structs.replace(script, world=world), parse_budget(options, REPLAY_SECONDS)
     _require_dependencies(script)
     command = partial(_build_follow_up_command, "replay", options)
     print_lines(format_script(script))

@@ -104,7 +104,9 @@ def add_simulation_commands(commands: Any) -> None:
         "the simulator repeats a run exactly. A fault script from `splitbrain shrink` is repeated until its "
         "failure returns, for up to a minute.",
     )
-    replay.add_argument("scenario", type=Path, metavar="SCENARIO", help="a scenario's JSON file")
+    replay.add_argument(
+        "scenario", type=Path, metavar="SCENARIO", help="a scenario's JSON file, or a crash.image"
+    )
     replay.add_argument(
         "--world", help="where to run it: sim, or a real world such as netns (default: where it was recorded)"
     )
@@ -329,7 +331,8 @@ def _report_coverage(tally: SweepTotals, directory: Path) -> bool:
 
 def _run_replay(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
-    from splitbrain.harness.cli import scripts
+    from splitbrain.harness.cli import images, scripts
+    from splitbrain.harness.crash_images.image import is_image_file
     from splitbrain.harness.report.responses import format_response_lines
     from splitbrain.harness.report.story import TERMINAL_LINES_MAX, read_terminal_lines
     from splitbrain.harness.run.recorder import UnwritableHistory
@@ -339,6 +342,8 @@ def _run_replay(options: argparse.Namespace) -> int:
     from splitbrain.harness.store import FAILED
 
     try:
+        if is_image_file(options.scenario):
+            return images.replay_image(options)
         scenario = read(options.scenario)
         if not options.trust:
             check_trust(scenario, options.scenario, options.world)

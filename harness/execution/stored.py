@@ -27,7 +27,10 @@ from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.runner import CheckedRun, Run, run_and_check, write_record
 from splitbrain.harness.store import Results
+from splitbrain.harness.store.run_directory import CRASH_IMAGE
+from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 
@@ -87,17 +90,37 @@ def run_once_in_store(
         if destination.build_command is not None:
             record = msgspec.structs.replace(record, command=destination.build_command(directory))
         run = write_record(replace(run, record=record), directory)
-        checked = run_and_check(run, directory, supervisor)
+        if DISK_JOURNAL in run.test.nemesis.capabilities:
+            checked = _run_with_images(run, directory, supervisor)
+        else:
+            checked = run_and_check(run, directory, supervisor)
         with supervisor.watch_compilation(run):
             if not destination.review(checked.history, checked.results):
                 store.write_results(directory, checked.results)
                 return directory, checked.results
             results = write_results_and_report(directory, checked.results)
+        if (directory / CRASH_IMAGE).exists():  # it repeats the failure, and no scenario could
+            return directory, results
         traits = get_world_traits(record.world)
         has_anomaly = results.outcome in ("invalid", "allowed") and record.nemesis != SCRIPT
         if traits.is_simulated or (traits.is_local and has_anomaly):  # others need hosts or an image
             _write_scenario(checked, directory / "scenario.json", supervisor.terminal)
     return directory, results
+
+
+def _run_with_images(run: Run, directory: Path, supervisor: TerminalSupervisor) -> CheckedRun:
+    from splitbrain.harness.crash_images.recording import RunRecorder
+    from splitbrain.harness.execution import images
+
+    def print_line(line: str) -> None:
+        print(make_printable(f"crash images: {line}"), file=supervisor.terminal, flush=True)
+
+    recorder = RunRecorder(run.test)
+    checked = run_and_check(
+        replace(run, test=replace(run.test, cluster_observer=recorder)), directory, supervisor
+    )
+    pool = images.create_image_pool(is_one_of_many=supervisor.is_one_of_many)
+    return images.check_images(recorder, checked, directory, pool, print_line)
 
 
 def _write_scenario(checked: CheckedRun, file: Path, terminal: TextIO) -> None:

@@ -165,6 +165,8 @@ class FaultPlan(msgspec.Struct, frozen=True):
     moment: Place | None = None
     interval: float | None = None
     duration: float | None = None
+    images: PlannedFault | None = None
+    """The request for crash images. It is not among `faults`, because nothing is injected during the run."""
 
     @property
     def kinds(self) -> tuple[str, ...]:

@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.plan import (
     ARMING_KINDS,
     FaultOption,
@@ -30,7 +31,7 @@ from splitbrain.harness.faults.plan import (
     Trigger,
     is_role_or_position,
 )
-from splitbrain.harness.faults.plan_rules import check_faults
+from splitbrain.harness.faults.plan_rules import check_faults, check_images
 
 KEYS = (
     *("kind", "name", "target", "variant", "between", "from", "to"),
@@ -53,28 +54,43 @@ def parse_plan(
     """Parse `--nemesis`, `--moment`, `--interval` and `--fault-duration`. Raises NemesisError."""
     items = [*_split_items(nemesis)]
     shared = (parse_place(moment) if moment else None, interval, duration)
+    images = None
+    for position, (head, keys) in enumerate([*items]):
+        if head.partition(":")[0] == CRASH_IMAGES.name:
+            if images is not None:
+                raise NemesisError(f"{CRASH_IMAGES.name} is named twice; without a variant, it has both")
+            images = check_images(position, _parse_item(position, head, keys))
+            del items[position]
     if alone := sorted({head for head, keys in items if head in _ALONE and keys is None}):
         if len(items) > 1:
             raise NemesisError(f"{nemesis}: {' and '.join(alone)} cannot be joined with others")
-        return FaultPlan((), "all" if "all" in alone else "swarm" if "swarm" in alone else "", *shared)
+        return FaultPlan(
+            (), "all" if "all" in alone else "swarm" if "swarm" in alone else "", *shared, images
+        )
     unknown = [head for head, _ in items if head not in KINDS and ":" not in head]
-    if unknown or not items:
+    if unknown or not (items or images):
         raise NemesisError(
             f"no nemesis {', '.join(unknown) or nemesis!r}; there are none, {', '.join(KINDS)}, "
             "swarm and all, your own as module:Class (several: joined by commas), or a plan as FILE.toml"
         )
-    faults = tuple(
-        _parse_head(head, FaultOption) if keys is None else _read_fault(position, {**keys, "kind": head})
-        for position, (head, keys) in enumerate(items)
-    )
+    faults = tuple(_parse_item(position, *item) for position, item in enumerate(items))
     check_faults(faults)
-    return FaultPlan(faults, "", *shared)
+    return FaultPlan(faults, "", *shared, images)
+
+
+def _parse_item(position: int, head: str, keys: Mapping[str, str] | None) -> PlannedFault:
+    return _parse_head(head, FaultOption) if keys is None else _read_fault(position, {**keys, "kind": head})
 
 
 def read_faults(tables: Sequence[Mapping[str, Any]]) -> FaultPlan:
     """Return the plan whose faults have these keys and values. Raises InvalidFault."""
     faults = tuple(_read_fault(position, table) for position, table in enumerate(tables))
     check_faults(faults)
+    for position, fault in enumerate(faults):
+        if fault.kind == CRASH_IMAGES.name:
+            if faults[position + 1 :]:
+                raise InvalidFault(position, "kind", "crash images follow the run; make this table the last")
+            return FaultPlan(faults[:-1], images=check_images(position, fault))
     return FaultPlan(faults)
 
 
@@ -94,7 +110,8 @@ def parse_place(text: str, *, may_arm: bool = False) -> Place:
 
 def format_plan(plan: FaultPlan) -> str:
     """Return the plan's value of `--nemesis`. Its `moment`, `interval` and `duration` are other options."""
-    return plan.mixture or ",".join(map(format_fault, plan.faults)) or "none"
+    items = [plan.mixture] if plan.mixture else [*map(format_fault, plan.faults)]
+    return ",".join([*items, format_fault(plan.images)] if plan.images else items) or "none"
 
 
 def format_fault(fault: PlannedFault) -> str:

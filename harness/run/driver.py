@@ -36,6 +36,13 @@ class PhaseDriver:
         self.baseline: list[Op] = []
         """The first successful completions, up to the first fault."""
         self._on_phase = on_phase
+        self._is_abandoned = False
+
+    def abandon(self) -> None:
+        """Make `run_generator` raise StoppedAtViolation from now on. A heal may end first."""
+        self._is_abandoned = True
+        if self.phase != "heal":
+            self.interpreter.abort_with_error(StoppedAtViolation())
 
     def now(self) -> int:
         """Return the nanoseconds since the first operation."""
@@ -59,6 +66,8 @@ class PhaseDriver:
         If the generator raises an exception, add it to the run's problems and return None. `Interpreter.run`
         describes the other parameters.
         """
+        if self._is_abandoned:
+            raise StoppedAtViolation
         try:
             return await self.interpreter.run(
                 source,

@@ -34,7 +34,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from random import Random
 from typing import Any
@@ -226,6 +226,10 @@ class Interpreter:
         assert self._finished is None and not self._overdue
         for thread in self._threads.add_clients(nodes):
             self._start_worker(thread)
+
+    def retire_processes(self, used: Iterable[int | str]) -> None:
+        """Give the clients process numbers above those in `used`. Call it before the first operation."""
+        self._threads.renumber_above(used)
 
     def stop(self) -> None:
         """Begin no further operations in the current call of `run`."""

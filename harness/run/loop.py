@@ -51,6 +51,7 @@ from splitbrain.harness import store
 from splitbrain.harness.errors import ErrorCode, describe_exception
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.run import capacity
+from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.exits import CrashTracker
@@ -70,6 +71,7 @@ from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import get_command_words, get_log_patterns, get_packages
 from splitbrain.harness.systems.described.system import DescribedSystem
+from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.systems.waiting import note_waiting, show_waiting
 from splitbrain.harness.test import OnlineChecker, Test, get_traits
 from splitbrain.harness.workers.pace import RunPace
@@ -165,6 +167,21 @@ def run_synchronously(
         return (Problem("harness", f"{type(error).__name__}: {error}"),)
 
 
+def configure_world(world: World, test: Test) -> None:
+    """Tell the world what the test needs of its next cluster."""
+    if isinstance(world, WorldWithLazyFaultSetup):
+        world.needed = test.nemesis.capabilities
+    if isinstance(world, PackageInstallingWorld):
+        world.packages = get_packages(test.system)
+    if isinstance(world, WorldWithSystemOptions):
+        world.system_options = test.options
+    if isinstance(world, WorldWithNamedPaths):
+        options, words = test.options, get_command_words(test.system)
+        world.user_words = [*(options.agent or ()), *(options.extra or {}).values(), *words]
+    if test.options.roles.services and isinstance(world, WorldWithServices):
+        world.services = test.options.roles.services
+
+
 def _compute_longest_wait_seconds(test: Test) -> float:
     """Return the longest time for which a healthy run may wait in one phase after its main phase."""
     waits, workload = [test.long_fault_seconds], test.workload
@@ -239,17 +256,7 @@ class _TestRunner:
         self._begin_phase("setup")
         cluster: Cluster | None = None
         try:
-            if isinstance(self.world, WorldWithLazyFaultSetup):
-                self.world.needed = self.test.nemesis.capabilities
-            if isinstance(self.world, PackageInstallingWorld):
-                self.world.packages = get_packages(self.test.system)
-            if isinstance(self.world, WorldWithSystemOptions):
-                self.world.system_options = self.test.options
-            if isinstance(self.world, WorldWithNamedPaths):
-                options, words = self.test.options, get_command_words(self.test.system)
-                self.world.user_words = [*(options.agent or ()), *(options.extra or {}).values(), *words]
-            if self.test.options.roles.services and isinstance(self.world, WorldWithServices):
-                self.world.services = self.test.options.roles.services
+            configure_world(self.world, self.test)
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
             accept_old_names(cluster, Cluster)
             cluster.on_exit(lambda exit_: self._record_node_exit(cluster, exit_, recorder))
@@ -257,8 +264,13 @@ class _TestRunner:
             try:
                 speed = await accelerate_cluster(cluster, self.test.options.speed)
                 self._reached_speed = speed.factor
-                with self._show_progress_of_setup():
-                    await self._start_system(cluster)
+                if self.test.resumption is None:
+                    with self._show_progress_of_setup():
+                        await self._start_system(cluster)
+                elif self.test.options.assertions:
+                    enable_assertions(cluster)
+                if self.test.cluster_observer is not None:
+                    await self.test.cluster_observer.begin(cluster)
                 self.phases = PhaseRunner(
                     self.test, cluster, recorder, self.problems, self._begin_phase, self.crowding
                 )
@@ -280,13 +292,20 @@ class _TestRunner:
                 self._report_probe_restarts(cluster, recorder)
                 self._write_protocol_trace(cluster, recorder)
                 try:
-                    await cluster.close()
+                    await self._close_cluster(cluster)
                 except SetupError as error:  # the user has to know that something was left behind
                     self.problems.add("setup", str(error))
                 try:
                     write_setup_record(self.directory, self.test, cluster)
                 except (StoreError, OSError) as error:
                     self.problems.add("store", str(error))
+
+    async def _close_cluster(self, cluster: Cluster) -> None:
+        try:
+            if self.test.cluster_observer is not None and self.phases is not None:
+                await self.test.cluster_observer.finish(cluster)
+        finally:
+            await cluster.close()
 
     def _report_probe_restarts(self, cluster: Cluster, recorder: Recorder) -> None:
         if self.phases is not None and any(one.was_unhealthy for one in cluster.exits):
@@ -325,6 +344,8 @@ class _TestRunner:
         self.phase = phase
         self._pace.on_phase(phase)
         self.observer.on_phase(phase)
+        if self.test.cluster_observer is not None and self.phases is not None:
+            self.test.cluster_observer.on_phase(phase, self.phases.cluster, self.phases.driver.now)
 
     async def _pause_for_inspection(self, cluster: Cluster) -> None:
         """If the run found a violation, pause it so that the user can inspect the cluster in its current
@@ -346,7 +367,10 @@ class _TestRunner:
     def _make_nodes_directory(self) -> Path:
         directory = self.directory / "nodes"
         try:
-            directory.mkdir()
+            if self.test.resumption is None:
+                directory.mkdir()
+            else:
+                self.test.resumption.create_nodes_directory(directory)
         except OSError as error:
             raise UnwritableHistory(f"{directory}: {error.strerror}") from error
         return directory
@@ -451,6 +475,11 @@ class _TestRunner:
 
     def _record_node_exit(self, cluster: Cluster, exit_: Exit, recorder: Recorder) -> None:
         self.exits.record_exit(cluster, exit_, 0.0 if self.phase == "setup" else recorder.now() / 1e9)
+        is_final = self.test.resumption and not (
+            exit_.expected or is_running_or_restarting(cluster, exit_.node)
+        )
+        if is_final and self.phases is not None:  # the image has failed, so the recovery need not time out
+            self.phases.driver.abandon()
 
     @contextmanager
     def _handle_ctrl_c(self) -> Iterator[None]:

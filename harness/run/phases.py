@@ -112,6 +112,10 @@ class PhaseRunner:
         await self.injector.prepare_link_verification()
         with speed_up_running_loop(self.test.options.speed):
             self.driver.recorder.reset_clock()
+            if (resumption := self.test.resumption) is not None:
+                self.driver.recorder.adopt(resumption.events)
+                self.driver.last_success_ns = self.driver.now()
+                self.driver.interpreter.retire_processes({event.process for event in resumption.events})
             on_start()
             await self._run_phases_and_clean_up()
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import floor
 from pathlib import Path
 from typing import Any
@@ -70,6 +70,16 @@ class Recorder:
         """Reset the clock to 0, before the first event."""
         assert not self.recorded
         self._start = self._loop.time()
+
+    def adopt(self, events: Sequence[Op]) -> None:
+        """Begin with the events of an earlier run, and let the clock continue from the last of them."""
+        assert not self.recorded
+        self._lines, self.recorded = [*map(_encoder.encode, events)], len(events)
+        self.flush()
+        self._start = self._loop.time() - events[-1].time / 1e9
+        for event in events:
+            if event.process == NEMESIS:
+                self._on_event(event)
 
     def record(
         self,

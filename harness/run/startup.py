@@ -56,13 +56,18 @@ async def start_system(test: Test, cluster: Cluster) -> None:
     if options.client and not isinstance(system, DescribedSystem):  # which verifies its own clients
         await round_trip.verify_client(system, cluster, options, READY_TIMEOUT)
     began = asyncio.get_running_loop().time()
-    probe = partial(_probe_node_readiness, test, cluster, began=began)
-    await await_nodes(cluster, READY_TIMEOUT, probe, nodes=options.roles.requests_to)
+    await await_serving_nodes(test, cluster, READY_TIMEOUT)
     if isinstance(system, DescribedSystem):
         system.allow_for_startup(began - started)
         # A script or a user's workload may store texts.
         has_integers = test.workload.name in ("register", "queue") and test.nemesis.name != SCRIPT
         await rehearsal.learn_successes(system, cluster, options, holds_only_integers=has_integers)
+
+
+async def await_serving_nodes(test: Test, cluster: Cluster, timeout: float) -> None:
+    """Wait until each node that gets requests has served the workload's probe. Raises SetupError."""
+    probe = partial(_probe_node_readiness, test, cluster, began=asyncio.get_running_loop().time())
+    await await_nodes(cluster, timeout, probe, nodes=test.options.roles.requests_to)
 
 
 async def _inject_startup_faults(test: Test, faults: Package, cluster: Cluster) -> None:

@@ -6,7 +6,7 @@ Generators see it as an immutable `Context`, which is built only when one of the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from random import Random
 
@@ -54,10 +54,13 @@ class ThreadTable:
         count = len(self.clients)
         self.nemesis.bit = 1 << count
         self.all = self.free = (1 << (count + 1)) - 1
-        used = [process for process in self._processes if isinstance(process, int)]
+        self.renumber_above(self._processes)
+        return added
+
+    def renumber_above(self, processes: Iterable[int | str]) -> None:
+        count, used = len(self.clients), [process for process in processes if isinstance(process, int)]
         first = (max(used) // count + 1) * count if used else 0
         self._set_processes((*range(first, first + count), NEMESIS))
-        return added
 
     def start_new_process(self, thread: ThreadState) -> None:
         """Continue a client's thread as process + concurrency. The nemesis keeps its process."""

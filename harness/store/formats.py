@@ -38,6 +38,8 @@ REPEATS = 1
 """repeats.json."""
 SETUP = 1
 """setup.json."""
+CRASH_IMAGE = 1
+"""crash.image. Its first line holds the version."""
 PLACES = 1
 """A table in places/."""
 EMBEDDED_RUN = 1

@@ -61,6 +61,8 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the budget or Ctrl-C ended the search while it had more to try."""
     is_simulated: bool = False
     """Whether the runs were simulated, so that each one repeats exactly."""
+    is_image: bool = False
+    """Whether the reruns started the system on the files of one crash image."""
 
     def __post_init__(self) -> None:
         if self.smallest is not None and self.smallest >= len(self.sets):
@@ -93,6 +95,8 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
         if best is None:
             return "" if self.without_faults == "same failure" else "The failure has not been rerun."
         counts = f"The failure repeated in {best.failures} of {_count(best.runs, 'rerun')}"
+        if self.is_image:
+            return f"{counts} from the same files."
         if not best.size:
             return f"{counts} without faults."
         if best.key == SEED:
@@ -105,6 +109,8 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
 
     def describe_others(self) -> str:
         """Say what the reruns with other faults have shown, and what is still unknown."""
+        if self.is_image:
+            return ""
         best = self.smallest_set
         if best is None:
             unknown = "It is unknown which faults it needs" + ": the time ran out" * self.is_out_of_time

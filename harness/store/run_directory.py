@@ -22,6 +22,9 @@ from splitbrain.harness.store.records import (
 ADAPTER, WORKLOAD = "adapter.py", "workload.py"
 """The names of the copied source files in a run's directory."""
 
+CRASH_IMAGE = "crash.image"
+"""The name of the file that repeats a run which began with a crash image."""
+
 LOCK = "lock"
 """The name of the lock file in the directory of a run that is in progress."""
 

@@ -6,6 +6,9 @@ from collections.abc import Mapping
 
 GOROUTINE_HOLD = "goroutine hold"
 REQUEST_FAULTS = "request faults"
+DISK_JOURNAL = "disk journal"
+FIXED_HOMES = "fixed homes"
+"""Asks `netns` to give each node the same home directory in every run. `DISK_JOURNAL` implies it."""
 
 CAPABILITIES: Mapping[str, str] = {
     "commands": "run commands on a node, and processes with children",
@@ -46,6 +49,7 @@ CAPABILITIES: Mapping[str, str] = {
     "sync trap": "hold, fail or kill at a sync of a file",
     "rename trap": "hold, fail or kill at a rename of a file",
     GOROUTINE_HOLD: "hold a goroutine, which needs --world=netns on x86-64",
+    DISK_JOURNAL: "record the changes to a node's disk, which needs --world=netns and /dev/fuse",
     REQUEST_FAULTS: "hit a single request, which needs --world=netns or docker",
 }
 """Every capability that a world can declare, with its description."""

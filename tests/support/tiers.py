@@ -13,7 +13,7 @@ _QUICK = """
     harness/cli/test_advice.py harness/hunt/test_course.py harness/test_trust.py harness/scripted/*
     harness/scenarios/test_replay.py harness/simulation/test_strategies.py harness/worlds/test_conformance.py
     impl/* workloads/test_register.py workloads/test_lock.py test_tidy.py
-    harness/workers/* test_tiers.py harness/worlds/test_traits.py
+    harness/workers/* test_tiers.py harness/worlds/test_traits.py harness/crash_images/*
 """
 _EXCEPT = """
     *_oracle.py *_browser.py *_scale.py *_beside_consul.py *_real_*.py *_mutants.py *_simulation.py

@@ -13,6 +13,7 @@ from splitbrain.harness.faults.kinds.disks import (
     CRASH_POINT,
     DISK,
 )
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.kinds.limits import DESCRIPTORS, MEMORY, PROCESSOR
 from splitbrain.harness.faults.kinds.links import NETWORK, PARTITION, NetworkRecord
 from splitbrain.harness.faults.kinds.operators import MAINTENANCE, MEMBERSHIP, UPGRADE
@@ -43,6 +44,7 @@ KINDS: Mapping[str, FaultKind] = {
             *(import_module(f"{__package__}.{module}").KIND for module in _SIMPLE_KINDS),
         )
     },
+    CRASH_IMAGES.name: CRASH_IMAGES,
     "broken-disk": BROKEN_DISK,
 }
 """Every built-in kind, by the name that `--nemesis` takes."""

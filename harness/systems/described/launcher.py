@@ -129,7 +129,7 @@ class Launcher:
 
     # --- The first start
 
-    async def start_all(self) -> None:
+    async def start_all(self, *, is_restart: bool = False) -> None:
         """Start the services, and run the jobs. The last service may not be ready yet. Raises SetupError."""
         self.has_begun = self.is_starting = True
         started: list[Replica] = []
@@ -141,7 +141,7 @@ class Launcher:
                 await self._await_ready(started, START_SECONDS)
                 await replicas[0].prepare()
                 continue
-            await self._start_in_turn(replicas)
+            await self._start_in_turn(replicas, is_restart)
             started += replicas
             if service is order[-1]:
                 break
@@ -152,10 +152,13 @@ class Launcher:
                 is_patient = all(await asyncio.gather(*waits))
         self.is_starting = False
 
-    async def _start_in_turn(self, replicas: Sequence[Replica]) -> None:
+    async def _start_in_turn(self, replicas: Sequence[Replica], is_restart: bool) -> None:
         loop, service = asyncio.get_running_loop(), replicas[0].service
-        patience, is_patient = _FOUNDER_SECONDS if service.first_command else _HEAD_START_SECONDS, True
-        may_retry = len(replicas) > 1 and service.restart is None
+        patience, is_patient = (
+            _FOUNDER_SECONDS if service.first_command else _HEAD_START_SECONDS,
+            not is_restart,
+        )
+        may_retry = len(replicas) > 1 and service.restart is None and not is_restart
         for replica in replicas:
             self._supervise(replica, _START_RETRIES * may_retry)
             replica.follow_starts()

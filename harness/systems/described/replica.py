@@ -109,6 +109,13 @@ class Replica:
                     raise SetupError(why if self.service.name else f"{self.host}: {why}") from error
         self._is_prepared = True
 
+    def get_saved_values(self) -> Mapping[str, object]:
+        return self._saved
+
+    def resume(self, saved: Mapping[str, object]) -> None:
+        """Take over the files of a replica that an earlier run has prepared, and its saved values."""
+        self._is_prepared, self._saved = True, {**saved}
+
     def reset(self, saved: Mapping[str, object], arguments: Sequence[str]) -> None:
         """Make it a new member of an existing cluster, with these values and further arguments."""
         self.has_rejoined, self._is_prepared = True, False

@@ -75,6 +75,10 @@ class WithServices(DescribedPart):
             launcher.replicas[node].options = options
             await launcher.replicas[node].start()
 
+    async def restart_services(self, cluster: Cluster, options: Options) -> None:
+        """Start all services in their order, on the files that they had. Raises SetupError."""
+        await self._get_launcher(cluster, options).start_all(is_restart=True)
+
     async def rejoin(
         self,
         cluster: Cluster,

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import Any
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.described.actions import Request
@@ -76,6 +77,27 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
         if actions := self.description.version:
             attempt = partial(self._read_version, cluster, options)
             await repeat_until_done(actions[-1].place, attempt, _VERSION_SECONDS, _VERSION_SECONDS / 4)
+
+    def export_state(self, cluster: Cluster, options: Options) -> dict[str, Any]:
+        """Return what the set-up has learned, without the values of environment variables."""
+        saved, replicas = (
+            self.get_context(cluster, options).saved,
+            self._get_launcher(cluster, options).replicas,
+        )
+        return {
+            "saved": {name: one for name, one in saved.items() if name not in self.description.variables},
+            "replicas": {host: {**one.get_saved_values()} for host, one in replicas.items()},
+            "startup_seconds": self._startup_seconds,
+        }
+
+    def import_state(self, cluster: Cluster, options: Options, state: Mapping[str, Any]) -> None:
+        """Take the result of `export_state` in place of a set-up, for a cluster that has that run's files."""
+        context, launcher = self.get_context(cluster, options), self._get_launcher(cluster, options)
+        context.saved.update(state["saved"])
+        context.is_set_up = launcher.has_begun = True
+        for host, replica in launcher.replicas.items():
+            replica.resume(state["replicas"].get(host, {}))
+        self.allow_for_startup(state["startup_seconds"])
 
     async def fetch_running_version(self, cluster: Cluster, options: Options) -> str:
         return self._version

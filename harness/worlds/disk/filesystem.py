@@ -19,6 +19,7 @@ from random import Random
 
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.disk.fuse import Request
+from splitbrain.harness.worlds.disk.journal import Journal, Kind
 from splitbrain.harness.worlds.disk.unsynced import DirectoryJournal, UnsyncedWrites
 from splitbrain.harness.worlds.losses import Change, LossTally
 
@@ -33,7 +34,9 @@ _LINK = struct.Struct("<Q")
 _HANDLE = struct.Struct("<Q")
 _OPENED = struct.Struct("<QII")
 _READ = struct.Struct("<QQI")
-_WRITE = struct.Struct("<8xQI20x")
+_WRITE = struct.Struct("<8xQII16x")
+_FROM_PAGE_CACHE = 1
+"""FUSE_WRITE_CACHE. Without a write-back cache, only mapped pages are written this way."""
 _WRITTEN = struct.Struct("<II")
 _ALLOCATE = struct.Struct("<8xQQI4x")
 
@@ -41,10 +44,22 @@ _ALLOCATE = struct.Struct("<8xQQI4x")
 class _File:
     """One file or directory of the FUSE file system, with its links, open handle and unsynced writes."""
 
-    __slots__ = ("content", "former_path", "handle", "hidden_links", "last", "names", "number", "opened")
+    __slots__ = (
+        "content",
+        "former_path",
+        "handle",
+        "hidden_links",
+        "inode",
+        "last",
+        "names",
+        "number",
+        "opened",
+    )
 
-    def __init__(self, number: int) -> None:
+    def __init__(self, number: int, inode: int = 0) -> None:
         self.number = number
+        self.inode = inode
+        """The inode number in the backing directory. The root's is read on demand."""
         self.names: list[tuple[_File, str]] = []
         """The file's links, as (directory, name). Empty for the root, and for a file that is durably
         deleted."""
@@ -90,6 +105,8 @@ class FileSystem:
     """
 
     def __init__(self) -> None:
+        self.journal: Journal | None = None
+        """Gets every change, in a run that records for crash images."""
         self._names = DirectoryJournal()
         self._files: dict[int, _File] = {}
         """The known files, by FUSE node id."""
@@ -179,6 +196,15 @@ class FileSystem:
         file = self._get_file(inode)
         file.content.sync(written_up_to)
         self._names.sync(file.last)
+        self._log(Kind.SYNC, file, round(min(written_up_to, time.monotonic()) * 1e9))
+
+    def _log(self, kind: Kind, file: _File, number: int = 0, data: bytes | memoryview = b"") -> None:
+        if self.journal is not None:
+            self.journal.add(kind, file.inode or os.stat(".").st_ino, file.get_visible_path(), number, data)
+
+    def _log_name(self, kind: Kind, path: str, new_path: str = "") -> None:
+        if self.journal is not None:
+            self.journal.add(kind, 0, path, data=os.fsencode(new_path))
 
     def record_failed_fsync(self, inode: int) -> None:
         """Record that an fsync of a file failed, so that a power cut will undo the file's unsynced writes.
@@ -194,7 +220,9 @@ class FileSystem:
             raise OSError(errno.ESTALE, "the file was deleted") from None
 
     def _invalidate_node_ids(self) -> None:
-        """Invalidate all FUSE node ids except the root's."""
+        """Invalidate all FUSE node ids except the root's, because the backing directory may change."""
+        if self.journal is not None:
+            self.journal.needs_snapshot = True
         self._files = {fuse.ROOT: _File(fuse.ROOT)}
         self._known.clear()
 
@@ -215,7 +243,9 @@ class FileSystem:
         file = self._known.get(status.st_ino)
         if file is None:
             self._numbers += 1
-            file = self._files[self._numbers] = self._known[status.st_ino] = _File(self._numbers)
+            file = self._files[self._numbers] = self._known[status.st_ino] = _File(
+                self._numbers, status.st_ino
+            )
         if file.names[:1] != [(directory, name)]:
             with suppress(ValueError):
                 file.names.remove((directory, name))
@@ -236,9 +266,11 @@ class FileSystem:
         """
         if (request.uid, request.gid) != (os.geteuid(), os.getegid()):
             os.lchown(path, request.uid, request.gid)
-        remove = os.rmdir if stat.S_ISDIR(os.lstat(path).st_mode) else os.unlink
+        mode = os.lstat(path).st_mode
+        remove = os.rmdir if stat.S_ISDIR(mode) else os.unlink
         file, entry = self._find_entry(directory, name)
         self._record_directory_operation(("create", path), lambda: remove(path), directory, file)
+        self._log(Kind.CREATE, file, mode, os.readlink(os.fsencode(path)) if stat.S_ISLNK(mode) else b"")
         return file, entry
 
     def _record_directory_operation(
@@ -273,12 +305,14 @@ class FileSystem:
         os.link(self._get_file(number).get_backing_path(), path, follow_symlinks=False)
         file, entry = self._find_entry(directory, name)
         self._record_directory_operation(("create", path), lambda: os.unlink(path), directory, file)
+        self._log(Kind.LINK, file)
         return entry
 
     def _remove_file(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request)
         undo, commit = self._unlink_undoably(directory, name, path)
         self._record_directory_operation(("remove", path), undo, directory, commit=commit)
+        self._log_name(Kind.REMOVE, path)
         return b""
 
     def _unlink_undoably(
@@ -313,6 +347,7 @@ class FileSystem:
     def _remove_directory(self, request: Request) -> bytes:
         directory, _, path = self._parse_directory_entry(request)
         self._record_directory_operation(("remove", path), self._rmdir_undoably(path), directory)
+        self._log_name(Kind.REMOVE, path)
         return b""
 
     def _rmdir_undoably(self, path: str) -> Callable[[], object]:
@@ -347,6 +382,7 @@ class FileSystem:
         os.rename(path, there)
         moved.names.remove((directory, name))
         moved.names.insert(0, (target, new))
+        self._log_name(Kind.RENAME, path, there)
 
         def undo() -> None:
             os.rename(there, path)
@@ -416,11 +452,15 @@ class FileSystem:
     def write(self, request: Request, bytes_max: int | None = None) -> bytes:
         """Handle a WRITE request. `bytes_max` limits the bytes written, to simulate a short write on a full
         disk."""
-        offset, size = _WRITE.unpack_from(request.body)
+        offset, size, flags = _WRITE.unpack_from(request.body)
         size = size if bytes_max is None else min(size, bytes_max)
         file = self._get_file(request.inode)
         file.content.record_write(file.handle, offset, size)
         written = os.pwrite(file.handle, request.body[_WRITE.size : _WRITE.size + size], offset)
+        if self.journal is not None:
+            self._log(Kind.WRITE, file, offset, request.body[_WRITE.size : _WRITE.size + written])
+            if flags & _FROM_PAGE_CACHE:
+                self.journal.note_mapped_write(file.get_visible_path())
         return _WRITTEN.pack(written, 0)
 
     def _fallocate(self, request: Request) -> bytes:
@@ -432,6 +472,7 @@ class FileSystem:
         if os.fstat(file.handle).st_size < offset + length:
             file.content.record_resize(file.handle, offset + length)
             os.ftruncate(file.handle, offset + length)
+            self._log(Kind.RESIZE, file, offset + length)
         return b""
 
     def _handle_fsync(self, request: Request) -> bytes:
@@ -445,11 +486,13 @@ class FileSystem:
             with self._open_backing_file(file) as handle:
                 file.content.record_resize(handle, size)
                 os.ftruncate(handle, size)
+            self._log(Kind.RESIZE, file, size)
         if wanted & (fuse.SET_UID | fuse.SET_GID):
             owner, group = wanted & fuse.SET_UID, wanted & fuse.SET_GID
             os.lchown(file.get_backing_path(), uid if owner else -1, gid if group else -1)
         if wanted & fuse.SET_MODE:
             os.chmod(file.get_backing_path(), stat.S_IMODE(mode))
+            self._log(Kind.CHMOD, file, mode)
         if wanted & (fuse.SET_ATIME | fuse.SET_MTIME):
             status, now = file.read_status(), time.time_ns()
             accessed_ns = now if wanted & fuse.SET_ATIME_NOW else accessed * 10**9 + a_rest

@@ -32,10 +32,10 @@ from collections import defaultdict
 from collections.abc import Callable
 from queue import SimpleQueue
 from random import Random
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds import CrashStep, linux
-from splitbrain.harness.worlds.disk import fuse
+from splitbrain.harness.worlds.disk import fuse, journal
 from splitbrain.harness.worlds.disk.filesystem import FileSystem
 from splitbrain.harness.worlds.disk.fuse import DelayedResponse, Request
 from splitbrain.harness.worlds.losses import LossTally
@@ -79,6 +79,8 @@ class Disk:
         """The losses that were not yet taken, by whether a crash point caused them."""
         self._syncing = ""
         """The file whose fsync reached the last crash point."""
+        self.sync_seconds = 0.0
+        """The longest fsync delay while the disk is not slow."""
         self._room = 0
         self._mounted = False
         self._filesystem = FileSystem()
@@ -125,6 +127,24 @@ class Disk:
         """
         self._unmount()
         self._call_on_fuse_thread(self._make_all_durable)
+
+    def begin_journal(self) -> None:
+        """Record all changes in a file beside the directory. Call it before the first `boot`."""
+        self._filesystem.journal = journal.Journal(os.path.join(os.path.dirname(self._path), journal.FILE))
+
+    def add_snapshot_to_journal(self) -> None:
+        """Record the whole directory, because a file was written to it from outside the node."""
+        if (writer := self._filesystem.journal) is not None:
+            writer.needs_snapshot = True
+            if self._mounted:
+                self._call_on_fuse_thread(writer.add_snapshot_if_needed)
+
+    def end_journal(self) -> dict[str, Any]:
+        """Unmount the disk, and return the result of `Journal.close`. No process may be running."""
+        self.make_all_durable()
+        writer, self._filesystem.journal = self._filesystem.journal, None
+        assert writer is not None
+        return writer.close()
 
     def set_condition(self, condition: str) -> None:
         self._call_on_fuse_thread(lambda: self._change_condition(condition))
@@ -196,6 +216,8 @@ class Disk:
         self._abort_fuse_session()
         self._crash_point = None
         os.chdir(self._path)  # before mounting, so that this thread sees the backing directory
+        if self._filesystem.journal is not None:
+            self._filesystem.journal.add_snapshot_if_needed()
         self._session = fuse.Session(self._path, self._handlers)
         self._poll.register(self._session.device, select.POLLIN)
 
@@ -282,6 +304,8 @@ class Disk:
             seconds = self._random.uniform(0, SLOW_SECONDS)
         elif self._condition == "stalled":
             seconds = math.inf
+        elif self.sync_seconds and self._random.random() < 0.5:
+            seconds = self._random.uniform(0, self.sync_seconds)
         if crash_point is not None and crash_point.step == "written":
             seconds += UNDER_WAY_SECONDS
         path = "" if crash_point is None else self._filesystem.get_visible_path(request.inode)

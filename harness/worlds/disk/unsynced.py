@@ -60,12 +60,19 @@ class LostContent(NamedTuple):
 class UnsyncedWrites:
     """The unsynced changes to the contents of one file."""
 
-    __slots__ = ("_changes", "_dropped")
+    __slots__ = ("_changes", "_dropped", "_now")
 
-    def __init__(self) -> None:
+    def __init__(self, now: Callable[[], float] = lambda: time.monotonic()) -> None:
+        self._now = now
         self._changes: deque[_WriteUndoRecord] = deque()
         self._dropped: list[_WriteUndoRecord] = []
         """The changes that a failed fsync has dropped."""
+
+    def copy(self) -> UnsyncedWrites:
+        """Return the same changes, for a power cut of a copy of the file."""
+        other = UnsyncedWrites(self._now)
+        other._changes, other._dropped = self._changes.copy(), self._dropped.copy()
+        return other
 
     def record_write(self, descriptor: int, offset: int, length: int) -> None:
         """Save the bytes that a write is about to overwrite, so that a power cut can undo the write."""
@@ -84,7 +91,7 @@ class UnsyncedWrites:
         self._add_undo_record(start, 0, before, size)
 
     def _add_undo_record(self, offset: int, length: int, old_bytes: bytes, old_size: int) -> None:
-        now = time.monotonic()
+        now = self._now()
         self._write_back_old_changes(now)
         self._changes.append(_WriteUndoRecord(now, offset, length, old_bytes, old_size))
 
@@ -113,7 +120,7 @@ class UnsyncedWrites:
 
     def record_failed_fsync(self) -> None:
         """Record that an fsync failed: the unsynced changes stay readable, but a power cut will undo them."""
-        self._write_back_old_changes(time.monotonic())
+        self._write_back_old_changes(self._now())
         self._dropped += self._changes
         self._changes.clear()
 
@@ -128,7 +135,7 @@ class UnsyncedWrites:
         If `may_keep_some` is true, a random part of the unsynced changes survives. Otherwise all of them are
         lost.
         """
-        self._write_back_old_changes(time.monotonic())
+        self._write_back_old_changes(self._now())
         survivors = random.randrange(len(self._changes) + 1) if may_keep_some else 0
         lost: list[range] = []
         was_resized = False

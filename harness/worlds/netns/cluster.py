@@ -22,6 +22,7 @@ import os
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import cache
 from pathlib import Path
@@ -38,7 +39,7 @@ from splitbrain.harness.worlds import (
     linux,
     shapes,
 )
-from splitbrain.harness.worlds.capabilities import GOROUTINE_HOLD, REQUEST_FAULTS
+from splitbrain.harness.worlds.capabilities import DISK_JOURNAL, FIXED_HOMES, GOROUTINE_HOLD, REQUEST_FAULTS
 from splitbrain.harness.worlds.catalogue import WORLDS
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
@@ -78,6 +79,8 @@ NODES_MAX = 253
 
 _END_TIMEOUT_SECONDS = 30.0
 _LOG = "netns.log"
+_FIXED_HOMES = "/run/splitbrain-nodes"
+"""Where nodes see their homes if another run will use their files, which may contain absolute paths."""
 
 
 class Netns(metaclass=KeepsOldNames):
@@ -149,7 +152,7 @@ class Netns(metaclass=KeepsOldNames):
             | DISK_CAPABILITIES
             | RESET_CAPABILITIES
             | SYSCALL_CAPABILITIES
-            | {REQUEST_FAULTS}
+            | {REQUEST_FAULTS, DISK_JOURNAL}
             if ability not in forbidden
         )
 
@@ -159,7 +162,7 @@ class Netns(metaclass=KeepsOldNames):
             ability: why
             for abilities, why in (
                 (_TRACER_CAPABILITIES, probed.clocks_missing),
-                (DISK_CAPABILITIES, probed.disks_missing),
+                (DISK_CAPABILITIES | {DISK_JOURNAL}, probed.disks_missing),
                 (RESET_CAPABILITIES, probed.resets_missing),
                 (SYSCALL_CAPABILITIES, probed.syscalls_missing),
             )
@@ -180,11 +183,18 @@ class Netns(metaclass=KeepsOldNames):
             raise SetupError(
                 f"a netns cluster has 1 to {NODES_MAX} nodes with different names, not {nodes!r}"
             )
-        cluster = NetnsCluster([*nodes, *spared], directory, disks=bool(self.needed & DISK_CAPABILITIES))
-        cluster.capabilities |= self.needed & SYSCALL_CAPABILITIES
+        cluster = NetnsCluster(
+            [*nodes, *spared], directory, disks=bool(self.needed & {*DISK_CAPABILITIES, DISK_JOURNAL})
+        )
+        cluster.capabilities |= self.needed & {*SYSCALL_CAPABILITIES, DISK_JOURNAL}
         cluster._tell, cluster._shared = self.tell, self._list_shared_entries()
+        cluster._has_fixed_homes = bool(self.needed & {DISK_JOURNAL, FIXED_HOMES})
+        if cluster._has_fixed_homes and os.path.dirname(_FIXED_HOMES) in cluster._shared:
+            raise SetupError("crash images need a private /run on each node; share only existing paths in it")
         try:
             await cluster._boot(self.services)
+            for node in nodes if DISK_JOURNAL in self.needed else ():
+                await cluster._hosts[node].request({"op": "journal", "step": "begin"})
             cluster.nodes = tuple(nodes)  # faults choose among these
             if GOROUTINE_HOLD in self.needed:
                 await cluster.enable_goroutine_holds()
@@ -276,6 +286,9 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         self._shared: Sequence[str] = ()
         self._reported_paths: set[str] = set()
         self._started: set[str] = set()
+        self._has_fixed_homes = False
+        self.first_wipe_ns: int | None = None
+        """When a disk was first wiped or swapped, on the machine's monotonic clock."""
 
     async def _boot(self, services: Mapping[str, Sequence[str]]) -> None:
         pairs = [socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in (None, *self.nodes)]
@@ -303,7 +316,8 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         specs = [
             {
                 "name": node,
-                "directory": self.get_home_directory(node),
+                "directory": str(self._get_home_path(node)),
+                "home": self.get_home_directory(node),
                 "address": self.address(node),
                 "fd": fd,
                 "disk": self._supports_disk_faults,
@@ -339,20 +353,50 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         return f"{NETWORK}{self._index[node] + 1}"
 
     def get_home_directory(self, node: str) -> str:
-        return str(self._get_home_path(node))
+        path = self._get_home_path(node)
+        return f"{_FIXED_HOMES}/{node}" if self._has_fixed_homes else str(path)
 
     def _get_home_path(self, node: str) -> Path:
         self._index[node]
         return self._directory / node
 
+    def _resolve_name(self, node: str, name: str) -> Path:
+        return self._get_home_path(node) / os.fspath(name).removeprefix(f"{_FIXED_HOMES}/{node}/")
+
     async def write(self, node: str, name: str, data: bytes) -> None:
         self.launch_log.add_file(node, name, data)
-        path = self._get_home_path(node) / name
+        path = self._resolve_name(node, name)
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
+        if DISK_JOURNAL in self.capabilities and path.is_relative_to(self._get_home_path(node) / "data"):
+            await self._hosts[node].request({"op": "journal", "step": "snapshot"})
+
+    async def _unmount_disk(self, node: str) -> None:
+        self.first_wipe_ns = self.first_wipe_ns or time.monotonic_ns()
+        await super()._unmount_disk(node)
+
+    async def delay_syncs(self, seconds: float) -> None:
+        """Let half of the syncs of a healthy disk take up to `seconds`."""
+        for node in self.nodes:
+            await self._hosts[node].request({"op": "sync time", "seconds": seconds})
+
+    async def end_journals(self) -> dict[str, dict[str, Any]]:
+        """Kill the nodes, which writes their mapped pages back. Return each one's `Journal.close`."""
+        self._end_supervision()
+        await asyncio.gather(*map(self.kill, self.nodes))
+        request = {"op": "journal", "step": "end"}
+        return {node: await self._hosts[node].send_request_for_result(request) for node in self.nodes}
+
+    async def measure_activity(self, node: str) -> tuple[int, bool]:
+        """Return the processor time of the node's processes in nanoseconds, and whether one is runnable."""
+        used_ns, is_runnable = await self._hosts[node].send_request_for_result({"op": "activity"})
+        return used_ns, is_runnable
+
+    async def count_listening_ports(self, node: str) -> int:
+        return int(await self._hosts[node].send_request_for_result({"op": "listeners"}))
 
     async def read(self, node: str, name: str) -> bytes:
-        return (self._get_home_path(node) / name).read_bytes()
+        return self._resolve_name(node, name).read_bytes()
 
     def build_shell_command(self, node: str) -> str:
         assert self._helper is not None
@@ -373,7 +417,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
 
     def _report_private_paths(self, texts: Sequence[str]) -> None:
         """Report the new temporary paths in a node's command, because the user may expect to see them."""
-        for path in sorted(temporary.find_named_entries(texts) - self._reported_paths):
+        for path in sorted(temporary.find_named_entries(texts) - self._reported_paths - {_FIXED_HOMES}):
             if os.path.dirname(path) not in self._shared and not os.path.lexists(path):
                 self._reported_paths.add(path)
                 self._tell(f"{path} is private to each node; create it before the run to share it")

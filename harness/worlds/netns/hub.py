@@ -76,6 +76,8 @@ class NodeSpec(TypedDict):
     """Whether the node supports disk and power faults."""
     shared: NotRequired[Sequence[str]]
     """The temporary directories, and their entries, that the node shares with the machine."""
+    home: NotRequired[str]
+    """The path by which the node knows `directory`. Its parent is created in a private directory."""
 
 
 class UnsupportedError(Exception):
@@ -261,7 +263,10 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
         try:
             init.enter_node_namespaces(node["name"], "/")
             temporary = TemporaryDirectories(node.get("shared", ()))
-            os.chdir(node["directory"])  # only now, because it may be in a temporary directory
+            if (home := node.get("home", node["directory"])) != node["directory"]:
+                os.makedirs(os.path.dirname(home), exist_ok=True)
+                linux.mount(os.path.dirname(node["directory"]), os.path.dirname(home), None, linux.MS_BIND)
+            os.chdir(home)  # only now, because it may be in a temporary directory
         except OSError as error:
             os.write(ready_write, json.dumps([error.errno, str(error)]).encode())
             os._exit(1)

@@ -30,6 +30,8 @@ Each message is one JSON object in one SEQPACKET datagram:
                                       returns the connections that were reset (`links.reset`)
     {"op": "avoid bbr"}               use Reno for new connections, if the network namespace has BBR
     {"op": "is paused", "id": 7}      returns whether that process is stopped, if known
+    {"op": "activity"}                returns the threads' processor time in ns, and whether one is runnable
+    {"op": "listeners"}               returns the number of listening TCP sockets
     {"op": "arm", "fault": {...}, "watch": as for "spawn"}
                                       set a fault at a system call (fields of `worlds.SyscallFault`)
     {"op": "disarm"}                  returns what that fault did, if it fired
@@ -80,6 +82,7 @@ STOP_TIMEOUT_SECONDS = 5.0
 """How long to wait for all threads of a node to stop or continue. It normally takes milliseconds."""
 
 _HALT_SECONDS = 0.5
+_TCP_LISTEN = "0A"
 
 _Result = TypeVar("_Result")
 
@@ -276,6 +279,11 @@ class _InitProcess:
                 _replace_bbr()
             case "is paused":
                 return self._is_paused(self._find_pid(request["id"]))
+            case "activity":
+                return _measure_activity()
+            case "listeners":
+                tables = (table.read_text().splitlines() for table in Path("/proc/net").glob("tcp*"))
+                return sum(line.split()[3] == _TCP_LISTEN for lines in tables for line in lines)
             case "arm":
                 self._get_or_start_syscall_supervisor(request["watch"]).arm(SyscallFault(**request["fault"]))
             case "disarm":
@@ -655,6 +663,15 @@ def _is_signal_pending(pid: int, signum: int) -> bool:
     except (FileNotFoundError, ProcessLookupError):
         return False
     return bool(int(status.rpartition(b"\nShdPnd:")[2].split()[0], 16) >> (signum - 1) & 1)
+
+
+def _measure_activity() -> tuple[int, bool]:
+    used_ns = 0
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):  # the process has exited meanwhile
+            # This is the clock that clock_getcpuclockid(3) returns.
+            used_ns += 0 if pid == "1" else time.clock_gettime_ns(~int(pid) << 3 | 2)
+    return used_ns, any(state in "RD" for _, _, state in _list_threads())
 
 
 def _list_threads() -> Iterator[tuple[str, str, str]]:

@@ -15,6 +15,8 @@ The others are:
     {"op": "disk", "condition": a `worlds.DiskCondition`}
     {"op": "written"}   returns whether any process on the node has ever written to the disk
     {"op": "loss", "at_crash_points": a bool}   returns what such cuts have discarded since the last request
+    {"op": "journal", "step": "begin", "snapshot" or "end"}    record the disk's changes (`disk.journal`)
+    {"op": "sync time", "seconds": the longest sync of a healthy disk}
     {"op": "trap", "step": a `worlds.CrashStep`}    cut the power at that step of the next sync; null clears
 """
 
@@ -74,6 +76,14 @@ class PowerAndDiskFaults:
                 self._disk.make_all_durable()
             case "disk":
                 self._disk.set_condition(request["condition"])
+            case "journal" if request["step"] == "begin":
+                self._disk.begin_journal()
+            case "journal" if request["step"] == "snapshot":
+                self._disk.add_snapshot_to_journal()
+            case "journal":
+                return self._disk.end_journal()
+            case "sync time":
+                self._disk.sync_seconds = request["seconds"]
             case "written":
                 return self._disk.was_written
             case "trap" if request["step"] is None:

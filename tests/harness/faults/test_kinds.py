@@ -150,7 +150,7 @@ def test_damage_follows_the_data(change, nodes, excused):
 
 
 def test_every_nemesis_has_a_record():
-    assert set(nemesis.catalogue.list_all_factories()) == set(KINDS)
+    assert set(nemesis.catalogue.list_all_factories()) == set(KINDS) - {"crash-images"}  # it is not injected
 
 
 def test_no_checker_names_a_fault():

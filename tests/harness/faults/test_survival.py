@@ -21,7 +21,7 @@ def list_covered(*declared):
     ],
 )
 def test_a_kind_covers_the_faults_that_do_no_more(declared, also):
-    assert list_covered(declared) == {declared, *also}
+    assert list_covered(declared) == {declared, *also, *["crash-images"] * ("kill" in (declared, *also))}
 
 
 def test_every_kind_covers_itself_and_an_empty_list_covers_nothing():

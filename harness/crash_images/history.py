@@ -1,0 +1,92 @@
+"""The history of a run as if all nodes had crashed at one instant, and the reads that show what survived."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
+from splitbrain.harness.faults.operations import list_fault_operations
+from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.history import NEMESIS, History, Op
+from splitbrain.harness.test import Test, get_traits
+
+_KEYS_MAX = 24
+
+
+def cut_history(history: History, time_ns: int, crash: Mapping[str, Any]) -> list[Op]:
+    """Return the events up to `time_ns`, followed by the crash, whose fault has the value `crash`.
+
+    Open operations end as `info`. A fault that was starting counts as injected. The crash ends all faults.
+    """
+    events = [*history.ops[: int(history.time.searchsorted(time_ns, "right"))]]
+    count = len(events)
+
+    def add(event: Op, **changes: Any) -> None:
+        events.append(replace(event, index=len(events), time=time_ns, **changes))
+
+    def add_fault_operation(f: str, value: Mapping[str, Any]) -> None:
+        for one in (None, value):
+            add(Op(0, 0, "info", NEMESIS, f, value=one))
+
+    for begun, completed in history.nemesis:
+        if begun.index < count and (completed is None or completed.index >= count):
+            value = (completed or begun).value
+            if isinstance(value, dict):  # these fields may name times after the crash
+                value = {name: one for name, one in value.items() if name not in ("waited", "leaders")}
+            add(completed or begun, value=value)
+    active = [one for one in list_injected_faults(History([*events])) if one.stop is None]
+    for kind in dict.fromkeys(one.kind for one in active):
+        nodes = sorted({node for one in active if one.kind == kind for node in one.nodes})
+        add_fault_operation(f"stop-{kind}", {"nodes": nodes, "cut": []})
+    add_fault_operation(CRASH_IMAGES.start_operation_name, crash)
+    for event in {one.process: one for one in events[:count]}.values():
+        if event.type == "invoke":
+            add(event, type="info", error="all nodes crashed", code=ErrorCode.INDETERMINATE)
+    return events
+
+
+def explain_unjudged_reads(test: Test, history: History, time_ns: int) -> str:
+    """Return why only an exit shows a bug after a crash at this time, or "" if any failure does."""
+    traits = get_traits(test.workload)
+    if traits.needs_true_clocks or test.workload.long_fault_seconds(test.system, test.options):
+        return f"{test.workload.name} checks timeouts, and an image starts long after its crash"
+    operations = list_fault_operations(history)
+    for number, start in enumerate(operations):
+        if start.is_start and start.kind.operator_action and start.begun.time <= time_ns:
+            end = start.completed
+            if start.record.is_readable and start.record.raw.get("background"):
+                stops = (one for one in operations[number:] if one.is_stop and one.ends(start.fault))
+                end = next((one.completed for one in stops), None)
+            if end is None or end.time > time_ns:
+                return "the crash interrupts a maintenance operation, which the operator would have to finish"
+    return ""
+
+
+def list_reads_of_recent_keys(test: Test, events: Sequence[Op]) -> list[Operation]:
+    """Return reads of the keys that were used last, for a workload that has no final reads of its own.
+
+    Its probe shows how a key is read: by the function `read`, or by a transaction.
+    """
+    if test.workload.final_generator(test) is not None:
+        return []
+    probe, keys = test.workload.make_probe_operation(), dict[Any, None]()
+    for event in reversed(events):
+        if event.type == "invoke" and event.f == probe.f and len(keys) < _KEYS_MAX:
+            if event.f == "read" and event.value is None:
+                keys[event.key] = None
+            elif event.f == "txn" and event.key is None and _is_transaction(event.value):
+                keys |= dict.fromkeys(key for _, key, _ in event.value)
+    if probe.f == "txn":
+        return [Operation("txn", [["r", key, None]]) for key in keys]
+    return [Operation("read", key=key) for key in keys]
+
+
+def _is_transaction(value: object) -> bool:
+    return isinstance(value, list) and all(
+        isinstance(step, list) and len(step) == 3 and step[0] in ("r", "w", "append") for step in value
+    )

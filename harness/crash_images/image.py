@@ -1,0 +1,133 @@
+"""An image: the files of all nodes after one crash, and the history up to it.
+
+It is a directory with `image.json`, `history.jsonl` and `nodes/`. Its file is gzip of a line with the
+format's version, followed by a snapshot of that directory in the records of a disk's journal.
+"""
+
+from __future__ import annotations
+
+import gzip
+import math
+import os
+import re
+import zlib
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.crash_images.history import cut_history, explain_unjudged_reads
+from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.history import History
+from splitbrain.harness.history.op import encode
+from splitbrain.harness.store import StoreError, TestRecord, formats, run_directory
+from splitbrain.harness.store.errors import NewerFormat
+from splitbrain.harness.test import Test
+from splitbrain.harness.worlds.disk import journal
+from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
+
+_HEADER = "image.json"
+_MAGIC = b"splitbrain crash image "
+
+
+class Header(msgspec.Struct, frozen=True, kw_only=True):
+    """The contents of image.json."""
+
+    record: TestRecord
+    adapter_state: dict[str, Any] = {}
+    unjudged: str = ""
+    """Why only an exit counts as a failure, or "" if the checkers' verdicts do too."""
+    symptom: str = ""
+
+
+def save_node(recording: Recording, disk: RebuiltDisk, node: str, point: Point, home: Path) -> None:
+    """Write one node's part of the point's image into `home`. Both checks get the same files."""
+    disk.advance(point.time_ns)
+    random = Random(f"{point.time_ns}/{node}") if point.is_power_cut else None
+    disk.save(home / "data", random, may_keep_some=_may_keep_some(point))
+    recording.save_home(node, point.time_ns, home)
+
+
+def _may_keep_some(point: Point) -> bool:
+    return Random(point.time_ns).random() < 0.5
+
+
+def build_image(recording: Recording, test: Test, point: Point, image: Path) -> None:
+    """Create the directory `image`. Raises OSError and StoreError."""
+    for node in test.nodes:
+        (home := image / "nodes" / node).mkdir(parents=True)
+        with recording.open_disk(node, image.parent) as disk:
+            save_node(recording, disk, node, point, home)
+    lost = ("some" if _may_keep_some(point) else "all") if point.is_power_cut else None
+    crash = {
+        "nodes": test.nodes,
+        "node": point.node,
+        "lost": lost or ("mapped" if recording.has_mapped_writes else None),
+        "last": point.last,
+        "following": point.following,
+    }
+    history, time_ns = History.read(recording.directory / "history.jsonl"), point.time_ns - recording.zero_ns
+    events = cut_history(history, time_ns, msgspec.to_builtins(crash))
+    (image / "history.jsonl").write_bytes(b"".join(map(encode, events)))
+    unjudged = explain_unjudged_reads(test, history, time_ns)
+    write_header(
+        image, Header(record=recording.record, adapter_state=recording.adapter_state, unjudged=unjudged)
+    )
+
+
+def read_header(image: Path) -> Header:
+    return run_directory.read(image / _HEADER, Header)
+
+
+def write_header(image: Path, header: Header) -> None:
+    run_directory.write(image / _HEADER, header)
+
+
+def copy_tree(source: Path, target: Path) -> None:
+    """Create `target` as a copy of the directory `source`, with its holes and hard links."""
+    _save_records(journal.take_snapshot(str(source)), target)
+
+
+def _save_records(records: Iterable[journal.Record], target: Path) -> None:
+    with closing(RebuiltDisk(records, target.parent)) as disk:
+        disk.advance(math.inf)
+        disk.save(target)
+
+
+def pack(image: Path, file: Path) -> None:
+    """Write an image's file. Raises OSError."""
+    with gzip.open(file, "wb", compresslevel=6) as stream:
+        stream.write(b"%s%d\n" % (_MAGIC, formats.CRASH_IMAGE))
+        stream.writelines(journal.encode(*record) for record in journal.take_snapshot(str(image)))
+
+
+def is_image_file(path: Path) -> bool:
+    try:
+        if not os.path.isfile(path):  # a pipe can be read only once
+            return False
+        with gzip.open(path) as stream:
+            return stream.read(len(_MAGIC)) == _MAGIC
+    except (OSError, EOFError, zlib.error):
+        return False
+
+
+def unpack(file: Path, image: Path) -> Header:
+    """Create the directory `image` from its file. Raises StoreError."""
+    try:
+        _save_records(_read_file(file), image)
+        return msgspec.json.decode((image / _HEADER).read_bytes(), type=Header)
+    except (OSError, EOFError, ValueError, zlib.error, journal.BrokenJournal, msgspec.MsgspecError) as error:
+        raise StoreError(f"{file}: the crash image cannot be unpacked: {error}; copy it again") from error
+
+
+def _read_file(file: Path) -> Iterator[journal.Record]:
+    with gzip.open(file) as stream:
+        if (version := re.fullmatch(_MAGIC + rb"(\d+)\n", stream.readline(64))) is None:
+            raise journal.BrokenJournal("its first line has no version")
+        if int(version[1]) > formats.CRASH_IMAGE:
+            raise NewerFormat(file, int(version[1]), formats.CRASH_IMAGE)
+        yield from journal.read_records(stream)

@@ -1,0 +1,73 @@
+"""The quick and the thorough check as jobs of the pool."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Literal
+
+import msgspec
+
+from splitbrain.harness import assembly, registry
+from splitbrain.harness.crash_images import image, quick, thorough
+from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.errors import describe_exception
+from splitbrain.harness.workers.pool import Job
+
+
+class ImageJob(Job[Any], kw_only=True):
+    """A check of images. If the check itself fails, its last update is the reason, as a string."""
+
+    recording: Recording
+    directory: Path
+    """An empty directory that belongs to the job."""
+    module_directories: Sequence[Path] = msgspec.field(default_factory=registry.list_used_search_directories)
+
+    def run(self, send_update: Callable[[Any], None]) -> None:
+        try:
+            with registry.extend_module_search_path(self.module_directories):
+                self.check(send_update)
+        except Exception as error:
+            send_update(describe_exception(error))
+
+    def check(self, send_update: Callable[[Any], None]) -> None:
+        raise NotImplementedError
+
+
+class QuickJob(ImageJob, kw_only=True):
+    """Its updates are pairs of a point and its signs."""
+
+    points: Sequence[Point]
+    deadline: float
+
+    def check(self, send_update: Callable[[Any], None]) -> None:
+        def report(point: Point, signs: set[str]) -> bool:
+            send_update((point, signs))
+            return time.monotonic() < self.deadline
+
+        with TemporaryDirectory(dir=self.directory) as scratch:
+            quick.check_alone(self.recording, self.points, Path(scratch), report)
+
+
+class ThoroughJob(ImageJob, kw_only=True):
+    """Its update is the run's `Results`. It leaves the directories `image` and `run`."""
+
+    point: Point
+    role: Literal["control", "turn", "suspect", "repeat"]
+
+    def check(self, send_update: Callable[[Any], None]) -> None:
+        built, run = self.directory / "image", self.directory / "run"
+        image.build_image(self.recording, assembly.build_test(self.recording.record), self.point, built)
+        run.mkdir()
+        send_update(thorough.check_cluster(built, image.read_header(built), run))
+
+
+def preload_modules(job: ImageJob) -> None:
+    """Import the built-in system and workload once for all workers. A user's module may start threads."""
+    record = job.recording.record
+    if ":" not in record.system + record.workload:
+        registry.create_system(record.system)
+        assembly.find_workload(record.workload)

@@ -1,0 +1,170 @@
+"""Finds the crash points in a run's journals, and lets their places take turns.
+
+A *point* is the last instant before a node's next change, when its clients have been told the most. Its
+*place* is the change before it and the next one in the same directory, without the numbers in their names.
+Most points share a few places, and most bugs are at the others. A point also has a place of its own if
+a response to a client has overtaken the syncs of most nodes.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from array import array
+from bisect import bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
+from random import Random
+from typing import NamedTuple
+
+from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.faults.kinds import POWER
+from splitbrain.harness.faults.kinds.images import DiskChange
+from splitbrain.harness.history import OK, History
+from splitbrain.harness.store.places import PLACES_MAX
+from splitbrain.harness.worlds.disk.journal import Kind, Record
+
+POINTS_PER_PLACE = 400
+"""The size of the random sample that is kept of each place's points."""
+_POINTS_MAX = 50_000
+"""Beyond this many, only a place without a point gets one."""
+_PAGE_BYTES = 4096
+_CALLS = {int(kind): kind.name.lower() for kind in Kind}
+
+
+class Point(NamedTuple):
+    """One crash of the whole cluster, chosen for what `node` was doing."""
+
+    node: str
+    time_ns: int
+    is_power_cut: bool = False
+    place: str = ""
+    last: DiskChange | None = None
+    following: DiskChange | None = None
+
+
+class _Syncs:
+    """The times of a recording's syncs, and of its successful responses."""
+
+    def __init__(self, recording: Recording) -> None:
+        history = History.read(recording.directory / "history.jsonl")
+        self._responses = array("q", (history.time[history.type == OK] + recording.zero_ns).tolist())
+        self._spans = {node: (array("q"), array("q")) for node in recording.record.nodes}
+        for node, (begins, ends) in self._spans.items() if POWER.name in recording.crashes else ():
+            for record in recording.read_journal(node):
+                if record.kind == Kind.SYNC:
+                    begins.append(record.number)
+                    ends.append(record.time_ns)
+
+    def refine_place(self, point: Point) -> Point:
+        responses = bisect_right(self._responses, point.time_ns)
+        if not (responses and point.following and point.following.call == "sync"):
+            return point
+        count = sum(
+            (sync := bisect_right(ends, point.time_ns)) < len(ends)
+            and begins[sync] < self._responses[responses - 1]
+            for begins, ends in self._spans.values()
+        )
+        is_majority = 2 * count > len(self._spans)
+        return point._replace(place=f"{point.place}, after a response") if is_majority else point
+
+
+class Points:
+    """A sample of a recording's points, of a size that does not depend on the journals' length."""
+
+    def __init__(self, recording: Recording, random: Random) -> None:
+        self.counts: Counter[str] = Counter()
+        """The number of points at each place."""
+        self._samples: defaultdict[str, list[Point]] = defaultdict(list)
+        self._random, self._size = random, 0
+        syncs = _Syncs(recording)
+        for node in recording.record.nodes:
+            for crash in recording.crashes:
+                for point in iter_points(node, recording.read_journal(node), crash == POWER.name):
+                    if recording.can_rebuild(point.time_ns):
+                        self._add(syncs.refine_place(point))
+
+    def _add(self, point: Point) -> None:
+        if point.place not in self.counts and len(self.counts) >= PLACES_MAX:
+            point = point._replace(place="other:changes")
+        self.counts[point.place] += 1
+        sample = self._samples[point.place]
+        if not sample or (len(sample) < POINTS_PER_PLACE and self._size < _POINTS_MAX):
+            sample.append(point)
+            self._size += 1
+        elif (position := self._random.randrange(self.counts[point.place])) < len(sample):
+            sample[position] = point
+
+    def list_in_turns(self, tries: Mapping[str, int]) -> list[Point]:
+        """Return the points in rounds of one for each place. The least tried places go first in a round."""
+        random = self._random
+        ranked = [
+            ((turn, tries.get(place, 0), random.random()), point)
+            for place, sample in self._samples.items()
+            for turn, point in enumerate(random.sample(sample, len(sample)))
+        ]
+        return [point for _, point in sorted(ranked, key=lambda one: one[0])]
+
+
+def iter_points(node: str, records: Iterable[Record], is_power_cut: bool) -> Iterator[Point]:
+    """Yield the point after each change but the last. A sync is a change only for a power cut."""
+    waiting: dict[str, tuple[int, DiskChange, DiskChange]] = {}
+    """For each directory, the latest point in it with its change, and the next change anywhere."""
+
+    def make_point(time_ns: int, last: DiskChange, following: DiskChange) -> Point:
+        place = f"{'power' if is_power_cut else 'kill'}:{_generalize(last)}, then {_generalize(following)}"
+        return Point(node, time_ns, is_power_cut, place, last, following)
+
+    previous, is_in_snapshot = None, False
+    for record in records:
+        if record.kind in (Kind.RESET, Kind.DURABLE):
+            yield from (make_point(*one) for one in waiting.values())
+            waiting, previous, is_in_snapshot = {}, None, record.kind == Kind.RESET
+        elif not is_in_snapshot and (is_power_cut or record.kind != Kind.SYNC):
+            change = _to_change(record)
+            if previous is not None:
+                waiting[_get_directory(previous)] = record.time_ns - 1, previous, change
+            if (point := waiting.pop(_get_directory(change), None)) and not _is_one_call(point[1], change):
+                yield make_point(point[0], point[1], change)
+            if len(waiting) > PLACES_MAX:
+                yield make_point(*waiting.pop(next(iter(waiting))))
+            previous = change
+    yield from (make_point(*one) for one in waiting.values())
+
+
+def _to_change(record: Record) -> DiskChange:
+    call, path = _CALLS[record.kind], _clean_path(record.path)
+    match record.kind:
+        case Kind.WRITE:
+            return DiskChange(call, path, offset=record.number, size=len(record.data))
+        case Kind.RESIZE:
+            return DiskChange(call, path, size=record.number)
+        case Kind.RENAME:
+            return DiskChange(call, path, to=_clean_path(os.fsdecode(record.data)))
+    return DiskChange(call, path)
+
+
+@lru_cache(maxsize=1024)
+def _clean_path(path: str) -> str:
+    return os.fsencode(path.removeprefix("./")).decode(errors="replace")
+
+
+def _get_directory(change: DiskChange) -> str:
+    return (change.to or change.path).rpartition("/")[0]
+
+
+def _is_one_call(first: DiskChange, second: DiskChange) -> bool:
+    """Return whether the kernel may have split one write into these two."""
+    is_adjacent = first.path == second.path and first.offset + first.size == second.offset
+    return first.call == second.call == "write" and is_adjacent and second.offset % _PAGE_BYTES == 0
+
+
+def _generalize(change: DiskChange) -> str:
+    call = "empty" if change.call == "resize" and not change.size else change.call
+    return f"{call} {_generalize_path(change.to or change.path)}"
+
+
+@lru_cache(maxsize=1024)
+def _generalize_path(path: str) -> str:
+    return re.sub(r"[^./]*\d[^./]*|[\x00-\x1f\x7f-\x9f|]", "#", "/".join(path.split("/")[-3:]))[-120:]

@@ -1,0 +1,131 @@
+"""The quick check: starts one node alone on an image, until it exits or falls idle.
+
+It gives no verdict, because a node may exit only for lack of its peers. It returns *signs*, and the search
+has the thorough check try the images with an unusual one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shutil
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import groupby, islice
+from pathlib import Path
+from typing import BinaryIO
+
+from splitbrain.harness import assembly
+from splitbrain.harness.crash_images.image import save_node
+from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.log_errors.causes import find_bugs, find_cause
+from splitbrain.harness.log_errors.lines import convert_to_plain_text, read_raw_lines
+from splitbrain.harness.log_errors.severity import parse_level
+from splitbrain.harness.log_errors.traces import remove_variable_words
+from splitbrain.harness.run.loop import configure_world
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.declared import get_log_patterns
+from splitbrain.harness.systems.described.system import DescribedSystem
+from splitbrain.harness.test import Test
+from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.capabilities import FIXED_HOMES
+from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
+
+SIGNS = EXIT, BUG, HANG, WARNING = "exit", "bug", "hang", "warning"
+"""The kinds of sign, the most telling first. A sign is its kind, a colon and a name."""
+
+_SAMPLE_SECONDS = 0.03
+_IDLE_SAMPLES = 3
+_IDLE_NS = 2_000_000
+"""The processor time that an idle node may use between two samples, for its timers."""
+_HANG_SECONDS = 15.0
+_LINES_MAX = 2000
+
+
+def check_alone(
+    recording: Recording, points: Sequence[Point], scratch: Path, report: Callable[[Point, set[str]], bool]
+) -> None:
+    """Report the signs of each point's image, until `report` returns False. Raises SetupError and OSError."""
+    test, world = assembly.build_test(recording.record), assembly.create_configured_world(recording.record)
+    assert isinstance(world, Netns)
+    configure_world(world, test)
+    world.needed = frozenset({FIXED_HOMES})
+
+    async def check_all() -> None:
+        cluster = await world.open(test.nodes, scratch / "nodes", test.seed)
+        try:
+            if isinstance(test.system, DescribedSystem):
+                test.system.import_state(cluster, test.options, recording.adapter_state)
+            for node, own in groupby(sorted(points, key=lambda one: one[:2]), lambda one: one.node):
+                home = cluster.get_log_path(node).parent
+                with recording.open_disk(node, scratch) as disk:
+                    for point in own:
+                        _empty_directory(home)
+                        save_node(recording, disk, node, point, home)
+                        if not report(point, await _start_alone(test, cluster, node)):
+                            return
+        finally:
+            await cluster.close()
+
+    world.run(check_all())
+
+
+def _empty_directory(directory: Path) -> None:
+    for path in directory.iterdir():
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+
+
+async def _start_alone(test: Test, cluster: NetnsCluster, node: str) -> set[str]:
+    cluster.exits.clear()
+    cluster.get_log_path(node).touch()
+    starting = asyncio.create_task(test.system.start(cluster, test.options, node))
+    try:
+        signs = await _await_exit_or_idleness(cluster, node, starting)
+    finally:
+        starting.cancel()  # it may be waiting for the node's peers
+        await asyncio.wait([starting])
+        with suppress(asyncio.CancelledError, SetupError, Refused, Indeterminate, OSError):
+            starting.result()
+        await cluster.kill(node)
+    with cluster.get_log_path(node).open("rb") as log:
+        for exit_ in (one for one in cluster.exits if not one.expected):
+            cause = find_cause(
+                log, 0, exit_.status, node, test.nodes, get_log_patterns(test.system).is_sidecar
+            )
+            return {f"{EXIT}:{cause.error.name}"}
+        return signs.union(_iter_logged_signs(test, node, log))
+
+
+async def _await_exit_or_idleness(cluster: NetnsCluster, node: str, starting: asyncio.Task[None]) -> set[str]:
+    deadline, idle_samples, last_ns = time.monotonic() + _HANG_SECONDS, 0, 0
+    while time.monotonic() < deadline:
+        await asyncio.sleep(_SAMPLE_SECONDS)
+        if not cluster.is_process_running(node):
+            if cluster.exits or starting.done():
+                return set() if cluster.exits else {f"{HANG}:not started"}
+            continue
+        used_ns, is_runnable = await cluster.measure_activity(node)
+        idle_samples = 0 if is_runnable or abs(used_ns - last_ns) > _IDLE_NS else idle_samples + 1
+        last_ns = used_ns
+        if idle_samples == _IDLE_SAMPLES:
+            # A deadlock is idle too, but mostly comes before the node has opened all its ports.
+            return {f"{HANG}:idle with {await cluster.count_listening_ports(node)} ports"}
+    return {f"{HANG}:busy"}
+
+
+def _iter_logged_signs(test: Test, node: str, log: BinaryIO) -> Iterator[str]:
+    patterns = get_log_patterns(test.system)
+    for trace in find_bugs(log, 0):
+        yield f"{BUG}:{trace.to_record(node, test.nodes).name}"
+    for _, raw in islice(read_raw_lines(log), _LINES_MAX):
+        if pattern := patterns.find_failing_pattern(raw):
+            yield f"{BUG}:{pattern}"
+        elif parse_level(raw)[0] in ("warn", "error", "critical") and not patterns.is_ignored(raw):
+            text = convert_to_plain_text(raw)
+            words = remove_variable_words(text[parse_level(text)[1] :], test.nodes)
+            yield f"{WARNING}:{' '.join(re.findall('[A-Za-z]+', words))}"

@@ -1,0 +1,319 @@
+"""Follows a run whose disks keep journals, and decides which of its instants can become images.
+
+Rules
+-----
+1. An image has only states that a real machine could have. What cannot be rebuilt is left out, with a note.
+2. The images lie between the first operation and the final reads. They end sooner at a fault that changes
+   more than the disks hold, such as the membership or a clock, or after which nothing is promised.
+3. The files beside `data`, such as a configuration, are polled. No image lies between two polls that differ.
+   A file that only grows is taken for a log, and keeps its first contents.
+4. The journal gets a write through `mmap` only when the kernel writes it back. A power cut can lose such a
+   write and a kill cannot, so all images of such a run count as power cuts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import filecmp
+import math
+import os
+import stat
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, NamedTuple
+
+from splitbrain.harness.faults.kinds import KILL, KINDS, MAINTENANCE, POWER, FaultKind
+from splitbrain.harness.faults.operations import list_fault_operations
+from splitbrain.harness.faults.survival import Survival
+from splitbrain.harness.history import History
+from splitbrain.harness.runner import CheckedRun
+from splitbrain.harness.store import TestRecord
+from splitbrain.harness.systems.described.system import DescribedSystem
+from splitbrain.harness.test import Test
+from splitbrain.harness.verdict import UNSURVIVED_FROM
+from splitbrain.harness.worlds import Cluster, InjectionError
+from splitbrain.harness.worlds.disk import journal
+from splitbrain.harness.worlds.disk.filesystem import REMOVED_DIRECTORY
+from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
+from splitbrain.harness.worlds.netns.cluster import NetnsCluster
+
+_POLL_SECONDS = 0.05
+_SYNC_SECONDS = 0.02
+"""The longest time that a sync takes. If it took none, no response could overtake it."""
+_HOME_BYTES_MAX = 8 << 20
+"""The limit of all recorded versions of the files beside one node's `data`."""
+_HOME_FILES_MAX = 200
+_NOT_OF_THE_SYSTEM = {"data", "log", "places.jsonl", "assertions", REMOVED_DIRECTORY, journal.FILE}
+
+
+class NoImages(Exception):
+    """An error for a run that can have no images. The message says why, as a clause."""
+
+
+class HomeFile(NamedTuple):
+    """A version of a file or directory beside `data`."""
+
+    since_ns: int
+    path: str
+    mode: int
+    """0 if it was removed."""
+    content: bytes
+
+
+@dataclass
+class Recording:
+    """All that is needed to build a run's images. Times are those of the machine's monotonic clock."""
+
+    directory: Path
+    record: TestRecord
+    zero_ns: int
+    """The time 0 of the history."""
+    end_ns: int
+    gaps: list[tuple[int, int]] = field(default_factory=list)
+    homes: dict[str, list[HomeFile]] = field(default_factory=dict)
+    adapter_state: dict[str, Any] = field(default_factory=dict)
+    crashes: tuple[str, ...] = (KILL.name, POWER.name)
+    has_mapped_writes: bool = False
+    notes: list[str] = field(default_factory=list)
+    """What the images leave out, in one sentence each."""
+
+    def can_rebuild(self, time_ns: int) -> bool:
+        return self.zero_ns <= time_ns <= self.end_ns and not any(a < time_ns < b for a, b in self.gaps)
+
+    def read_journal(self, node: str) -> Iterator[journal.Record]:
+        with (self.directory / "nodes" / node / journal.FILE).open("rb") as stream:
+            yield from journal.read_records(stream)
+
+    @contextmanager
+    def open_disk(self, node: str, scratch: Path) -> Iterator[RebuiltDisk]:
+        with closing(RebuiltDisk(self.read_journal(node), scratch)) as disk:
+            yield disk
+
+    def save_home(self, node: str, time_ns: int, home: Path) -> None:
+        """Write the files that the node had beside `data` into the existing directory `home`."""
+        files = {one.path: one for one in self.homes.get(node, ()) if one.since_ns <= time_ns}
+        for path, file in sorted(files.items()):
+            if stat.S_ISDIR(file.mode):
+                (home / path).mkdir(stat.S_IMODE(file.mode) | 0o700)
+            elif stat.S_ISLNK(file.mode):
+                (home / path).symlink_to(os.fsdecode(file.content))
+            elif file.mode:
+                (home / path).write_bytes(file.content)
+                (home / path).chmod(stat.S_IMODE(file.mode))
+
+
+def list_promised_crashes(test: Test) -> list[str]:
+    """Return those of "kill" and "power" from which the system promises to recover if all nodes have one."""
+    survival = Survival(test.options.roles.survives)
+    fatal = {one.after for one in (test.promise.unless if test.promise else ()) if not one.recovers}
+    return [
+        kind
+        for kind, causes in ((KILL.name, {"crash"}), (POWER.name, {"crash", "power cut"}))
+        if not fatal & causes and all(survival.is_survived(node, kind) for node in test.nodes)
+    ]
+
+
+class _HomeWatcher:
+    """The versions of the files beside one node's `data`."""
+
+    def __init__(self, home: Path) -> None:
+        self.versions: list[HomeFile] = []
+        self.unrecorded: set[str] = set()
+        self._home = home
+        self._stamps: dict[str, tuple[int, ...]] = {}
+        self._latest: dict[str, HomeFile] = {}
+        self._room = _HOME_BYTES_MAX
+
+    def poll(self, since_ns: int) -> bool:
+        """Record what has changed, and return whether anything has."""
+        count, found = len(self.versions), set()
+        paths = sorted({*os.listdir(self._home)} - _NOT_OF_THE_SYSTEM)
+        for path in paths:
+            if len(found) >= _HOME_FILES_MAX:
+                self.unrecorded.add(path)
+                break
+            with suppress(OSError):  # it has just been removed
+                status = os.lstat(f"{self._home}/{path}")
+                if stat.S_ISDIR(status.st_mode):
+                    paths += sorted(f"{path}/{name}" for name in os.listdir(f"{self._home}/{path}"))
+                stamp = status.st_ino, status.st_ctime_ns, status.st_size
+                if self._stamps.get(path) != stamp and path not in self.unrecorded:
+                    self._read(since_ns, path, status)
+                    self._stamps[path] = stamp
+                found.add(path)
+        for path in self._latest.keys() - found:
+            del self._latest[path], self._stamps[path]
+            self.versions.append(HomeFile(since_ns, path, 0, b""))
+        return len(self.versions) > count
+
+    def _read(self, since_ns: int, path: str, status: os.stat_result) -> None:
+        mode, content, last = status.st_mode, b"", self._latest.get(path)
+        if stat.S_ISREG(mode):
+            if status.st_size > self._room:
+                self.unrecorded.add(path)
+                return
+            content = (self._home / path).read_bytes()
+        elif stat.S_ISLNK(mode):
+            content = os.fsencode(os.readlink(self._home / path))
+        elif not stat.S_ISDIR(mode):
+            return
+        if last and (last.mode, last.content) == (mode, content):
+            return
+        if last and last.mode == mode and last.content and content.startswith(last.content):
+            self.unrecorded.add(path)
+            return
+        self._room -= len(content)
+        self._latest[path] = HomeFile(since_ns, path, mode, content)
+        self.versions.append(self._latest[path])
+
+
+class RunRecorder:
+    """The observer of a run that records. Implements `harness.test.ClusterObserver`."""
+
+    def __init__(self, test: Test) -> None:
+        self._test = test
+        self._zero_ns = self._end_ns = self._polled_ns = 0
+        self._gaps: list[tuple[int, int]] = []
+        self._homes: dict[str, _HomeWatcher] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._journals: dict[str, dict[str, Any]] = {}
+        self._adapter_state: dict[str, Any] = {}
+        self._obstacle = ""
+        self._wiped_ns: int | None = None
+
+    async def begin(self, cluster: Cluster) -> None:
+        assert isinstance(cluster, NetnsCluster)
+        if POWER.name in list_promised_crashes(self._test):
+            await cluster.delay_syncs(_SYNC_SECONDS)
+
+    def on_phase(self, phase: str, cluster: Cluster, now: Callable[[], int]) -> None:
+        if phase == "main":
+            # The thread may be preempted between the two clocks, which only lowers the difference.
+            self._zero_ns = max(time.monotonic_ns() - now() for _ in range(20))
+            self._homes = {node: _HomeWatcher(cluster.get_log_path(node).parent) for node in cluster.nodes}
+            self._poll()
+        elif phase in ("final", "close") and self._timer is not None and not self._end_ns:
+            self._end_ns = time.monotonic_ns()
+            self._poll()
+
+    def _poll(self) -> None:
+        began_ns = time.monotonic_ns()
+        if self._timer is not None:
+            self._timer.cancel()
+        if sum(home.poll(self._polled_ns + 1) for home in self._homes.values()):
+            self._gaps.append((self._polled_ns, time.monotonic_ns()))
+        self._polled_ns = began_ns
+        if not self._end_ns:
+            self._timer = asyncio.get_running_loop().call_later(_POLL_SECONDS, self._poll)
+
+    async def finish(self, cluster: Cluster) -> None:
+        assert isinstance(cluster, NetnsCluster)
+        if spared := cluster.list_spared_services():
+            self._obstacle = f"an image is a crash of all services, but `services` leaves out {spared[0]}"
+        if isinstance(system := self._test.system, DescribedSystem):
+            self._adapter_state = system.export_state(cluster, self._test.options)
+        self._wiped_ns = cluster.first_wipe_ns
+        try:
+            self._journals = await cluster.end_journals()
+        except InjectionError as error:
+            self._obstacle = f"the journals could not be ended: {error}"
+
+    def build_recording(self, checked: CheckedRun, directory: Path) -> Recording:
+        """Return the recording of the run that has ended. Raises NoImages."""
+        if self._obstacle:
+            raise NoImages(self._obstacle)
+        homes = {node: home.versions for node, home in self._homes.items()}
+        recording = Recording(
+            directory, checked.run.record, self._zero_ns, self._end_ns, self._gaps, homes, self._adapter_state
+        )
+        self._choose_crashes(recording)
+        end_ns, why = min(self._list_ends(checked))
+        if end_ns < recording.end_ns:
+            if end_ns <= self._zero_ns:
+                raise NoImages(f"{why} before the first operation")
+            recording.end_ns = end_ns - 1
+            recording.notes.append(f"Crash images after {(end_ns - self._zero_ns) / 1e9:.1f} s, when {why}.")
+        for begin_ns, end_ns in reversed(self._gaps):
+            if begin_ns < recording.end_ns < end_ns:
+                recording.end_ns = max(begin_ns, self._zero_ns)
+        if paths := sorted({path for home in self._homes.values() for path in home.unrecorded}):
+            recording.notes.append(f"Crash images of growing files outside `data`: {', '.join(paths[:5])}.")
+        for node, summary in self._journals.items():
+            if summary["error"]:
+                raise NoImages(f"the journal of {node} could not be written: {summary['error']}")
+            if summary["full_ns"] is None:
+                _verify_journal(recording, node)
+        return recording
+
+    def _choose_crashes(self, recording: Recording) -> None:
+        promised, wish = list_promised_crashes(self._test), recording.record.plan.images
+        asked = (wish and wish.words) or recording.crashes
+        recording.crashes = tuple(kind for kind in promised if kind in asked)
+        missing = " or ".join(KINDS[kind].noun or kind for kind in asked if kind not in promised)
+        why = f"the system promises no recovery from a {missing} of all nodes"
+        if not recording.crashes:
+            raise NoImages(why)
+        if missing:
+            recording.notes.append(f"Some crash images, because {why}.")
+        if mapped := sorted({path for summary in self._journals.values() for path in summary["mapped"]}):
+            why = f"writes through mmap reach the journal late ({', '.join(mapped[:3])})"
+            if POWER.name not in recording.crashes:
+                raise NoImages(f"{why}, so only a power cut could leave the recorded states")
+            recording.has_mapped_writes = True
+            recording.notes.append(f"Crash images of kills: {why}, so all images count as power cuts.")
+
+    def _list_ends(self, checked: CheckedRun) -> Iterator[tuple[int, str]]:
+        yield self._end_ns, "the final reads began"
+        if self._wiped_ns is not None and self._wiped_ns > self._zero_ns:
+            yield self._wiped_ns, "a disk was replaced"
+        for node, summary in self._journals.items():
+            if summary["full_ns"] is not None:
+                yield summary["full_ns"], f"the journal of {node} reached {journal.BYTES_MAX >> 20} MB"
+        for time_ns, kind in _list_lasting_faults(checked.history):
+            yield self._zero_ns + time_ns, f"the fault {kind} changed more than an image holds"
+        for verdict in checked.results.verdicts:
+            for key in verdict.details.keys() & {UNSURVIVED_FROM, "recovery exempt from"}:
+                yield self._zero_ns + int(verdict.details[key] * 1e9), "a fault ended the system's promise"
+
+
+def _list_lasting_faults(history: History) -> Iterator[tuple[int, str]]:
+    for operation in list_fault_operations(history):
+        kind = operation.kind
+        if operation.is_start and not (
+            kind.name in KINDS and operation.has_succeeded and is_undone_by_restart(kind)
+        ):
+            yield operation.begun.time, kind.name
+
+
+def is_undone_by_restart(kind: FaultKind) -> bool:
+    """Return whether all that a fault leaves behind is in the nodes' files, and the system must bear it."""
+    changes_cluster = kind.operator_action and kind.name != MAINTENANCE.name
+    return not (changes_cluster or kind.skews_clocks or kind.safety_only)
+
+
+def _verify_journal(recording: Recording, node: str) -> None:
+    """Raise NoImages unless the whole journal leads to the directory that the node has left."""
+    with TemporaryDirectory(dir=recording.directory) as name:
+        rebuilt = Path(name, "data")
+        try:
+            with recording.open_disk(node, rebuilt.parent) as disk:
+                disk.advance(math.inf)
+                disk.save(rebuilt)
+            path = find_difference(rebuilt, recording.directory / "nodes" / node / "data")
+        except journal.BrokenJournal as error:
+            raise NoImages(f"the files of {node} were changed from outside the node: {error}") from error
+    if path is not None:
+        raise NoImages(f"data/{path} of {node} was changed from outside the node")
+
+
+def find_difference(one: Path, other: Path) -> Path | None:
+    """Return a path that only one of two directories has, or whose contents differ."""
+    ours, theirs = ({path.relative_to(root) for path in root.rglob("*")} for root in (one, other))
+    if ours != theirs:
+        return min(ours ^ theirs)
+    files = (path for path in sorted(ours) if stat.S_ISREG((one / path).lstat().st_mode))
+    return next((path for path in files if not filecmp.cmp(one / path, other / path, shallow=False)), None)

@@ -1,0 +1,257 @@
+"""Spends a budget on the images of one recording, until one of them fails.
+
+Rules
+-----
+1. Only the thorough check finds a failure. The quick check tells it which images to try first.
+2. The *control* is the image of the last instant, without any loss. Unless the cluster recovers from it, the
+   images lack something that the system needs, such as files elsewhere, and no failure counts.
+3. A sign that most images have is normal for a lone node. Any other gets a few thorough checks, and more for
+   an exit. Every third thorough check goes to the next place in turn, because a loss may give no sign.
+4. A failed image is run again. A failure to recover counts only if it repeats each time.
+5. No check begins after the budget, except for a sign of an exit that has had none, and for repeats.
+"""
+
+from __future__ import annotations
+
+import math
+import shutil
+import tempfile
+import time
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Collection, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from splitbrain.harness import store
+from splitbrain.harness.crash_images import quick, thorough
+from splitbrain.harness.crash_images.jobs import ImageJob, QuickJob, ThoroughJob
+from splitbrain.harness.crash_images.points import Point, Points
+from splitbrain.harness.crash_images.recording import NoImages, Recording
+from splitbrain.harness.store import Results
+from splitbrain.harness.store.signatures import CRASHED, list_failure_signatures
+from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
+from splitbrain.harness.workers.pool import JobGroup, JobResult, WorkerPool
+
+REPEATS = 2
+
+_CONTROLS_MAX = 2
+_CHECKS_BY_SIGN = {quick.EXIT: 4, quick.BUG: 2, quick.HANG: 2, quick.WARNING: 2}
+_BATCH_SECONDS = 6.0
+"""How long a job of quick checks should take. Each job creates a world, and reads the journals anew."""
+_FIRST_BATCH = 8
+_PROGRESS_SECONDS = 10.0
+
+
+@dataclass
+class Failure:
+    """A failed image with its first run, and the outcome of its repeats."""
+
+    job: ThoroughJob
+    results: Results
+    symptom: str
+    started: int = 0
+    ended: int = 0
+    runs: int = 0
+    """How many repeats came to a verdict."""
+    failures: int = 0
+
+
+@dataclass
+class Tally:
+    """What a search has done."""
+
+    quick: Counter[str] = field(default_factory=Counter)
+    """The number of quick checks at each place."""
+    thorough: Counter[str] = field(default_factory=Counter)
+    """The number of thorough checks at each place, and for each sign."""
+    outcomes: Counter[str] = field(default_factory=Counter)
+    """The outcomes of the thorough checks that came to a verdict."""
+    undecided: list[str] = field(default_factory=list)
+    """Why each other check has none."""
+    known: set[str] = field(default_factory=set)
+    """The symptoms that were seen and skipped, because the hunt has them already."""
+    logged: dict[str, str] = field(default_factory=dict)
+    """The programming errors that a cluster logged and survived, each with its place."""
+    allowed: str = ""
+    """The first violation that the system's promise allows."""
+
+
+class ImageSearch:
+    """The search of one recording. Creating it raises NoImages if the recording has no point."""
+
+    def __init__(
+        self, recording: Recording, scratch: Path, earlier: Tally, known_symptoms: Collection[str] = ()
+    ) -> None:
+        """`earlier` has the checks of earlier runs, which decide whose turn it is."""
+        self.points = Points(recording, Random(f"{recording.record.seed}/images"))
+        if not self.points.counts:
+            raise NoImages("no node changed a file in its directory `data`; keep the system's data there")
+        self.tally = Tally()
+        self._recording, self._scratch, self._known = recording, scratch, known_symptoms
+        self._earlier: Mapping[str, int] = earlier.thorough
+        self._quick = deque(self.points.list_in_turns(earlier.quick))
+        self._turns = deque(self.points.list_in_turns(earlier.thorough))
+        self._started: set[Point] = set()
+        self._signs: Counter[str] = Counter()
+        self._suspects: defaultdict[str, list[Point]] = defaultdict(list)
+        self._failures: list[Failure] = []
+        self._controls, self._has_control_passed = 0, False
+        self._batch, self._deadline = _FIRST_BATCH, math.inf
+
+    def run(self, pool: WorkerPool, seconds: float, print_line: Callable[[str], None]) -> Failure | None:
+        """Return the first confirmed failure, if any, and close the pool. Raises NoImages."""
+        printed = time.monotonic()
+        self._deadline = printed + seconds
+        with closing(JobGroup[ImageJob](pool)) as group:
+            while (failure := self._find_confirmed_failure()) is None:
+                while len(group.running) < (slots := pool.get_concurrency_limit()) and (
+                    job := self._choose_job([one.job for one in group.running.values()], slots)
+                ):
+                    group.start(job, job.directory.with_suffix(".txt"))
+                if not group.running:
+                    break
+                expect(ORDINARY_SECONDS, "in the crash images")  # the jobs have their own watchdogs
+                for ended in group.wait(1.0):
+                    self._learn(ended)
+                if time.monotonic() - printed > _PROGRESS_SECONDS:
+                    printed = time.monotonic()
+                    counts = f"{self.tally.quick.total():,} quick, {self.tally.outcomes.total():,} thorough"
+                    print_line(counts + "".join(f"; repeating: {one.symptom}" for one in self._failures[:1]))
+        return failure
+
+    def list_unchecked_signs(self) -> list[str]:
+        """Return the unusual signs whose images had no thorough check."""
+        return [sign for sign in self._list_due_signs() if not self.tally.thorough[sign]]
+
+    # --- What to check next
+
+    def _choose_job(self, running: Collection[ImageJob], slots: int) -> ImageJob | None:
+        roles = [one.role for one in running if isinstance(one, ThoroughJob)]
+        if not self._has_control_passed and "control" not in roles:
+            return self._make_job(Point(self._recording.record.nodes[0], self._recording.end_ns), "control")
+        if self._failures:
+            if (failure := self._failures[0]).started == REPEATS:
+                return None
+            failure.started += 1
+            return self._make_job(failure.job.point, "repeat")
+        signs = self._list_due_signs()
+        if signs and signs[0].startswith(quick.EXIT) and not self.tally.thorough[signs[0]]:
+            return self._check_suspect(signs[0])
+        if time.monotonic() >= self._deadline and self._started:
+            return None
+        if self._quick and len(running) - len(roles) < slots // 2:
+            return self._make_quick_job()
+        if signs and len(self._started) % 3:
+            return self._check_suspect(signs[0])
+        while self._turns:
+            if (point := self._turns.popleft()) not in self._started:
+                return self._make_job(point, "turn")
+        return None
+
+    def _list_due_signs(self) -> list[str]:
+        ranks, total = {}, self.tally.quick.total()
+        for sign, points in self._suspects.items():
+            kind, checks = sign.partition(":")[0], self.tally.thorough[sign]
+            is_normal = 2 * self._signs[sign] > total and (kind != quick.EXIT or checks)
+            if not is_normal and not self._started.issuperset(points):
+                order = quick.SIGNS.index(kind)
+                ranks[sign] = bool(order), checks, self._earlier.get(sign, 0), order, self._signs[sign]
+        return sorted(ranks, key=ranks.__getitem__)
+
+    def _check_suspect(self, sign: str) -> ThoroughJob:
+        point = next(one for one in self._suspects[sign] if one not in self._started)
+        self.tally.thorough.update(name for name, points in self._suspects.items() if point in points)
+        return self._make_job(point, "suspect")
+
+    def _make_job(self, point: Point, role: Any) -> ThoroughJob:
+        if role != "control":
+            self._started.add(point)
+        return ThoroughJob(
+            recording=self._recording, directory=self._make_directory(), point=point, role=role
+        )
+
+    def _make_quick_job(self) -> QuickJob:
+        points = [self._quick.popleft() for _ in range(min(self._batch, len(self._quick)))]
+        return QuickJob(
+            recording=self._recording,
+            directory=self._make_directory(),
+            points=points,
+            deadline=self._deadline,
+        )
+
+    def _make_directory(self) -> Path:
+        return Path(tempfile.mkdtemp(dir=self._scratch))
+
+    # --- What a check has shown
+
+    def _learn(self, ended: JobResult[ImageJob]) -> None:
+        job, updates = ended.job, ended.updates
+        error = updates.pop() if updates and isinstance(updates[-1], str) else ended.death
+        if isinstance(job, ThoroughJob):
+            self._learn_verdict(job, next(iter(updates), None), str(error))
+        else:
+            pace = len(updates) / (time.monotonic() - ended.began)
+            self._batch = max(_FIRST_BATCH, round(pace * _BATCH_SECONDS))
+            for point, signs in updates:
+                self._learn_signs(point, signs)
+            if error:
+                self.tally.undecided.append(f"a node could not be started alone: {error}")
+                if not updates:
+                    self._quick.clear()
+        if all(failure.job is not job for failure in self._failures):
+            shutil.rmtree(job.directory, ignore_errors=True)
+
+    def _learn_signs(self, point: Point, signs: set[str]) -> None:
+        self.tally.quick[point.place] += 1
+        self._signs.update(signs)
+        for sign in sorted(signs):
+            kind, _, name = sign.partition(":")
+            if kind == quick.EXIT and f"{CRASHED}: {name}" in self._known:
+                self.tally.known.add(f"{CRASHED}: {name}")
+                self._started.add(point)
+            elif len(self._suspects[sign]) < _CHECKS_BY_SIGN[kind]:
+                self._suspects[sign].append(point)
+
+    def _learn_verdict(self, job: ThoroughJob, results: Results | None, error: str) -> None:
+        has_recovered = results is not None and thorough.has_recovered(results)
+        symptoms = list_failure_signatures(results) if results and results.outcome in store.FAILED else []
+        summary = (results.summary if results else error).partition("\n")[0].removesuffix(".")
+        if job.role == "control":
+            self._controls, self._has_control_passed = self._controls + 1, has_recovered
+            if not (has_recovered or symptoms) and self._controls == _CONTROLS_MAX:
+                raise NoImages(f"it is unknown whether the cluster recovers from its last state: {summary}")
+            if symptoms:
+                raise NoImages(
+                    f"the cluster did not recover even from its last state, with nothing lost ({summary}). "
+                    "It may keep state outside `data`; --nemesis=kill:all shows whether it survives a restart"
+                )
+        elif job.role == "repeat":
+            failure = self._failures[0]
+            failure.ended += 1
+            failure.runs += has_recovered or bool(symptoms)
+            failure.failures += failure.symptom in symptoms
+        elif results is None or not (symptoms or results.outcome in store.KEPT):
+            self.tally.undecided.append(summary)
+        else:
+            self.tally.thorough[job.point.place] += 1
+            self.tally.outcomes[results.outcome] += 1
+            self.tally.logged |= {one.title: job.point.place for one in results.log_findings}
+            if results.outcome == "allowed":
+                self.tally.allowed = self.tally.allowed or summary
+            if symptoms and symptoms[0] in self._known:
+                self.tally.known.add(symptoms[0])
+            elif symptoms:
+                self._failures.append(Failure(job, results, symptoms[0]))
+
+    def _find_confirmed_failure(self) -> Failure | None:
+        if not (self._has_control_passed and self._failures and self._failures[0].ended == REPEATS):
+            return None
+        failure = self._failures.pop(0)
+        if failure.results.outcome != "no liveness" or failure.failures == REPEATS:
+            return failure
+        self.tally.outcomes[failure.results.outcome] -= 1
+        self.tally.undecided.append(f"a late recovery repeated in only {failure.failures} of {REPEATS} runs")
+        return None

@@ -1,0 +1,113 @@
+"""The thorough check: starts the whole cluster on an image, as a run that continues the image's history.
+
+The crash is that run's last fault, and the start of the nodes is its heal. The recovery, the final reads and
+the checkers are those of any run, so they apply what the system promises after a kill or a power cut.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness import assembly, store
+from splitbrain.harness.crash_images.history import list_reads_of_recent_keys
+from splitbrain.harness.crash_images.image import Header, copy_tree
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.history.op import decode_lines
+from splitbrain.harness.run.checking import check_history_and_decide_outcome, copy_run_observations
+from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.startup import await_serving_nodes
+from splitbrain.harness.runner import Run, Supervisor, Watchers, run_and_check, write_record
+from splitbrain.harness.store import Results
+from splitbrain.harness.systems.described.system import DescribedSystem
+from splitbrain.harness.test import Environment, FaultChartStyle, Package, Resumption, Script, Test
+from splitbrain.harness.worlds import InjectionError, SetupError
+from splitbrain.harness.worlds.capabilities import FIXED_HOMES
+
+UNJUDGED = "reads-unjudged"
+"""The code of the problem of a run that failed in a way which proves nothing (`Header.unjudged`)."""
+
+_START_SECONDS = 30.0
+"""What the cluster gets before its time to recover begins, because many clusters start at once."""
+_STOP = CRASH_IMAGES.stop_operation_name
+
+
+class _Restart:
+    """The nemesis that ends the crash."""
+
+    fs = frozenset({CRASH_IMAGES.start_operation_name, _STOP})
+
+    def __init__(self, test: Test, adapter_state: dict[str, Any]) -> None:
+        self._test = test
+        self._adapter_state = adapter_state
+
+    async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        cluster, system = environment.cluster, environment.system
+        try:
+            if isinstance(system, DescribedSystem):
+                system.import_state(cluster, environment.options, self._adapter_state)
+                await system.restart_services(cluster, environment.options)
+            else:
+                await asyncio.gather(*map(environment.start, cluster.nodes))
+        except SetupError as error:
+            raise InjectionError(str(error)) from error
+        with suppress(SetupError):  # the run reports an exit, or a node that still does not serve
+            await await_serving_nodes(self._test, cluster, _START_SECONDS)
+        return {"nodes": [*cluster.nodes]}
+
+
+class _SharedMachine(Supervisor):
+    @contextmanager
+    def watch_run(self, run: Run, directory: Path) -> Iterator[Watchers]:
+        yield Watchers(crowding=CpuLoadMonitor())
+
+
+def build_run(image: Path, header: Header) -> Run:
+    """Return the run that continues an image. It needs none of the recorded run's faults, and no FUSE."""
+    record = msgspec.structs.replace(header.record, started=store.format_current_time())
+    test = assembly.build_test(msgspec.structs.replace(record, nemesis="none", moment="", plan_file=None))
+    events = decode_lines((image / "history.jsonl").read_bytes())
+    marks = [FaultChartStyle(x.name, frozenset(x.start), frozenset(x.stop), x.colour) for x in record.marks]
+    crash = FaultChartStyle("crash", _Restart.fs - {_STOP}, frozenset({_STOP}), CRASH_IMAGES.colour)
+    nemesis = _Restart(test, header.adapter_state)
+    reads = list_reads_of_recent_keys(test, events)
+    test = replace(
+        test,
+        nemesis=Package(
+            record.nemesis, frozenset({FIXED_HOMES}), nemesis, None, Operation(_STOP), (*marks, crash)
+        ),
+        script=Script(None, None, final=True),
+        resumption=Resumption(events, reads, lambda nodes: copy_tree(image / "nodes", nodes)),
+    )
+    return Run(record, test, assembly.create_configured_world(record))
+
+
+def check_cluster(image: Path, header: Header, directory: Path) -> Results:
+    """Run the image in the existing `directory`, and return the results. Raises as `run_and_check` does."""
+    run = write_record(build_run(image, header), directory)
+    checked = run_and_check(run, directory, _SharedMachine())
+    results = checked.results
+    if any(problem.kind == "interrupted" for problem in results.problems):
+        raise KeyboardInterrupt
+    crashes = [problem for problem in results.problems if problem.kind == "crash"]
+    if not crashes and not (header.unjudged and results.outcome in store.FAILED):
+        return results
+    # An exit ends the run before its final reads, without which a checker can take a lag for a loss.
+    write_record(replace(run, test=replace(run.test, script=Script(None, None, final=False))), directory)
+    message = f"“{results.summary}” proves nothing, because {header.unjudged}"
+    problems = crashes or [store.ProblemRecord(kind="harness", message=message, code=UNJUDGED)]
+    narrowed = check_history_and_decide_outcome(checked.history, (), problems)
+    copy_run_observations(results, narrowed)
+    return narrowed
+
+
+def has_recovered(results: Results) -> bool:
+    """Return whether all nodes served again, and no checker found a violation."""
+    return results.outcome not in store.FAILED and all(one.code == UNJUDGED for one in results.problems)

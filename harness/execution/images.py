@@ -1,0 +1,195 @@
+"""Checks the crash images of a run that has ended, and puts the result into the run's directory.
+
+A failed image takes the place of the recorded run, whose history it shares up to the crash. So reports,
+nights and hunts see an ordinary failed run.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import msgspec
+
+from splitbrain.harness import store
+from splitbrain.harness.crash_images import image
+from splitbrain.harness.crash_images.jobs import preload_modules
+from splitbrain.harness.crash_images.recording import NoImages, RunRecorder
+from splitbrain.harness.crash_images.search import Failure, ImageSearch, Tally
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, DEFAULT_SECONDS, NO_IMAGES
+from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.history import History
+from splitbrain.harness.runner import CheckedRun
+from splitbrain.harness.store import ProblemRecord, Results, StoreError, places, repeats
+from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK
+from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.workers import capacity
+from splitbrain.harness.workers.local import LocalPool
+from splitbrain.harness.worlds.disk import journal
+
+_JOBS_MIN = 2
+_JOBS_PER_CORE = 3
+"""A check mostly waits, for an election or for a node to stay idle."""
+_JOBS_PER_PROCESS = 200
+
+
+def create_image_pool(*, is_one_of_many: bool) -> LocalPool:
+    """Return the pool for one run's images. Beside other runs, it grows only while the machine has room."""
+    most = max(_JOBS_MIN, capacity.count_parallel_runs(_JOBS_PER_CORE))
+    least = _JOBS_MIN if is_one_of_many else max(_JOBS_MIN, 2 * most // 3)
+    return LocalPool(
+        least,
+        most=most,
+        jobs_per_process=_JOBS_PER_PROCESS,
+        preload=preload_modules,
+        imports_main=not is_one_of_many,
+    )
+
+
+def check_images(
+    recorder: RunRecorder, checked: CheckedRun, directory: Path, pool: LocalPool, say: Callable[[str], None]
+) -> CheckedRun:
+    """Return the run with the result of its images, or else the run of an image that has failed."""
+    results, wish = checked.results, checked.run.record.plan.images
+    assert wish is not None
+    try:
+        if results.outcome in store.FAILED or results.problems:
+            results.untested.append("Crash images, because the recorded run itself did not pass.")
+            return checked
+        with TemporaryDirectory(prefix="images-", dir=directory, ignore_cleanup_errors=True) as scratch:
+            recording = recorder.build_recording(checked, directory)
+            table = _PlaceMemory(directory.parents[1], recording.record, say)
+            search = ImageSearch(recording, Path(scratch), table.earlier, checked.run.test.known_symptoms)
+            counts, seconds = search.points.counts, wish.duration or DEFAULT_SECONDS
+            say(f"{counts.total():,} points at {len(counts):,} places; checking them for {seconds:g} s")
+            failure = search.run(pool, seconds, say)
+            table.add(search)
+            if failure is not None:
+                checked = _replace_run(checked, failure, directory)
+            checked.results.untested += recording.notes
+            _add_summary(checked.results, search, table.earlier)
+    except (NoImages, OSError) as error:
+        message = f"No crash image has a verdict: {error}."
+        results.untested.append(message)
+        results.verdicts.append(_make_verdict(message, {NO_IMAGES: str(error)}))
+        if not wish.is_optional:
+            results.problems.append(ProblemRecord(kind="harness", message=message, code="no-crash-images"))
+            results.outcome, results.summary = "unknown", message
+            results.verdicts[-1] = msgspec.structs.replace(results.verdicts[-1], valid="unknown")
+    except KeyboardInterrupt:
+        message = "stopped by Ctrl-C during the crash images"
+        results.problems.append(ProblemRecord(kind="interrupted", message=message, code="stopped"))
+        results.untested.append("Crash images, because Ctrl-C stopped their checks.")
+    finally:
+        for file in directory.glob(f"nodes/*/{journal.FILE}"):
+            file.unlink()
+    return checked
+
+
+def _make_verdict(summary: str, details: dict[str, object]) -> Verdict:
+    return Verdict(checker=CRASH_IMAGES.name, valid="valid", outcome="test", summary=summary, details=details)
+
+
+def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> None:
+    """Say what was checked and what was not. Raises NoImages if no thorough check had a verdict."""
+    tally, counts = search.tally, search.points.counts
+    if not (tally.outcomes.total() or tally.known):
+        raise NoImages(tally.undecided[-1])
+    tried = counts.keys() & (tally.quick + tally.thorough)
+    summary = (
+        f"Of {counts.total():,} crash images, a node was started alone on {tally.quick.total():,} and the "
+        f"cluster on {tally.outcomes.total():,}, at {len(tried):,} of {len(counts):,} places."
+    )
+    new = sum(not earlier.quick[one] for one in counts) + sum(not earlier.thorough[one] for one in counts)
+    details = {
+        "quick": tally.quick.total(),
+        "thorough": tally.outcomes.total(),
+        "places": len(counts),
+        "novelty": new / 2 / len(counts),
+    }
+    results.verdicts.append(_make_verdict(summary, {**details}))
+    results.tested.append(summary)
+    if results.outcome in store.FAILED:
+        return
+    if tally.allowed:
+        count = tally.outcomes["allowed"]
+        results.tested.append(
+            f"{count} of the images had an anomaly that the promise allows: {tally.allowed}."
+        )
+    for title, place in [*tally.logged.items()][:3]:
+        results.tested.append(f"On the image at “{place}”, a node logged an error and went on: {title}")
+    if tally.undecided:
+        results.untested.append(f"{len(tally.undecided)} crash images have no verdict: {tally.undecided[0]}.")
+    if signs := search.list_unchecked_signs():
+        results.untested.append(
+            f"The cluster on images with {len(signs)} unusual signs, such as “{signs[0]}”; "
+            "crash-images[duration=5min] gives them more time."
+        )
+    if tally.known:
+        results.untested.append(f"Crash images with a known failure: {'; '.join(sorted(tally.known))}.")
+
+
+def _replace_run(checked: CheckedRun, failure: Failure, directory: Path) -> CheckedRun:
+    built, run = failure.job.directory / "image", failure.job.directory / "run"
+    recorded = store.read_test_record(directory)  # it has the system's version, and no secret settings
+    header = msgspec.structs.replace(image.read_header(built), record=recorded, symptom=failure.symptom)
+    image.write_header(built, header)
+    image.pack(built, run / CRASH_IMAGE)
+    command = ["splitbrain", "replay", "--trust", str(directory / CRASH_IMAGE)]
+    record = msgspec.structs.replace(store.read_test_record(run), versions=recorded.versions, command=command)
+    store.write_test_record(run, record)
+    for path in directory.iterdir():
+        if path.name != LOCK and not run.is_relative_to(path):
+            path.rename(built / f"recorded-{path.name}")
+    for path in run.iterdir():
+        shutil.move(path, directory)
+    history, results = History.read(directory / "history.jsonl"), failure.results
+    results.summary = results.summary.replace(str(run), str(directory))
+    for problem in results.problems:
+        problem.message = problem.message.replace(str(run), str(directory))
+    write_repeats(directory, history, failure.symptom, failure.runs, failure.failures)
+    return replace(checked, history=history, results=results)
+
+
+def write_repeats(directory: Path, history: History, symptom: str, runs: int, failures: int) -> None:
+    """Record how often an image's failure has repeated. The image holds the effects of all the faults."""
+    kinds = [fault.kind for fault in list_injected_faults(history)]
+    tried = repeats.FaultSet(size=len(kinds), kinds=(*dict.fromkeys(kinds),), runs=runs, failures=failures)
+    smallest = 0 if failures else None
+    record = repeats.Repeats(
+        symptom=symptom, fault_count=len(kinds), sets=(tried,), smallest=smallest, is_image=True
+    )
+    repeats.write(directory, record)
+
+
+class _PlaceMemory:
+    """The store's table of the checks at each place and for each sign. No verdict depends on it."""
+
+    def __init__(self, root: Path, record: store.TestRecord, warn: Callable[[str], None]) -> None:
+        self.earlier = Tally()
+        # Peers can repair what a lone server loses, so each size of cluster has its own turns.
+        self._path = places.get_table_path(root, record.system, f"{CRASH_IMAGES.name}-{len(record.nodes)}")
+        self._warn = warn
+        try:
+            for label, place in places.read_table(self._path).places.items():
+                self.earlier.quick[label] = place.tries.get("quick", 0)
+                self.earlier.thorough[label] = place.tries.get("thorough", 0)
+        except StoreError as error:
+            warn(f"the places of earlier runs are unknown: {error}")
+
+    def add(self, search: ImageSearch) -> None:
+        tally = search.tally
+        try:
+            with places.edit_table(self._path) as table:
+                for label in filter(re.compile(places.LABEL).match, search.points.counts + tally.thorough):
+                    place = table.places[label] = table.places.pop(label, places.PlaceRecord())
+                    place.reached += 1
+                    for check, counts in (("quick", tally.quick), ("thorough", tally.thorough)):
+                        place.tries[check] = place.tries.get(check, 0) + counts[label]
+                table.trim()
+        except StoreError as error:
+            self._warn(f"the places are not saved: {error}")

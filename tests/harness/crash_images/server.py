@@ -1,0 +1,86 @@
+"""A key-value server that rewrites one file at each write: server.py DIRECTORY PORT MODE.
+
+atomic     writes a new file, syncs it, renames it, and syncs the directory
+in-place   empties the file first, and cannot start on an empty one
+forgetful  does the same, but starts without data
+unsynced   is atomic without the syncs, and starts without data on a damaged file
+elsewhere  is atomic, but cannot start without a further file in the node's /dev/shm
+mapped     is atomic, and also counts its writes in a mapped file
+
+Clients need a token that the server stores, and the file has its own absolute path.
+"""
+
+import json
+import mmap
+import os
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+
+def save():
+    target = FILE if MODE in ("in-place", "forgetful") else FILE.with_suffix(".new")
+    with target.open("wb", buffering=0) as file:
+        file.write(json.dumps(STATE).encode())
+        if MODE != "unsynced":
+            os.fsync(file.fileno())
+    target.replace(FILE)
+    if MODE != "unsynced":
+        os.fsync(DIRECTORY)
+    if MODE == "mapped":
+        COUNTER[0] = (COUNTER[0] + 1) % 256
+
+
+def load():
+    marker = Path("/dev/shm/crash-images-marker")
+    if not FILE.exists():
+        marker.touch()
+        return {"path": str(FILE)}
+    if MODE == "elsewhere" and not marker.exists():
+        sys.exit("the marker is missing")
+    try:
+        state = json.loads(FILE.read_bytes())
+    except ValueError:
+        if MODE not in ("forgetful", "unsynced"):
+            raise
+        return {"path": str(FILE)}
+    assert state["path"] == str(FILE)
+    return state
+
+
+class Handler(BaseHTTPRequestHandler):
+    def respond(self):
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
+        with LOCK:
+            if self.path == "/login":
+                status, text = 200, json.dumps({"token": STATE.setdefault("token", os.urandom(8).hex())})
+            elif STATE.get("token") not in (None, self.headers.get("Token")):
+                status, text = 403, ""
+            elif self.command == "PUT":
+                STATE[self.path], status, text = body, 200, "ok"
+            else:
+                status, text = 200, STATE.get(self.path, "null")
+            if self.command != "GET":
+                save()
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(text)))
+        self.end_headers()
+        self.wfile.write(text.encode())
+
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+    do_GET = do_PUT = do_POST = respond  # noqa: N815
+
+    def log_message(self, *arguments):
+        pass
+
+
+if __name__ == "__main__":
+    FILE, MODE, LOCK = Path(sys.argv[1], "state.json"), sys.argv[3], threading.Lock()
+    DIRECTORY, STATE = os.open(FILE.parent, os.O_RDONLY), load()
+    if MODE == "mapped":
+        descriptor = os.open(FILE.with_name("counter"), os.O_RDWR | os.O_CREAT)
+        os.ftruncate(descriptor, 1)
+        COUNTER = mmap.mmap(descriptor, 1)
+    ThreadingHTTPServer(("", int(sys.argv[2])), Handler).serve_forever()

@@ -1,0 +1,107 @@
+"""Crash images of a small server, from the command line to the replay of a failure."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness import store
+from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.history import History
+from splitbrain.harness.store import places, repeats
+from tests.support.privileges import require_fuse
+
+HERE = Path(__file__).parent
+pytestmark = pytest.mark.timeout(900)
+
+
+def splitbrain(directory, *words):
+    command = [sys.executable, "-m", "splitbrain.harness.cli", *words]
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+
+
+def run(directory, *options):
+    require_fuse()
+    done = splitbrain(directory, "test", *options)
+    stored = (directory / "store/latest").resolve()
+    assert (stored / "verdicts.json").exists(), done.stdout + done.stderr
+    assert not [*stored.glob("images-*"), *stored.glob("nodes/*/disk.journal")]
+    return stored, store.read_results(stored)
+
+
+def run_server(directory, mode, nemesis, more=""):
+    shutil.copy(HERE / "server.py", directory)
+    (directory / "server.toml").write_text(more + (HERE / "server.toml").read_text())
+    options = ["--system=server.toml", "--workload=register", "--time-limit=3", f"--setting=MODE={mode}"]
+    return run(directory, *options, f"--nemesis={nemesis}")
+
+
+def read_crash(directory):
+    return list_injected_faults(History.read(directory / "history.jsonl"))[-1].record
+
+
+def test_an_exit_is_found_named_and_replayed(tmp_path):
+    stored, results = run_server(tmp_path, "in-place", "crash-images:kill[duration=300]")
+    assert results.outcome == "crashed"
+    assert "JSONDecodeError" in results.summary
+    assert "after the resizing of `state.json` to 0 bytes and before the write of" in (
+        read_crash(stored).describe_crash()
+    )
+    assert "2 of 2 reruns from the same files" in repeats.read(stored).describe()[0]
+    assert splitbrain(tmp_path, "check", "--trust", str(stored)).returncode == store.EXIT_CODES["crashed"]
+
+    file = shutil.move(stored / "crash.image", tmp_path)
+    shutil.rmtree(tmp_path / "store")
+    assert Path(file).stat().st_size < 20_000
+    assert "add --trust" in splitbrain(tmp_path, "replay", file).stderr
+    assert not (tmp_path / "store").exists()
+    again = splitbrain(tmp_path, "replay", "--trust", file)
+    assert "the failure returned" in again.stdout, again.stderr
+    assert again.returncode == store.EXIT_CODES["crashed"]
+    agent = "--agent=python3 {here}/server.py {data} {port} forgetful"
+    assert "did not return" in splitbrain(tmp_path, "replay", "--trust", "--budget=1s", agent, file).stdout
+
+
+@pytest.mark.nightly
+def test_a_correct_server_passes_and_its_places_are_remembered(tmp_path):
+    _, results = run_server(
+        tmp_path, "atomic", "kill[start=1 duration=0.3 times=1],crash-images[duration=30]"
+    )
+    assert results.outcome == "valid", results.summary
+    assert results.verdicts[-1].details["quick"] > 0 < results.verdicts[-1].details["thorough"]
+    (table,) = (tmp_path / "store/places").glob("*.json")
+    assert "power:sync state.new, then rename state.json" in places.read_table(table).places
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("mode", "crash"), [("forgetful", "kill"), ("unsynced", "power")])
+def test_a_silent_loss_is_found(tmp_path, mode, crash):
+    stored, results = run_server(tmp_path, mode, f"crash-images:{crash}[duration=300]")
+    assert results.outcome == "invalid", results.summary
+    assert bool(read_crash(stored).lost) == (crash == "power")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("mode", "more", "outcome", "note"),
+    [
+        ("unsynced", 'survives = ["kill"]\n', "valid", "promises no recovery from a power cut"),
+        ("elsewhere", "", "unknown", "did not recover even from its last state"),
+        ("mapped", 'survives = ["kill"]\n', "unknown", "mmap reach the journal late (counter)"),
+    ],
+)
+def test_what_is_not_promised_or_not_recorded_is_no_failure(tmp_path, mode, more, outcome, note):
+    _, results = run_server(tmp_path, mode, "crash-images[duration=10]", more)
+    assert results.outcome == outcome, results.summary
+    assert note in " ".join(results.untested)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("bug", ["NeverSyncs", "RenamesBeforeSyncing", "AcknowledgesBeforeSync"])
+def test_the_deliberate_bugs_of_proconsul_are_found(tmp_path, bug):
+    options = f"--bug={bug}", "--nodes=3", "--workload=set", "--time-limit=4"
+    stored, results = run(tmp_path, *options, "--nemesis=crash-images:power[duration=600]")
+    assert results.outcome in store.FAILED, results.summary
+    assert (stored / "crash.image").exists()
