@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.test import Anomaly
 
 BRIEF = (0.02, 0.05, 0.1)
@@ -74,7 +75,7 @@ class NamedPlan:
     """Whether it is drawn only while a declared event has not happened. Its trials have all settings."""
 
 
-_LIVE_KINDS = {name: kind for name, kind in KINDS.items() if name != "crash-images"}
+_LIVE_KINDS = {name: kind for name, kind in KINDS.items() if kind is not CRASH_IMAGES}
 _ANY = " ".join(name for name in _LIVE_KINDS if name not in ("maintenance", "upgrade"))
 _ISOLATING = "partition pause kill power"
 _OTHER_ISOLATING = [

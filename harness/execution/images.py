@@ -135,7 +135,8 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> None:
 
 def _replace_run(checked: CheckedRun, failure: Failure, directory: Path) -> CheckedRun:
     built, run = failure.job.directory / "image", failure.job.directory / "run"
-    recorded = store.read_test_record(directory)  # it has the system's version, and no secret settings
+    # The stored record has the system's version, and no secret settings.
+    recorded = msgspec.structs.replace(store.read_test_record(directory), command=[])
     header = msgspec.structs.replace(image.read_header(built), record=recorded, symptom=failure.symptom)
     image.write_header(built, header)
     image.pack(built, run / CRASH_IMAGE)

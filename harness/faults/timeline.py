@@ -34,6 +34,7 @@ from splitbrain.harness.faults.kinds import (
     decode_record,
     get_fault_kind,
 )
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.kinds.links import DROPPED as DROPPED
 from splitbrain.harness.faults.kinds.links import SHAPED as SHAPED
 from splitbrain.harness.faults.kinds.record import JITTER as JITTER
@@ -81,9 +82,12 @@ WORKING_NS = 1_000_000_000
 """How long the nodes of a fault should run under it, if they are down for most of its time."""
 
 FAULTS = frozenset(
-    f for kind in KINDS.values() for f in (kind.start_operation_name, kind.stop_operation_name)
+    f
+    for kind in KINDS.values()
+    if kind is not CRASH_IMAGES
+    for f in (kind.start_operation_name, kind.stop_operation_name)
 )
-"""The functions of all built-in faults."""
+"""The functions of all built-in faults that a nemesis can inject."""
 
 
 @dataclass(frozen=True, slots=True)

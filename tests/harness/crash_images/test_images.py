@@ -1,5 +1,6 @@
 """The parts of crash images that need no process: disks, points, histories, files and plans."""
 
+import base64
 import gzip
 import math
 import stat
@@ -121,7 +122,9 @@ def test_the_crash_ends_open_operations_and_faults():
 
 
 def test_an_image_of_format_1_opens(tmp_path):
-    header = image.unpack(Path(__file__).with_name("format-1.image"), tmp_path / "image")
+    file = tmp_path / "crash.image"
+    file.write_bytes(base64.b64decode(Path(__file__).with_name("format-1.image.base64").read_bytes()))
+    header = image.unpack(file, tmp_path / "image")
     assert "JSONDecodeError" in header.symptom
     assert (tmp_path / "image/nodes/n1/data/state.json").read_bytes() == b""
     (crash,) = list_injected_faults(History.read(tmp_path / "image/history.jsonl"))

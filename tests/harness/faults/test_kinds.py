@@ -50,7 +50,7 @@ def verdict_on_going_back(between):
 
 RESTARTING = {
     *("kill", "power", "crash-point", "broken-disk", "membership", "upgrade", "memory", "descriptors"),
-    *("terminate", "request", "syscall", "syscall-error"),
+    *("terminate", "request", "syscall", "syscall-error", "crash-images"),
 }
 
 
