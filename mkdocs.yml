@@ -72,6 +72,7 @@ nav:
       - reference/hunt.md
       - reference/requests.md
       - reference/disks.md
+      - reference/crash-images.md
       - reference/clocks.md
       - reference/simulator.md
   - Checking:
