@@ -18,6 +18,7 @@ from splitbrain.harness.crash_images import image, thorough
 from splitbrain.harness.execution import find_missing_run_dependency
 from splitbrain.harness.execution.images import write_repeats
 from splitbrain.harness.faults.kinds.images import CrashImageRecord
+from splitbrain.harness.faults.kinds.narration import Narration
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.night.trial import delete_node_data
@@ -48,7 +49,9 @@ def replay_image(options: argparse.Namespace) -> int:
         history = History.read(unpacked / "history.jsonl")
         for fault in list_injected_faults(history):
             if isinstance(fault.record, CrashImageRecord):
-                print_lines(f"At {fault.begin_ns / 1e9:.3f} s, {fault.record.describe_crash()}.")
+                print_lines(
+                    f"At {fault.begin_ns / 1e9:.3f} s, {fault.record.narrate(Narration(run.test.nodes))}."
+                )
         runs = _run_until_failure(options, unpacked, header)
         directory, results = runs[-1]
         judged = sum(one.outcome in store.KEPT | store.FAILED for _, one in runs)

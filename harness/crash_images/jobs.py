@@ -65,6 +65,13 @@ class ThoroughJob(ImageJob, kw_only=True):
         send_update(thorough.check_cluster(built, image.read_header(built), run))
 
 
+class RealRestartJob(ImageJob, kw_only=True):
+    """Its update is the result of `thorough.check_real_restart`."""
+
+    def check(self, send_update: Callable[[Any], None]) -> None:
+        send_update(thorough.check_real_restart(self.recording.record, self.directory))
+
+
 def preload_modules(job: ImageJob) -> None:
     """Import the built-in system and workload once for all workers. A user's module may start threads."""
     record = job.recording.record

@@ -3,8 +3,9 @@
 Rules
 -----
 1. Only the thorough check finds a failure. The quick check tells it which images to try first.
-2. The *control* is the image of the last instant, without any loss. Unless the cluster recovers from it, the
-   images lack something that the system needs, such as files elsewhere, and no failure counts.
+2. The *control* is the image of the last instant, without any loss. If it fails, the images may lack
+   something that the system needs, such as files elsewhere. No failure counts then, unless a real restart
+   fails in the same way. That bug is reported if the images show no other.
 3. A sign that most images have is normal for a lone node. Any other gets a few thorough checks, and more for
    an exit. Every third thorough check goes to the next place in turn, because a loss may give no sign.
 4. A failed image is run again. A failure to recover counts only if it repeats each time.
@@ -27,11 +28,11 @@ from typing import Any
 
 from splitbrain.harness import store
 from splitbrain.harness.crash_images import quick, thorough
-from splitbrain.harness.crash_images.jobs import ImageJob, QuickJob, ThoroughJob
+from splitbrain.harness.crash_images.jobs import ImageJob, QuickJob, RealRestartJob, ThoroughJob
 from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.store import Results
-from splitbrain.harness.store.signatures import CRASHED, list_failure_signatures
+from splitbrain.harness.store.signatures import CRASHED, FailureSignature, list_failure_signatures
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
 from splitbrain.harness.workers.pool import JobGroup, JobResult, WorkerPool
 
@@ -98,7 +99,10 @@ class ImageSearch:
         self._signs: Counter[str] = Counter()
         self._suspects: defaultdict[str, list[Point]] = defaultdict(list)
         self._failures: list[Failure] = []
-        self._controls, self._has_control_passed = 0, False
+        self._controls, self._are_images_sound = 0, False
+        self._failed_control: Failure | None = None
+        self._background: set[str] = set()
+        """The symptoms to look past, if any restart fails."""
         self._batch, self._deadline = _FIRST_BATCH, math.inf
 
     def run(self, pool: WorkerPool, seconds: float, print_line: Callable[[str], None]) -> Failure | None:
@@ -112,7 +116,9 @@ class ImageSearch:
                 ):
                     group.start(job, job.directory.with_suffix(".txt"))
                 if not group.running:
-                    break
+                    if self._failed_control is None:
+                        break
+                    self._failures, self._failed_control = [self._failed_control], None
                 expect(ORDINARY_SECONDS, "in the crash images")  # the jobs have their own watchdogs
                 for ended in group.wait(1.0):
                     self._learn(ended)
@@ -130,10 +136,13 @@ class ImageSearch:
 
     def _choose_job(self, running: Collection[ImageJob], slots: int) -> ImageJob | None:
         roles = [one.role for one in running if isinstance(one, ThoroughJob)]
-        if not self._has_control_passed and "control" not in roles:
+        if self._failed_control and not self._are_images_sound:
+            if not any(isinstance(one, RealRestartJob) for one in running):
+                return RealRestartJob(recording=self._recording, directory=self._make_directory())
+        elif not self._are_images_sound and "control" not in roles:
             return self._make_job(Point(self._recording.record.nodes[0], self._recording.end_ns), "control")
         if self._failures:
-            if (failure := self._failures[0]).started == REPEATS:
+            if (failure := self._failures[0]).started == REPEATS or not self._are_images_sound:
                 return None
             failure.started += 1
             return self._make_job(failure.job.point, "repeat")
@@ -192,6 +201,8 @@ class ImageSearch:
         error = updates.pop() if updates and isinstance(updates[-1], str) else ended.death
         if isinstance(job, ThoroughJob):
             self._learn_verdict(job, next(iter(updates), None), str(error))
+        elif isinstance(job, RealRestartJob):
+            self._learn_real_restart(next(iter(updates), None))
         else:
             pace = len(updates) / (time.monotonic() - ended.began)
             self._batch = max(_FIRST_BATCH, round(pace * _BATCH_SECONDS))
@@ -201,7 +212,7 @@ class ImageSearch:
                 self.tally.undecided.append(f"a node could not be started alone: {error}")
                 if not updates:
                     self._quick.clear()
-        if all(failure.job is not job for failure in self._failures):
+        if not any(one and one.job is job for one in (*self._failures, self._failed_control)):
             shutil.rmtree(job.directory, ignore_errors=True)
 
     def _learn_signs(self, point: Point, signs: set[str]) -> None:
@@ -220,14 +231,13 @@ class ImageSearch:
         symptoms = list_failure_signatures(results) if results and results.outcome in store.FAILED else []
         summary = (results.summary if results else error).partition("\n")[0].removesuffix(".")
         if job.role == "control":
-            self._controls, self._has_control_passed = self._controls + 1, has_recovered
-            if not (has_recovered or symptoms) and self._controls == _CONTROLS_MAX:
+            self._controls, self._are_images_sound = self._controls + 1, has_recovered
+            if results is not None and symptoms:
+                self._failed_control = Failure(job, results, symptoms[0])
+                if {*symptoms} <= {*self._known} and results.outcome == "invalid":
+                    self._accept_failed_control(self._failed_control, symptoms)
+            elif not has_recovered and self._controls == _CONTROLS_MAX:
                 raise NoImages(f"it is unknown whether the cluster recovers from its last state: {summary}")
-            if symptoms:
-                raise NoImages(
-                    f"the cluster did not recover even from its last state, with nothing lost ({summary}). "
-                    "It may keep state outside `data`; --nemesis=kill:all shows whether it survives a restart"
-                )
         elif job.role == "repeat":
             failure = self._failures[0]
             failure.ended += 1
@@ -241,13 +251,44 @@ class ImageSearch:
             self.tally.logged |= {one.title: job.point.place for one in results.log_findings}
             if results.outcome == "allowed":
                 self.tally.allowed = self.tally.allowed or summary
-            if symptoms and symptoms[0] in self._known:
-                self.tally.known.add(symptoms[0])
-            elif symptoms:
-                self._failures.append(Failure(job, results, symptoms[0]))
+            if symptoms:
+                self._add_failure(job, results)
+
+    def _learn_real_restart(self, results: Results | None) -> None:
+        control = self._failed_control
+        assert control is not None
+        ours, real = (
+            FailureSignature.from_results(control.results),
+            results and FailureSignature.from_results(results),
+        )
+        if not (real and real.label == ours.label and (ours.detector or control.symptom in real.symptoms)):
+            summary = control.results.summary.partition("\n")[0].removesuffix(".")
+            raise NoImages(
+                f"the cluster did not recover even from its last state, with nothing lost ({summary}). "
+                "A real restart did not fail in that way, so the system may keep state outside `data`"
+            )
+        self._accept_failed_control(control, [*ours.symptoms, *real.symptoms])
+
+    def _accept_failed_control(self, control: Failure, symptoms: Collection[str]) -> None:
+        """Go on with the images, although any restart gives these symptoms."""
+        self._are_images_sound, self._background = True, {*symptoms, *self._known}
+        self.tally.outcomes[control.results.outcome] += 1
+        if control.results.outcome != "invalid":  # a cluster that does not serve can show nothing else
+            self._failures, self._failed_control = [control], None
+        else:
+            earlier, self._failures = self._failures, []
+            for failure in earlier:
+                self._add_failure(failure.job, failure.results)
+
+    def _add_failure(self, job: ThoroughJob, results: Results) -> None:
+        symptom = min(list_failure_signatures(results), key=self._background.__contains__)
+        if symptom in self._known:
+            self.tally.known.add(symptom)
+        elif symptom not in self._background:
+            self._failures.append(Failure(job, results, symptom))
 
     def _find_confirmed_failure(self) -> Failure | None:
-        if not (self._has_control_passed and self._failures and self._failures[0].ended == REPEATS):
+        if not (self._are_images_sound and self._failures and self._failures[0].ended == REPEATS):
             return None
         failure = self._failures.pop(0)
         if failure.results.outcome != "no liveness" or failure.failures == REPEATS:

@@ -18,7 +18,10 @@ import msgspec
 from splitbrain.harness import assembly, store
 from splitbrain.harness.crash_images.history import list_reads_of_recent_keys
 from splitbrain.harness.crash_images.image import Header, copy_tree
+from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
+from splitbrain.harness.faults.plan import FaultPlan, PlannedFault, Trigger
+from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.run.checking import check_history_and_decide_outcome, copy_run_observations
@@ -94,6 +97,7 @@ def check_cluster(image: Path, header: Header, directory: Path) -> Results:
     run = write_record(build_run(image, header), directory)
     checked = run_and_check(run, directory, _SharedMachine())
     results = checked.results
+    results.untested = []  # the checkers' advice is for runs that have a load after their faults
     if any(problem.kind == "interrupted" for problem in results.problems):
         raise KeyboardInterrupt
     crashes = [problem for problem in results.problems if problem.kind == "crash"]
@@ -106,6 +110,19 @@ def check_cluster(image: Path, header: Header, directory: Path) -> Results:
     narrowed = check_history_and_decide_outcome(checked.history, (), problems)
     copy_run_observations(results, narrowed)
     return narrowed
+
+
+def check_real_restart(record: store.TestRecord, directory: Path) -> Results:
+    """Repeat a recorded run without images, and kill and restart all nodes just before it ends."""
+    kill = PlannedFault(KILL.name, ("all",), trigger=Trigger(start=record.time_limit), duration=1.0, times=1)
+    plan = FaultPlan((*record.plan.faults, kill))
+    record = msgspec.structs.replace(
+        record, nemesis=format_plan(plan), moment="", plan_file=None, time_limit=record.time_limit + 2
+    )
+    run = write_record(
+        Run(record, assembly.build_test(record), assembly.create_configured_world(record)), directory
+    )
+    return run_and_check(run, directory, _SharedMachine()).results
 
 
 def has_recovered(results: Results) -> bool:

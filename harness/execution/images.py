@@ -73,7 +73,7 @@ def check_images(
             checked.results.untested += recording.notes
             _add_summary(checked.results, search, table.earlier)
     except (NoImages, OSError) as error:
-        message = f"No crash image has a verdict: {error}."
+        message = f"The crash images have no verdict: {error}."
         results.untested.append(message)
         results.verdicts.append(_make_verdict(message, {NO_IMAGES: str(error)}))
         if not wish.is_optional:
@@ -95,10 +95,10 @@ def _make_verdict(summary: str, details: dict[str, object]) -> Verdict:
 
 
 def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> None:
-    """Say what was checked and what was not. Raises NoImages if no thorough check had a verdict."""
+    """Say what was checked and what was not. Raises NoImages if that is too little for a pass."""
     tally, counts = search.tally, search.points.counts
     if not (tally.outcomes.total() or tally.known):
-        raise NoImages(tally.undecided[-1])
+        raise NoImages("; ".join(tally.undecided[-1:]))
     tried = counts.keys() & (tally.quick + tally.thorough)
     summary = (
         f"Of {counts.total():,} crash images, a node was started alone on {tally.quick.total():,} and the "

@@ -8,6 +8,7 @@ Rules
 3. Among the rest, each kind gets its nearest fault before any kind gets a second. So ten partitions do not
    hide one power cut.
 4. The choice says what it rests on, because nearness in time shows no cause.
+5. A crash image ends with its crash, which comes first. Earlier faults can only have shaped its files.
 """
 
 from __future__ import annotations
@@ -40,6 +41,11 @@ def choose_key_faults(
 ) -> KeyFaults:
     """Choose among a run's faults. The calls in `carrying` had the ID of the finding's operation."""
     spans = [one for one in spans if not one.has_missed]
+    if repeats is not None and repeats.is_image and spans:
+        basis = "The files after the crash were rebuilt from a record of all writes."
+        if others := len(spans) - 1:
+            basis += f" {pluralize(others, 'earlier fault')} may have shaped them; the last is shown."
+        return KeyFaults(spans[::-1][:2], basis)
     earlier = [one for one in spans if finding is None or one.requested <= finding.detected_at]
     if not earlier:
         return KeyFaults([], "The failure came before any fault." if spans else "No fault took effect.")

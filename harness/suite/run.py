@@ -157,6 +157,8 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     record, stored = adopt_chosen_load(record, directory), _read_record(directory)
     if stored is not None and stored.speed != record.speed:  # it was repeated at normal speed
         record = copy_record_at_normal_speed(record)
+    if stored is not None and (directory / store.run_directory.CRASH_IMAGE).exists():
+        record = stored  # its command replays the image
     flags = stored_options.suggest_trust_flag(directory, record.command)
     command = format_short_command(record.command, directory, flags)
     headline = remove_quoted_evidence(results.summary, results.verdicts)

@@ -7,8 +7,8 @@ from dataclasses import replace
 import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultKind
+from splitbrain.harness.faults.kinds.narration import Narration, quote_path
 from splitbrain.harness.faults.kinds.record import FaultRecord
-from splitbrain.harness.faults.wording import format_nodes
 
 DEFAULT_SECONDS = 45.0
 """For how long a run's images are checked."""
@@ -35,12 +35,14 @@ class DiskChange(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     def __str__(self) -> str:
         match self.call:
             case "write":
-                return f"the write of {self.size:,} bytes to `{self.path}` at offset {self.offset:,}"
+                return (
+                    f"the write of {self.size:,} bytes to {quote_path(self.path)} at offset {self.offset:,}"
+                )
             case "resize":
-                return f"the resizing of `{self.path}` to {self.size:,} bytes"
+                return f"the resizing of {quote_path(self.path)} to {self.size:,} bytes"
             case "rename":
-                return f"the rename of `{self.path}` to `{self.to}`"
-        return f"the {_NOUNS.get(self.call, self.call)} of `{self.path}`"
+                return f"the rename of {quote_path(self.path)} to {quote_path(self.to)}"
+        return f"the {_NOUNS.get(self.call, self.call)} of {quote_path(self.path)}"
 
 
 class CrashImageRecord(FaultRecord, frozen=True, kw_only=True):
@@ -52,15 +54,17 @@ class CrashImageRecord(FaultRecord, frozen=True, kw_only=True):
     following: DiskChange | None = None
     """The next change in the same directory, or else on the node."""
 
-    def describe_crash(self) -> str:
-        """Return a clause that names the last change before the crash, and the next one."""
+    def narrate(self, narration: Narration) -> str:
         nodes = self.aimed_nodes
-        verb = "lost power" if self.lost else "were killed" if nodes[1:] else "was killed"
-        text = f"{format_nodes(nodes)} {verb}" + " at once" * (len(nodes) > 1)
+        if self.lost:
+            text = f"{narration.name_subject(nodes)} lost power"
+        else:
+            text = f"{narration.name_passive(nodes)} killed (SIGKILL)"
+        text += " at once" * (len(nodes) > 1)
         if self.last and self.following:
             where = f" on {self.node}" * (len(nodes) > 1)
-            text += f", after {self.last}{where} and before {self.following}"
-        return f"{text}; {_LOSSES[self.lost]}" if self.lost in _LOSSES else text
+            text += f" after {self.last}{where} and before {self.following}"
+        return f"{text}, and restarted" + (f"; {_LOSSES[self.lost]}" if self.lost in _LOSSES else "")
 
 
 def _choose_crash(record: CrashImageRecord) -> FaultKind:

@@ -84,15 +84,17 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
             self.get_context(cluster, options).saved,
             self._get_launcher(cluster, options).replicas,
         )
-        return {
+        state = {
             "saved": {name: one for name, one in saved.items() if name not in self.description.variables},
             "replicas": {host: {**one.get_saved_values()} for host, one in replicas.items()},
             "startup_seconds": self._startup_seconds,
         }
+        return {**state, "secrets": [one for one in self.description.credentials.texts if one in str(state)]}
 
     def import_state(self, cluster: Cluster, options: Options, state: Mapping[str, Any]) -> None:
         """Take the result of `export_state` in place of a set-up, for a cluster that has that run's files."""
         context, launcher = self.get_context(cluster, options), self._get_launcher(cluster, options)
+        self.description.credentials.add(state.get("secrets", ()), is_secret=True)
         context.saved.update(state["saved"])
         context.is_set_up = launcher.has_begun = True
         for host, replica in launcher.replicas.items():

@@ -47,7 +47,7 @@ def test_an_exit_is_found_named_and_replayed(tmp_path):
     assert results.outcome == "crashed"
     assert "JSONDecodeError" in results.summary
     assert "after the resizing of `state.json` to 0 bytes and before the write of" in (
-        read_crash(stored).describe_crash()
+        (stored / "issue.md").read_text()
     )
     assert "2 of 2 reruns from the same files" in repeats.read(stored).describe()[0]
     assert splitbrain(tmp_path, "check", "--trust", str(stored)).returncode == store.EXIT_CODES["crashed"]

@@ -89,6 +89,7 @@ SENTENCES = [
 SHAPES = {"held": True, "protocol": "udp"}
 VARIANTS = {
     **{name: [(N2, N2)] for name in ("kill", "power", "processor", "memory", "descriptors")},
+    "crash-images": [({**N2, "lost": lost}, N2) for lost in (None, "all", "some", "mapped")],
     "terminate": [({**N2, "exits": {"n2": end}}, N2) for end in ("exit status 0", "killed by SIGKILL")],
     "pause": [(N2, N2), (N2, NONE), ({**N2, "held": True}, N2)],
     "partition": [(start, stop) for kind, start, stop, _ in SENTENCES if kind == "partition"],
