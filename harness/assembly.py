@@ -72,7 +72,7 @@ def new_test_record(spec: Spec) -> TestRecord:
         if spec.plan_file
         else spec.nemesis
         if plan.has_only_options and not plan.images
-        else "-".join(filter(None, (plan.mixture, *plan.kinds, plan.images and plan.images.kind)))
+        else "-".join(filter(None, (plan.mixture, *plan.kinds, plan.images.kind if plan.images else "")))
     )
     name = re.sub(r"[^\w.-]+", "-", f"{workload.name}-{faults}")
     spec = _add_required_settings(spec, get_traits(workload).features, plan.list_words(MAINTENANCE.name))

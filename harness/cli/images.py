@@ -66,6 +66,8 @@ def replay_image(options: argparse.Namespace) -> int:
             print_lines(f"{what}: {header.symptom}")
     write_results_and_report(directory, results)
     index.update_or_print_error(options.store, sys.stderr)
+    if (directory / "issue.md").exists():
+        print_lines(f"issue:  {directory / 'issue.md'}")
     print_lines(f"report: {directory / 'report.html'}")
     return store.EXIT_CODES[results.outcome]
 

@@ -28,6 +28,7 @@ from splitbrain.harness.run.loop import configure_world
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import get_log_patterns
 from splitbrain.harness.systems.described.system import DescribedSystem
+from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.capabilities import FIXED_HOMES
@@ -92,13 +93,12 @@ async def _start_alone(test: Test, cluster: NetnsCluster, node: str) -> set[str]
         with suppress(asyncio.CancelledError, SetupError, Refused, Indeterminate, OSError):
             starting.result()
         await cluster.kill(node)
+    patterns = get_log_patterns(test.system) or LogPatterns()
     with cluster.get_log_path(node).open("rb") as log:
         for exit_ in (one for one in cluster.exits if not one.expected):
-            cause = find_cause(
-                log, 0, exit_.status, node, test.nodes, get_log_patterns(test.system).is_sidecar
-            )
+            cause = find_cause(log, 0, exit_.status, node, test.nodes, patterns.is_sidecar)
             return {f"{EXIT}:{cause.error.name}"}
-        return signs.union(_iter_logged_signs(test, node, log))
+        return signs.union(_iter_logged_signs(test, node, log, patterns))
 
 
 async def _await_exit_or_idleness(cluster: NetnsCluster, node: str, starting: asyncio.Task[None]) -> set[str]:
@@ -118,8 +118,7 @@ async def _await_exit_or_idleness(cluster: NetnsCluster, node: str, starting: as
     return {f"{HANG}:busy"}
 
 
-def _iter_logged_signs(test: Test, node: str, log: BinaryIO) -> Iterator[str]:
-    patterns = get_log_patterns(test.system)
+def _iter_logged_signs(test: Test, node: str, log: BinaryIO, patterns: LogPatterns) -> Iterator[str]:
     for trace in find_bugs(log, 0):
         yield f"{BUG}:{trace.to_record(node, test.nodes).name}"
     for _, raw in islice(read_raw_lines(log), _LINES_MAX):

@@ -130,7 +130,7 @@ class _HomeWatcher:
 
     def poll(self, since_ns: int) -> bool:
         """Record what has changed, and return whether anything has."""
-        count, found = len(self.versions), set()
+        count, found = len(self.versions), set[str]()
         paths = sorted({*os.listdir(self._home)} - _NOT_OF_THE_SYSTEM)
         for path in paths:
             if len(found) >= _HOME_FILES_MAX:

@@ -50,7 +50,7 @@ def has_fault(capabilities, name):
 
 def render():
     worlds, rows = list_capabilities(), {}
-    for name in sorted({*list_all_factories(), *VARIANTS} - {*_OF_ADAPTERS}):
+    for name in sorted({*list_all_factories(), "crash-images", *VARIANTS} - {*_OF_ADAPTERS}):
         cells = tuple("yes" if has_fault(one, name) else "no" for one in worlds.values())
         assert "yes" in cells, name
         rows.setdefault(cells, []).append(f"`{name}`")
