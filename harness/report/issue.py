@@ -56,7 +56,9 @@ def render_issue(analysis: Analysis) -> str | None:
     text.add_heading("What happened")
     _add_proof(text, story)
     text.add_heading("How often it repeats")
-    text.add_paragraph(*story.repeats or ["It was seen in one run, so it is unknown which faults it needs."])
+    text.add_paragraph(
+        *story.repeats or ["This run was not repeated, so it is unknown which faults it needs."]
+    )
     text.add_heading("Logs")
     _add_logs(text, analysis, story)
     text.add_heading("Commands and configuration")
@@ -141,7 +143,9 @@ def _add_proof(text: Document, story: Story) -> None:
         text.add_list(str(one) for one in main.involved if not one.is_victim)
         if main.calls:
             text.add_paragraph(
-                f"These calls carried the request's ID, {main.calls.followed}:"
+                f"These calls carried the request's ID, {main.calls.followed}"
+                + f" ({main.calls.left_out} more are left out)" * bool(main.calls.left_out)
+                + ":"
                 if main.calls.followed
                 else "These calls were nearest in time. Some may belong to other requests:"
             )
@@ -174,8 +178,10 @@ def _add_configuration(text: Document, run: StoredRun, setup: SetupRecord) -> No
     for name, node in setup.nodes.items():
         lines = [f"# {name}" + f", in the image {node.image}" * bool(node.image), *node.preparations]
         lines += [*node.starts[:1], *["# at later starts"] * (len(node.starts) > 1), *node.starts[1:2]]
-        if len(str(text)) < _LENGTH_MAX:
-            text.add_code("\n".join(lines), "sh")
+        if len(str(text)) >= _LENGTH_MAX:
+            text.add_paragraph("The other nodes' commands are left out for their length.")
+            break
+        text.add_code("\n".join(lines), "sh")
     files = read_config_files(run)
     if setup.system_file:
         files[f"{Path(run.system).name}, the description from which the test was run"] = setup.system_file

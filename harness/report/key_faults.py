@@ -49,6 +49,8 @@ def choose_key_faults(
     earlier = [one for one in spans if finding is None or one.requested <= finding.detected_at]
     if not earlier:
         return KeyFaults([], "The failure came before any fault." if spans else "No fault took effect.")
+    if repeats and repeats.without_faults == "same failure":
+        return KeyFaults([], "No fault is needed: a run without faults failed in the same way.")
     at_requests = [one for one in earlier if one.is_at_request]
     hits = [
         min(at_requests, key=lambda one: abs(one.begin - get_fault_time(call)))
@@ -71,6 +73,11 @@ def choose_key_faults(
         loop = f"This rerun injected {pluralize(smallest.size, 'fault')} in a loop"
         return KeyFaults(
             chosen, f"{loop}. Shown: {len(chosen)} of the {len(earlier)} injections before the failure."
+        )
+    if finding is None:
+        count = f"{len(chosen)} of the run's {len(earlier)} faults"
+        return KeyFaults(
+            chosen, f"Shown: {count}, namely the last of each kind. It is unknown when the failure began."
         )
     reasons = ["those on calls with the failed request's ID"] * bool(hits)
     if len(chosen) > len(hits):

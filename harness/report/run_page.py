@@ -17,6 +17,7 @@ from splitbrain.harness.report.run_files import (
     read_isolation_notes,
     read_source_and_config_files,
 )
+from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.coverage import list_untested
 
@@ -40,12 +41,14 @@ def write(directory: Path) -> Path:
     from splitbrain.harness.report import issue, story
 
     analysis = story.analyze(load(directory))
+    has_failed = analysis.run.results is not None and analysis.run.results.outcome in FAILED
+    page = pages.write(directory / "report.html", _render(analysis, has_issue=has_failed))
     text = issue.render_issue(analysis)
     if text is None:
         (directory / issue.FILE).unlink(missing_ok=True)  # a new check may have changed the verdict
     else:
         pages.write(directory / issue.FILE, text)
-    return pages.write(directory / "report.html", _render(analysis, has_issue=text is not None))
+    return page
 
 
 def render_page(run: StoredRun) -> str:

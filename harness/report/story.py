@@ -16,12 +16,13 @@ from splitbrain.harness.report import call_diagram, divergence, explanation, run
 from splitbrain.harness.report.expectations import describe_expectation
 from splitbrain.harness.report.explanation import Explanation
 from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
+from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.formatting import build_headline, format_seconds, pluralize
 from splitbrain.harness.report.key_faults import choose_key_faults, get_fault_time
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.roles import LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
-from splitbrain.harness.store import FAILED
+from splitbrain.harness.store import FAILED, Results
 from splitbrain.harness.store.anomalies import rank_anomalies
 from splitbrain.harness.store.calls import Call
 from splitbrain.harness.store.signatures import choose_title, list_failure_signatures
@@ -121,7 +122,7 @@ def read_terminal_lines(directory: Path, lines_max: int = TERMINAL_LINES_MAX, sy
 def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) -> Story:
     results = run.subject
     assert results is not None and run.results is not None
-    finding = main.finding if main else None
+    finding = main.finding if main else _locate_forbidden_line(results, logs)
     spans = list_fault_spans(run.history, run.nodes) if run.history is not None and len(run.history) else []
     spans = [_place_at_call(one, run.calls) for one in spans]
     carrying = call_diagram.list_carrying_calls(run.calls, main.operations) if main else []
@@ -148,7 +149,9 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
         headline,
         describe_expectation(run.test, results),
         _list_steps(chosen.spans, roles, until),
-        chosen.basis,
+        "The faults are unknown, because the history cannot be read."
+        if run.history is None
+        else chosen.basis,
         [Step(one.begin, f"{one.sentence}.") for one in spans if one not in chosen.spans],
         [*dict.fromkeys(filter(None, proof))] or [results.summary],
         main,
@@ -156,6 +159,15 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
         run.repeats.describe() if run.repeats else (),
         [choose_title(one, "") for one in list_failure_signatures(run.results) if one not in own],
     )
+
+
+def _locate_forbidden_line(results: Results, logs: Sequence[Log]) -> Finding | None:
+    """Date a line that fails the run by its timestamp. The history does not have it."""
+    for error in (one.error for one in results.problems if one.kind == "violation" and one.error):
+        for log in (one for one in logs if one.node == error.node):
+            if 0 < error.line <= log.head and (at := log.times[error.line - 1]) is not None:
+                return Finding(error.name, at, (log.node,), f"{log.node} logged it at {format_seconds(at)}.")
+    return None
 
 
 def _place_at_call(span: FaultSpan, calls: Sequence[Call]) -> FaultSpan:

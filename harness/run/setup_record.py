@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -24,9 +24,9 @@ from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.real.launches import FILE_BYTES_MAX, Launch, LaunchLog
 
 _SUFFIXES = redaction.CONFIG_SUFFIXES | {".sh", ".sql"}
-_SECRET_FILE = re.compile(r"secret|credential|passw|token|key(?:s|ring|file)?\.", re.IGNORECASE)
+_SECRET_FILE = re.compile(r"secret|credential|passw|(?<![a-z])(?:tokens?|keys?|keyring)\.", re.IGNORECASE)
+_TAIL_BYTES = 12
 _SEARCH_BYTES_MAX = 1 << 28
-"""The memory of the automaton that finds all secrets in one pass. Each operation may have saved one."""
 
 
 def write_setup_record(directory: Path, test: Test, cluster: Cluster) -> None:
@@ -41,11 +41,7 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster) -> None:
         _collect_files(log, here, directory / "nodes"),
         format_requests(test.system, test.workload.name),
     )
-    commands = [_format_command(one) for launches in log.by_node.values() for one in launches]
-    settings = [shlex.quote(f"{name}={value}") for name, value in (test.options.extra or {}).items()]
-    credentials = Credentials(description.credentials.texts)
-    for text in (description.text, *files.values(), *commands, *settings, *test.options.upgrade_to):
-        credentials.add(redaction.list_secrets(text), is_secret=True)
+    credentials = _collect_secrets(test, description, log, files.values())
 
     def clean(text: str) -> str:
         text = redaction.redact_source(credentials.hide(text)).encode(errors="replace").decode()
@@ -69,6 +65,32 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster) -> None:
         secrets=_locate_secrets(directory, credentials.texts),
     )
     store.write(directory / setup_record.FILE, record)
+
+
+def _collect_secrets(
+    test: Test, description: Description, log: LaunchLog, files: Iterable[str]
+) -> Credentials:
+    """Return the values that are hidden wherever they stand."""
+    launches = [one for some in log.by_node.values() for one in some]
+    settings = [
+        *(test.options.extra or {}).items(),
+        *(one.partition("=")[::2] for one in test.options.upgrade_to),
+    ]
+    assignments = (shlex.quote(f"{name}={value}") for name, value in (*settings, *log.variables))
+    found = Credentials()
+    for text in (description.text, *files, *map(_format_command, launches), *assignments):
+        found.add(redaction.list_secrets(text), is_secret=True)
+    for name, value in settings:
+        is_hidden = redaction.redact_setting(name, str(value)) == redaction.HIDDEN
+        found.add(value if is_hidden else redaction.list_secrets(str(value)), is_secret=True)
+    # The password "postgres" is hidden only in its place. Gaps in the names of nodes would give it away.
+    names = [
+        test.system.name,
+        *test.nodes,
+        *(word for one in launches for word in (one.image, *one.argv[:1])),
+    ]
+    public = {*re.findall("[a-z]+", " ".join(Path(str(one)).name for one in names))}
+    return Credentials({*description.credentials.texts, *found.texts} - public)
 
 
 def _find_address(cluster: Cluster, node: str) -> str:
@@ -103,7 +125,7 @@ def _collect_files(log: LaunchLog, here: Path | None, homes: Path) -> Mapping[st
     return {
         name: data.decode(errors="replace")
         for name, data in found.items()
-        if Path(name).suffix in _SUFFIXES and not _SECRET_FILE.search(name)
+        if Path(name).suffix in _SUFFIXES and not _SECRET_FILE.search(Path(name).name)
     }
 
 
@@ -123,18 +145,26 @@ def _list_named_files(log: LaunchLog, here: Path) -> Iterator[Path]:
 
 
 def _locate_secrets(directory: Path, secrets: Sequence[str]) -> list[SecretPosition]:
-    # A report quotes single lines, so each line of a secret is one.
-    lines = {line for one in secrets for line in one.encode(errors="surrogateescape").splitlines()}
-    if not (wanted := [one[: setup_record.SECRET_BYTES_MAX] for one in sorted(lines) if one.strip()]):
+    """Find the secrets in one pass, by their ends. Each operation may have saved a long token."""
+    by_tail: dict[bytes, set[bytes]] = {}
+    for secret in secrets:
+        for line in filter(bytes.strip, secret.encode(errors="replace").splitlines()):  # as a report quotes
+            by_tail.setdefault(line[-_TAIL_BYTES:], set()).add(line[-setup_record.SECRET_BYTES_MAX :])
+    if not by_tail:
         return []
     import re2
 
     options = re2.Options()
     options.encoding, options.longest_match = re2.Options.Encoding.LATIN1, True
-    options.max_mem = _SEARCH_BYTES_MAX
-    pattern = re2.compile(b"|".join(map(re2.escape, wanted)), options)
+    options.max_mem, options.log_errors = _SEARCH_BYTES_MAX, False
+    pattern = re2.compile(b"|".join(map(re2.escape, sorted(by_tail))), options)
     positions: dict[bytes, SecretPosition] = {}
     for name, path in setup_record.list_quotable_files(directory).items():
-        for match in pattern.finditer(path.read_bytes()):
-            positions.setdefault(match[0], SecretPosition(name, match.start(), len(match[0])))
+        data, start = path.read_bytes(), -1
+        while match := pattern.search(data, start + 1):
+            start = match.start()
+            for end in range(match.end(), start, -1):
+                for line in by_tail.get(data[start:end], ()):
+                    if line not in positions and data.endswith(line, 0, end):
+                        positions[line] = SecretPosition(name, end - len(line), len(line))
     return [*positions.values()]

@@ -70,32 +70,52 @@ CONFIG_SUFFIXES = frozenset(
     ".json .yaml .yml .toml .conf .config .cnf .cfg .ini .properties .hcl .xml".split()  # noqa: SIM905
 )
 
-_WORD = (
-    r"(?:passw(?:or)?d|passphrase|secret(?:[_-]?id)?|token|cookie|credentials?|authorization|masterauth"
-    r"|(?<![a-z])(?<!proxy_)(?:pass|pwd|encrypt)|requirepass|(?-i:[A-Z]_KEY)|secret_key_base"
-    r"|(?:api|access|private|secret|encrypt(?:ion)?|master|signing|license|auth|shared)[_.-]?key)"
+_SURE_WORD = (
+    r"(?:(?<!no-)passw(?:or)?d|passphrase|secret(?:[_-]?id)?|masterauth|requirepass|secret_key_base"
+    r"|(?:api|access|private|secret|encrypt(?:ion)?|master|signing|license|auth|shared|jwt)[_.-]?keys?)"
+    r"(?-i:_(?!FILE|PATH|DIR|NAME|TTL|MIN|MAX)[A-Z\d]+)?"
 )
+_LIKELY_WORD = (
+    r"(?:tokens?|cookie|credentials?|authorization|(?<!proxy_)(?<!by)pass|(?<![a-z])(?:pwd?|encrypt|auth)"
+    r"|(?-i:(?<!PARTITION)(?<!DUPLICATE)(?<!PRIMARY)(?<!ROUTING)_KEY))"
+)
+"""The end of a name that also occurs in sentences, as in "stale fencing token: 41"."""
+_WORD = f"(?:{_SURE_WORD}|{_LIKELY_WORD})"
 _QUOTED = r"""\\"(.*?)\\"|"{3}((?s:.*?))"{3}|'{3}((?s:.*?))'{3}|"((?:[^"\\\n]|\\.)*)"|'([^'\n]*)'"""
-_VALUE = rf"""(?:{_QUOTED}|(?![\[{{])((?:Bearer |Basic |Token )?[^\s"'&\\]*[^\s"',;&\\}}]))"""
+_BARE = r"""(?!\{(?!env:))((?:Bearer |Basic |Token )?(?:(?!&\w+=)[^\s"'\\])*[^\s"',;&\\}\]])"""
+_VALUE = rf"\[?+(?:{_QUOTED}|{_BARE})"
+_ASSIGNED = r"""\\?["']?[ \t]*+(?:=>?|:)[ \t]*+"""
+_NEXT = r"""(?:["']?,\s*+|["']?\n[ \t]*- |[ \t]++)"""
+"""What separates two arguments in a shell, in an array, and in a list of YAML."""
+_OWN_FLAG = r"(?:[^\n]|\n[ \t]*- ){0,200}?(?<![\w-])-"
 _IN_TEXT = (
     r"-----BEGIN [A-Z ]*PRIVATE KEY-----\s*((?s:.*?))\s*(?:-----END|\Z)",
     rf"(?<!\S)'[\w.-]{{0,60}}{_WORD}=((?:[^']|'\"'\"')*)'(?!\S)",  # one quoted word of a command
-    rf"""{_WORD}\\?["']?[ \t]*(?:=>?|:)[ \t]*{_VALUE}""",
-    rf"""(?<![\w-])--?[\w.-]{{0,60}}{_WORD}(?:["'],\s*|[ \t]+)(?!["']?-){_VALUE}""",
+    rf"{_SURE_WORD}{_ASSIGNED}{_VALUE}",
+    rf"{_LIKELY_WORD}(?!: (?!Bearer|Basic|Token)[a-z]{{1,11}}(?![\w-])){_ASSIGNED}(?!\d+(?![\w-])){_VALUE}",
+    r"""\bcookie: *([^\s=;]+=[^\n"']+)""",
+    rf"""(?<![\w-])--?[\w.-]{{0,60}}{_WORD}{_NEXT}(?!["']?-){_VALUE}""",
     r"://[^\s/:@]{0,200}:([^\s/]{1,500})@",
+    r"\w:([^\s/]{1,200})@(?:tcp|unix)\(",  # Go's driver for MySQL
     r"\b(?-i:Bearer|Basic) (?!(?-i:[A-Z]?[a-z]+)\b)([\w.~+/=-]{8,})",
     rf"\b(?:identified(?: with \w+)? by|password) (?:{_QUOTED})",
-    r"\b(eyJ[\w-]{8,4000}\.[\w-]{8,}\.[\w-]*)",  # a JSON web token
+    r"\b(eyJ[\w-]{8,4000}+\.[\w-]{8,}\.[\w-]*)",  # a JSON web token
 )
+_REST_OF_LINE = r"""(?![=:"'\[{|>])(\S.*?)(?:[ \t]+#.*)?\r?$"""
 _IN_SOURCE = (
-    rf"^[ \t#-]*+[\w.-]{{0,60}}{_WORD}(?:[ \t]*:)?[ \t]+(?![=:\"'\[{{|>])(\S.*)",
+    rf"{_LIKELY_WORD}{_ASSIGNED}{_VALUE}",
+    rf"^[ \t#-]*+[\w.-]{{0,60}}{_WORD}[ \t]*+[:=][ \t]++{_REST_OF_LINE}",
+    rf"^[ \t]*+[\w.-]{{0,60}}{_WORD}[ \t]++(?!(?:text|varchar|char|int|uuid)\b)(?:{_QUOTED}|{_REST_OF_LINE})",
+    rf"^[ \t]*#[ \t]*[\w.-]{{0,60}}{_WORD}[ \t]+(\S+)$",
     rf"^[ \t]*[\w.-]{{0,60}}{_WORD}:[ \t]*[|>][+-]?\n[ \t]+((?:\S+\n[ \t]+(?=[^\s:]+$))*.+)",  # YAML's blocks
     rf"{_WORD}[ \t]*=[ \t]*\[([^\]]{{1,500}})\]",
-    rf"{_WORD}>([^<>\s][^<>]*)</",
-    r"""(?<!\S)(?:-u|--user)[ =]["']?[^\s:{]+:([^\s"']+)""",
-    rf"\b(?:mysql|mariadb)[^\n]{{0,200}}? (?-i:-p){_VALUE}",
-    rf"\b(?:redis|valkey)-cli[^\n]{{0,200}}? -a {_VALUE}",
-    r"[?&](?:key|sig|signature|auth|code)=([^\s&\"']+)",
+    r"\btokens[ =]*\{\s*(\w+ *=[^}]{1,2000})\}",  # HCL
+    rf"{_WORD}(?:>|</name>\s*<value>)([^<>\s][^<>]*)</",
+    rf"""(?<![\w-])(?:-u|--user)(?:=|{_NEXT})["']?[a-z][^\s:{{]*:([^\s"']+)""",
+    rf"\b(?:mysql|mariadb){_OWN_FLAG}(?-i:p)(?![\"'],){_VALUE}",
+    rf"\b(?:(?:redis|valkey)-cli{_OWN_FLAG}a|mongo(?:sh)?\b{_OWN_FLAG}p){_NEXT}{_VALUE}",
+    r"\bauth-pass \S+ (\S+)|user \S+ on [^>\n]{0,200}>(\S+)",  # Redis
+    r"[?&](?:key|sig|signature|code)=([^\s&\"']+)",
     # A long word of letters and digits is a key more often than not, unless it is an image's digest.
     r"(?<![a-z\d+])(?<!sha256:)(?=(?:[a-z+]*+\d){3})(?=\d*+[a-z])([a-z\d+]{20,}={0,2})",
     *_IN_TEXT,
@@ -127,6 +147,7 @@ def list_secrets(source: str) -> list[str]:
     found = [source[begin:end] for one in _IN_SOURCE for begin, end in _find_spans(source, one)]
     with suppress(ValueError, RecursionError):
         found += _list_json_secrets(json.loads(source), is_secret=False)
+    found += [inner for one in found for inner in re.findall(r'(?<=:-)[^{}]+|(?<=")[^\s",]+(?=")', one)]
     # Hiding a word such as "password" everywhere would remove the context of other secrets.
     return [one for one in found if len(one) >= _DISTINCT_LENGTH_MIN and not re.fullmatch(_WORD, one, re.I)]
 
@@ -134,7 +155,7 @@ def list_secrets(source: str) -> list[str]:
 def shorten_paths(text: str, directories: Iterable[Path]) -> str:
     """Make the paths below `directories` relative, and replace the home directory, which names the user."""
     for directory, short in [*((str(one), ".") for one in directories), (os.path.expanduser("~"), "~")]:
-        if len(directory) > 1:
+        if directory.count("/") > 1:  # "/app" may also begin the path of a request
             text = re.sub(rf"(?<![\w.-]){re.escape(directory)}(?![\w.-])", short, text)
     return text
 

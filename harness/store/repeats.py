@@ -91,16 +91,18 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
         """Say with which faults the failure repeated, and how often."""
         best, runs = self.smallest_set, sum(one.runs for one in self.sets)
         if best is None and runs:
-            return f"The failure did not repeat in {_count(runs, 'rerun')}, so it may be rare."
+            partial = sum(one.runs for one in self.sets if one.size < self.fault_count and not self.is_image)
+            doubt = f"of which {partial} had only some of the faults" if partial else "so it may be rare"
+            return f"The failure did not repeat in {_count(runs, 'rerun')}, {doubt}."
         if best is None:
-            return "" if self.without_faults == "same failure" else "The failure has not been rerun."
+            return "" if self.without_faults == "same failure" else "No rerun has come to a verdict."
         counts = f"The failure repeated in {best.failures} of {_count(best.runs, 'rerun')}"
         if self.is_image:
             return f"{counts} from the same files."
         if not best.size:
             return f"{counts} without faults."
         if best.key == SEED:
-            return f"{counts} with faults drawn as in the original run."
+            return f"{counts} with faults drawn as in the original run, which does not show which are needed."
         if best.size > self.fault_count:
             return f"{counts} with {_count(best.size, 'fault')} ({', '.join(best.kinds)})."
         kinds = f" ({', '.join(best.kinds)})" * bool(best.kinds) + ", injected in a loop" * best.is_looped

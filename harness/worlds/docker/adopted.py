@@ -160,6 +160,7 @@ class AdoptedCluster(ContainerCluster):
                     )
 
     async def _adopt_container(self, node: str) -> None:
+        self.launch_log.variables.update(self._found[node].environment.items())
         self.launch_log.add_start(node, self._found[node].command, {}, self._found[node].image)
         end = await run_on_thread(self._start_supervisor, node)
         self._hosts[node] = NodeHandle(node, end.socket, self._handle_exit)

@@ -113,6 +113,9 @@ class PodCluster(RealCluster, BaseCluster):
         for name, replica in self._replicas.items():
             main = pods.get_main_container(replica.pod)
             command = [*main.get("command", ()), *main.get("args", ())]
+            self.launch_log.variables.update(
+                (one["name"], one.get("value", "")) for one in main.get("env", ())
+            )
             self.launch_log.add_start(name, command, {}, main.get("image", ""))
 
     async def _start_pods(self) -> int:

@@ -33,6 +33,8 @@ class LaunchLog:
         """By node and name."""
         self.project_files: Sequence[Path] = ()
         """The Compose files."""
+        self.variables: set[tuple[str, str]] = set()
+        """The containers' variables. They are never shown, but their secrets may be in a log."""
 
     def add_start(self, node: str, argv: Sequence[str], env: Mapping[str, str], image: str = "") -> None:
         self._add(node, Launch([*argv], {**env}, image))

@@ -62,6 +62,23 @@ def test_the_reruns_decide_which_faults_are_told(lost):
     assert "repeated in 2 of 3 reruns" in render_issue(analysis)
 
 
+def test_no_fault_is_blamed_for_a_failure_that_needs_none(lost):
+    repeats.write(
+        lost.directory, repeats.Repeats(symptom=LOST, fault_count=12, without_faults="same failure")
+    )
+    assert check(lost).story.format_lines()[1].startswith("No fault is needed")
+
+
+def test_a_forbidden_line_is_not_blamed_on_later_faults(lost):
+    error = LoggedError(kind="pattern", name="BUG", message="BUG", node="n2", line=1)
+    lost.run.logs = {"n2": "2026-11-24T10:00:04.200+01:00 BUG\n"}
+    record_reruns(lost, "BUG", "partition")
+    story = check(
+        lost, Problem("violation", "n2 logged BUG", code="log-pattern", node="n2", error=error)
+    ).story
+    assert [one.at for one in story.steps] == [1]
+
+
 def test_the_page_has_the_promise_the_faults_and_the_proof_before_the_rest(lost):
     check(lost)
     text = text_of(report.write(lost.directory))
@@ -97,7 +114,7 @@ def test_a_failure_to_recover_has_a_story_and_a_pass_has_none(synthetic, tmp_pat
     story.inject("kill", 1, 2, nodes=["n2"])
     story.call(3, "n1", "read", None, [43])
     text = render_issue(check(story, Problem("recovery", "n2 did not serve", code="unserved", node="n2")))
-    assert all(part in text for part in ("n2 was killed", "works again", "n2 did not serve", "one run"))
+    assert all(part in text for part in ("n2 was killed", "works again", "n2 did not serve", "not repeated"))
     (tmp_path / "issue.md").write_text(text)
     assert check(story).story is None
     report.write(tmp_path)

@@ -2,9 +2,16 @@
 
 import pytest
 
-from splitbrain.harness.store.redaction import redact_source, redact_text
+from splitbrain.harness.store.redaction import list_secrets, redact_source, redact_text
 
 IN_LOGS = [
+    "app:hunter2@tcp(db:3306)/shop",
+    *(f"{name}=hunter2" for name in ("PGPASS", "ADMIN_PW", "API_KEYS", "DB_PASSWORD_PROD", "jwt_key")),
+    "DB_PASSWORD=ab3&hunter2",
+    "Cookie: a=b; sid=hunter2",
+    "password=[hunter2]",
+    '{"Authorization":["Token hunter2"]}',
+    "nats-server --auth hunter2",
     "connecting to postgres://shop:hunter2@db/shop",
     "redis://:hunter2@db",
     'level=info password="a hunter2" user=shop',
@@ -21,6 +28,18 @@ IN_LOGS = [
     "-----BEGIN EC PRIVATE KEY-----\nhunter2\nhunter2\n-----END EC PRIVATE KEY-----",
 ]
 IN_SOURCES = [
+    '["CMD", "redis-cli", "-a", "hunter2"]',
+    '["mysqladmin", "ping", "-phunter2"]',
+    '["etcdctl", "--user", "root:hunter2"]',
+    "  - --requirepass\n  - hunter2",
+    "NEO4J_AUTH: neo4j/hunter2",
+    "mongosh -u a -p hunter2",
+    "sentinel auth-pass main hunter2",
+    "user app on >hunter2",
+    'tokens { initial_management = "hunter2" }',
+    "<name>db.password</name><value>hunter2</value>",
+    "rootpass = correct hunter2",
+    'requirepass "hunter2"',
     "requirepass hunter2",
     "  POSTGRES_PASSWORD: a hunter2",
     "password: |\n  hunter2\nport: 1",
@@ -52,6 +71,9 @@ def test_a_secret_is_hidden(text):
         "POSTGRES_PASSWORD: ${PASSWORD}",
         "server --no-password --port 1 --password-file=/run/p --listen=http://198.18.0.1:2379",
         'save = { token = "access_token" }',
+        "  token TEXT UNIQUE NOT NULL,",
+        "# Pass --sync to make it durable",
+        "PARTITION_KEY=orders psql --no-password orders --user 1000:1000",
         "proxy_pass http://backend;",
         "java org.apache.zookeeper.server.quorum.QuorumPeerMain log.0000000000000000000001",
         f"image: redis@sha256:{'a1' * 32}",
@@ -59,3 +81,13 @@ def test_a_secret_is_hidden(text):
 )
 def test_other_text_stays(text):
     assert redact_source(text) == text
+
+
+@pytest.mark.parametrize("text", ["stale fencing token: 41 < 42", "invalid token: expired", "write token=7"])
+def test_evidence_stays(text):
+    assert redact_text(text) == text
+
+
+@pytest.mark.parametrize("text", ["PASSWORD: ${PW:-hunter2}", "requirepass hunter2 # prod"])
+def test_the_value_itself_is_learned(text):
+    assert "hunter2" in list_secrets(text)
