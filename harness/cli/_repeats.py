@@ -25,7 +25,7 @@ from splitbrain.harness.shrinking.script_runs import ScriptRun
 from splitbrain.harness.shrinking.search import ScriptSearch
 from splitbrain.harness.store import paths, repeats
 from splitbrain.harness.store.repeats import Repeats
-from splitbrain.harness.store.signatures import list_symptoms
+from splitbrain.harness.store.signatures import shows_symptom
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _STORY_LINES = 7
@@ -117,7 +117,7 @@ def record_shrunk_scenario(file: Path, small: Scenario) -> None:
         return
     with _warn_on_error(), tempfile.TemporaryDirectory() as scratch:
         directory, results, _ = replay(small, small.world, Path(scratch))
-        if failure.record.symptom in list_symptoms(results):
+        if shows_symptom(results, failure.record.symptom):
             failure.add_runs([(small, directory)])
             print_result(failure)
 

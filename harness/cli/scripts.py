@@ -59,6 +59,7 @@ from splitbrain.harness.shrinking.search import (
     run_search,
 )
 from splitbrain.harness.store import night, paths
+from splitbrain.harness.store.signatures import map_former_names
 from splitbrain.harness.systems import get_unknown_setting_error, is_setting
 from splitbrain.harness.trust import search_path
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -244,7 +245,8 @@ def _build_scripts_from_failed_run(options: argparse.Namespace, directory: Path)
         raise WrongOption(f"{directory}: the run is a scripted test; shorten the test itself")
     if known := _repeats.read_failure(directory):
         symptoms.sort(key=lambda one: one != known.record.symptom)
-    symptom = _choose_symptom(options.symptom, symptoms, directory)
+    chosen = map_former_names(results).get(options.symptom, options.symptom)
+    symptom = _choose_symptom(chosen, symptoms, directory)
     history = History.read(paths.require_safe_path(directory / "history.jsonl"))
     base, recorded = script_extraction.extract_script(record, history, symptom, directory)
     whole = candidates.copy_with_steps(base, [one.step for one in recorded])

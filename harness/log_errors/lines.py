@@ -101,6 +101,13 @@ def read_lines(
             yield LogLine(number, text[:_TEXT_MAX], start)
 
 
+def read_line_before(file: BinaryIO, offset: int, number: int, begin: int) -> LogLine | None:
+    """Return the line above line `number`, which starts at `offset`. Nothing before `begin` is read."""
+    start = file.seek(max(begin, offset - _TEXT_MAX))
+    above = file.read(offset - start)
+    return next(read_lines(file, start + above.rfind(b"\n", 0, -1) + 1, number - 1), None) if above else None
+
+
 def parse_fields(raw: str) -> list[tuple[str, object]]:
     """Return the keys and values of an entry in JSON or logfmt. Any other line has none."""
     if raw.endswith("}") and (start := raw.find('{"')) >= 0:

@@ -3,7 +3,7 @@
 Rules
 -----
 1. A name has the error's type, and the innermost frame that is neither the runtime's nor only reports errors.
-2. If the type says little, as that of a panic does, the message follows without its operands.
+2. The message follows without its operands, unless the type names the mistake, as `KeyError` does.
 3. An assertion's expression is source code, so its numbers stay.
 """
 
@@ -106,7 +106,13 @@ def name_error(format_: Format, message: str, frame: str, nodes: Collection[str]
         return shorten_name(label if label[-1].isdigit() else mask_operands(label, nodes))
     if not frame:
         return shorten_name(mask_operands(message, nodes)) or label
-    if not (words and search(_GENERAL_TYPE, label)):
+    # One function may raise an IOException, or a class of its own, for several reasons. One word is a value.
+    has_reason = (
+        format_.kind == "exception" != label
+        and " " in words
+        and not (search(format_.bug, message) or search(format_.suspect, message))
+    )
+    if not (has_reason or (words and search(_GENERAL_TYPE, label))):
         return f"{shorten_name(label)} in {frame}"
     return f"{label} in {frame}: {words}"
 

@@ -31,6 +31,8 @@ _LEVEL = re.compile(
     | ^(Traceback)\b)""",
     re.VERBOSE | re.ASCII,
 )
+_FATAL_TAG = re.compile(r"(?: \[[^\[\]]*\])*? \[FATAL\]")
+"""A component's own level, after that of a logger which has none above "error"."""
 
 ROUTINE = ("trace", "debug", "info")
 
@@ -46,4 +48,7 @@ def parse_level(line: str) -> tuple[str, int]:
         return "", 0
     if line.startswith("FATAL:  ", match.start()):
         return "error", match.end()
-    return _LEVELS[next(filter(None, match.groups())).lower()], match.end()
+    level = _LEVELS[next(filter(None, match.groups())).lower()]
+    if level == "error" and (tag := _FATAL_TAG.match(line, match.end(), 200)):
+        return "critical", tag.end()
+    return level, match.end()

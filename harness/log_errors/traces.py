@@ -19,8 +19,14 @@ from splitbrain.harness.log_errors.formats import (
     get_value,
     search,
 )
-from splitbrain.harness.log_errors.lines import LogLine, convert_to_plain_text, find_marked_lines, read_lines
-from splitbrain.harness.log_errors.messages import NAME_MAX
+from splitbrain.harness.log_errors.lines import (
+    LogLine,
+    convert_to_plain_text,
+    find_marked_lines,
+    read_line_before,
+    read_lines,
+)
+from splitbrain.harness.log_errors.messages import NAME_MAX, mask_operands, remove_prefix, shorten_name
 from splitbrain.harness.log_errors.names import choose_frame, name_error, summarize_message
 from splitbrain.harness.log_errors.record import ErrorKind, LoggedError
 from splitbrain.harness.log_errors.severity import ROUTINE, parse_level
@@ -33,6 +39,15 @@ _ECHO_LINES = 30
 _MESSAGE_MAX = 300
 _PRELUDE_LINES = 3
 _ASSERTION = r"^(?:panic: |PANIC )?(?:[\w.]*Assertion\w*(?:Error|Exception)|(?i:assert(?:ion)?\b))"
+_NO_CONDITION = ("", "0", "false")
+_ANNOUNCEMENT = (
+    r"(?i)^(?:\S+(?::| -) +)*(?:panic(?:ked)?: (?!(?:none|(?:en|dis)abled)\b|(?:yes|no|on|off)$)"
+    r"|(?:recovered(?: from)?|caught|observed) (?:a )?panic(?::|$)|panic (?:occurred|recovered|serving)"
+    r"|assertion failed: )"
+)
+"""A message that starts with the report of a panic, and does not only mention one."""
+_CHECKED_CODE = r"\.(?:cc?|cpp|cxx|hh?|hpp)\b|[<>]|[=!]=|Check failed: (?:\S*[(_!]|false)"
+"""What tells a CHECK macro from a failed health check."""
 
 
 @dataclass(slots=True)
@@ -44,6 +59,8 @@ class Trace:
     lines: list[LogLine]
     frames: list[re.Match[str]] = field(default_factory=list)
     """The matches of `Format.frame`, the innermost first."""
+    reason: LogLine | None = None
+    """The critical line above an assertion without a condition, which a fatal logger uses to abort."""
 
     def is_bug(self) -> bool:
         """Return whether the error is a mistake of the program, and not the expected result of a fault."""
@@ -71,7 +88,11 @@ class Trace:
     def to_record(self, node: str, nodes: Collection[str]) -> LoggedError:
         kind, frame = "assertion" if search(_ASSERTION, self.message) else self.format.kind, self.frame
         name = name_error(self.format, self.message, frame, nodes)
-        return build_record(kind, name, self.message, node, self.lines, frame)
+        if self.reason is None:
+            return build_record(kind, name, self.message, node, self.lines, frame)
+        message = remove_prefix(self.reason.text)
+        name = ": ".join(filter(None, (name, shorten_name(mask_operands(message, nodes)))))
+        return build_record(kind, name, message, node, [self.reason, *self.lines], frame)
 
 
 def build_record(
@@ -159,6 +180,13 @@ def parse_reports(
         if distance > 0 and (
             trace := _parse_entry(read_lines(file, offset, number, convert), number, formats)
         ):
+            if (
+                trace.format.kind == "assertion"
+                and summarize_message(trace.format, trace.message) in _NO_CONDITION
+            ):
+                above = read_line_before(file, offset, number, begin)
+                if above and distance > 1 and parse_level(above.text)[0] == "critical":
+                    trace.reason = above
             # A failed assertion raises a signal, which the program may report too.
             is_after_abort = previous and distance < _ECHO_LINES and previous.is_fatal("killed by SIGILL")
             if not (is_after_abort and trace.format.kind == "signal"):
@@ -284,8 +312,17 @@ def _match_header(format_: Format, line: LogLine) -> re.Match[str] | None:
     for marker in format_.markers:
         if marker in line.text:
             header = search(format_.header, line.text)
-            return None if header and format_.is_loose and parse_level(line.text)[0] in ROUTINE else header
+            return None if header and format_.is_loose and _is_mere_wording(header) else header
     return None
+
+
+def _is_mere_wording(header: re.Match[str]) -> bool:
+    """Return whether a line has the words of a loose format, but reports no such error."""
+    level = parse_level(header.string)[0]
+    if level in ROUTINE:  # a supervisor relays all output of its child at one level
+        return not search(_ANNOUNCEMENT, remove_prefix(header.string))
+    is_check = level in ("warn", "error") and header[0].startswith("Check failed")
+    return is_check and not search(_CHECKED_CODE, header.string)
 
 
 def _shorten(text: str) -> str:

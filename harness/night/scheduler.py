@@ -311,6 +311,8 @@ class Scheduler:
                         self._compute_spent_seconds(), 1
                     )
                 self.record.entries[number] = entry
+                for run in entry.runs:
+                    self.record.rename_crashes(run)
                 yield number, worker
                 continue
             self._selector.unregister(worker.stdout)

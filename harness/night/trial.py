@@ -17,7 +17,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.night.log_templates import read_templates
 from splitbrain.harness.store import Results, read_test_record
 from splitbrain.harness.store.night import MeasuredLoad, TrialRecord
-from splitbrain.harness.store.signatures import list_failure_signatures
+from splitbrain.harness.store.signatures import list_failure_signatures, map_former_names
 
 _RECORDS = ("test.json", "verdicts.json")
 """The files that the index needs to list a run."""
@@ -54,6 +54,7 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
                     reached.update(f"log:{one}" for one in read_templates(log, note.log_size) | declared)
     return TrialRecord(
         symptoms=list_failure_signatures(results),
+        former_names=map_former_names(results),
         faults=dict(faults),
         aimed=len(moments),
         reached=sorted(reached),

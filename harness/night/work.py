@@ -140,11 +140,13 @@ class TrialContext(msgspec.Struct, kw_only=True):
             ),
         )
 
-    def read_latest(self, before: str | None = None) -> Self:
+    def read_latest(self, before: str | None = None, *, run: RunRecord | None = None) -> Self:
         """Return the context with the trials that have ended meanwhile, if the hunt's record can be read."""
         with suppress(store.StoreError, OSError):
             if self.night:
                 record = night.read(Path(self.night))
+                if run is not None:  # the scheduler may not have received this run yet
+                    record.rename_crashes(run)
                 return self.from_record(record, self.night, before, workload=self.workload)
         return self
 
@@ -471,7 +473,7 @@ class EntryRunner:
         assert self._trial is not None
         if run.outcome not in store.FAILED or run.trial is None:
             return []
-        known = self._trial.read_latest(before=run.folder)
+        known = self._trial.read_latest(before=run.folder, run=run)
         if not run.trial.failures:  # without their times, any symptom may be a cause
             return [name for name in run.trial.symptoms if name not in known.known_symptoms]
         return [name for name in run.trial.causes if name not in known.known_causes]

@@ -71,6 +71,7 @@ class StoredRun:
         results, symptom = self.results, self.symptom or (self.repeats.symptom if self.repeats else "")
         if results is None or not symptom or results.outcome not in FAILED:
             return results
+        symptom = signatures.map_former_names(results).get(symptom, symptom)
         parts = signatures.split_by_symptom(results)
         if len(parts) < 2 or (part := parts.get(symptom)) is None:
             return results

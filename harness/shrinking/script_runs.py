@@ -25,7 +25,7 @@ from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.shrinking.search import REPLAY_SECONDS, TrialResult
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.night import FAULT_SCRIPT
-from splitbrain.harness.store.signatures import list_failure_signatures, list_symptoms, map_former_names
+from splitbrain.harness.store.signatures import list_failure_signatures, shows_symptom
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import Job, JobGroup
@@ -75,9 +75,7 @@ def run_script(scenario: Scenario, root: Path, command: ReplayCommand = ()) -> S
     if needs_rerun_at_normal_speed(results) and all(problem.kind != "store" for problem in results.problems):
         return run_script(msgspec.structs.replace(scenario, speed=1), root, command)
     symptom = get_script(scenario).symptom
-    return ScriptRun(
-        directory, results, map_former_names(results).get(symptom, symptom) in list_symptoms(results)
-    )
+    return ScriptRun(directory, results, shows_symptom(results, symptom))
 
 
 def save_script(scenario: Scenario, command: ReplayCommand, directory: Path) -> list[str]:

@@ -116,6 +116,8 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """Whether the run has no verdict because a connected majority served nothing during its faults."""
     workload_symptoms: list[str] = []
     """Those of `symptoms` that the hunt keeps apart from the same symptom in other workloads."""
+    former_names: dict[str, str] | None = None
+    """`signatures.map_former_names` of the run; None if an earlier release recorded it."""
 
     @property
     def causes(self) -> list[str]:
@@ -347,6 +349,22 @@ class NightRecord(msgspec.Struct, kw_only=True):
         """
         failed = (run.trial for run in self.list_first_runs(before) if run.outcome in store.FAILED)
         return {name for trial in failed if trial for name in trial.symptoms}
+
+    def rename_crashes(self, run: RunRecord) -> None:
+        """Give the crashes that an earlier release recorded the names that they have in a new run."""
+        if run.trial is None or not (names := run.trial.former_names):
+            return
+        for trial in (one.trial for entry in self.entries for one in entry.runs):
+            if trial is not None and trial.former_names is None:
+                trial.symptoms = [*dict.fromkeys(names.get(old, old) for old in trial.symptoms)]
+                trial.failures = [
+                    msgspec.structs.replace(
+                        one,
+                        symptom=names.get(one.symptom, one.symptom),
+                        follows=one.follows and names.get(one.follows, one.follows),
+                    )
+                    for one in trial.failures
+                ]
 
     def list_first_runs(self, before: str | None = None) -> list[RunRecord]:
         """Return each trial's first run in the order of their verdicts, up to the directory `before`."""

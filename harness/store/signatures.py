@@ -208,6 +208,11 @@ def map_former_names(results: Results) -> dict[str, str]:
     return {old: new for old, new in names.items() if old == new or old not in names.values()}
 
 
+def shows_symptom(results: Results, symptom: str) -> bool:
+    """Return whether a run has a stored symptom, which an earlier release may have named."""
+    return map_former_names(results).get(symptom, symptom) in list_symptoms(results)
+
+
 def choose_title(symptom: str, evidence: str) -> str:
     """Return the text to show for a symptom: its name, or its evidence if parts of the name are masked."""
     title = f"A node crashed{symptom.removeprefix(CRASHED)}" if symptom.startswith(CRASHED) else symptom

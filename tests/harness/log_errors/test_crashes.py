@@ -51,7 +51,7 @@ def report(tmp_path):
             + ROUTINE * 9
             + "02:15:00 [main] ERROR ServiceUtils - Exiting JVM with code 1\n",
             "exit status 1",
-            "IOException in Store.main",
+            "IOException in Store.main: No space left on device",
         ),
         (SAMPLE["node-type"], "exit status 1", "TypeError in Store.apply"),
         (SAMPLE["node-disk"], "exit status 1", "Error in store.js:9: ENOSPC: no space left on device, write"),

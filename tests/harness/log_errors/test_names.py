@@ -18,8 +18,9 @@ from splitbrain.harness.index.bugs import collect_bugs_with_status
 from splitbrain.harness.index.nights import read_store
 from splitbrain.harness.log_errors.causes import find_cause
 from splitbrain.harness.log_errors.traces import find_traces
-from splitbrain.harness.store import Results
-from splitbrain.harness.store.signatures import CRASHED, list_symptoms, map_former_names
+from splitbrain.harness.store import Results, night
+from splitbrain.harness.store.records import FailureRecord
+from splitbrain.harness.store.signatures import CRASHED, map_former_names, shows_symptom
 
 HERE = Path(__file__).parent
 STORED = HERE.parent / "store" / "releases" / "format-4"
@@ -58,7 +59,7 @@ NAMES = {
     "go-logger": ("exit status 2", "panic in main.(*Store).commit: commit is out of range"),
     "handler": ("killed by SIGSEGV", "signal 11 in store::apply"),
     "helper": ("exit status 2", "panic in db.(*Cursor).seek: assertion failed: tx closed"),
-    "java-disk": ("exited with 1", "IOException in Store.main"),
+    "java-disk": ("exited with 1", "IOException in Store.main: No space left on device"),
     "klog-fatal": ("exit status 255", "exit status 255, the lease was lost (in app.Run.func3)"),
     "poison": ("exit status 101", "panic in log.rs:5: gap"),
     "quoted": (FAILURE, "exit status 1, Cannot load: torn page"),
@@ -139,7 +140,25 @@ def test_each_crash_knows_its_former_name():
 
 def test_the_symptom_of_an_older_script_matches():
     results = msgspec.json.decode((STORED / "verdicts.json").read_bytes(), type=Results)
-    assert map_former_names(results)[f"{CRASHED}: exit status 255, created by"] in list_symptoms(results)
+    assert shows_symptom(results, f"{CRASHED}: exit status 255, created by")
+    assert not shows_symptom(results, f"{CRASHED}: exit status 255, another")
+
+
+def test_a_resumed_hunt_renames_only_the_crashes_of_an_earlier_release():
+    names = map_former_names(msgspec.json.decode((STORED / "verdicts.json").read_bytes(), type=Results))
+    old = f"{CRASHED}: exit status 255, created by"
+
+    def build_run(name, former_names):
+        failures = [FailureRecord(symptom=name, evidence="")]
+        trial = night.TrialRecord(
+            symptoms=[name], failures=failures, faults={}, aimed=0, events=[], former_names=former_names
+        )
+        return night.RunRecord(trial=trial)
+
+    record = night.read(STORED.parent / "1ef762c")
+    runs = record.entries[0].runs = [build_run(old, None), build_run(old, {})]
+    record.rename_crashes(build_run(names[old], names))
+    assert [run.trial.causes for run in runs] == [run.trial.symptoms for run in runs] == [[names[old]], [old]]
 
 
 def test_the_index_follows_a_crash_across_releases(tmp_path):
