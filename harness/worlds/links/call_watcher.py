@@ -14,13 +14,15 @@ Rules
    other end opens a stream of HTTP/2.
 7. A request has reached the callee once its TCP has acknowledged it. Earlier bytes are not its response.
 8. `lose-response` hits the first response to any matching request, so a long poll does not hold it up.
-9. A turn or size of 0.3.0 matches the HTTP/2 or MySQL call in that packet, or else the connection's next one.
+9. A turn or size of 0.3.0 still matches a packet of HTTP/2 or MySQL. If that has no call, `lose-response`
+   waits for the connection's next response.
 """
 
 from __future__ import annotations
 
 import heapq
 import math
+import re
 import struct
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
@@ -52,6 +54,8 @@ _PLACES_MAX = 600
 """How many places fit into one response to the harness."""
 _EARLY_BYTES_MAX, _EARLY_SEGMENTS_MAX = 4 << 20, 512
 _CLOSE_DELAY_SECONDS = 0.25
+_FORMER_PATTERN = re.compile(r"turn|bytes| port|\d")
+"""Tells a pattern for turns or sizes from one that matches them by chance, such as `*` or `*port*`."""
 
 
 @dataclass(slots=True, eq=False)
@@ -82,24 +86,27 @@ class _Fault:
     awaited: set[WatchedCall] = field(default_factory=set)
     """The matching calls, while `lose-response` waits for a response."""
     formerly_named: set[_Connection] = field(default_factory=set)
-    """The connections whose next call matches by a former name."""
+    """The connections whose next response matches by a former name."""
 
     def choose_request(self, connection: _Connection, begun: Sequence[WatchedCall]) -> None:
         """Look for the fault's call in the caller's last packet."""
         conversation = connection.conversation
         matching = [call for call in begun if fnmatchcase(call.request, self.pattern)]
-        if conversation.former_name and fnmatchcase(conversation.former_name, self.pattern):
-            self.formerly_named.add(connection)
-        if connection in self.formerly_named and (calls := [*begun, *conversation.continued]):
-            self.formerly_named.remove(connection)
-            matching = calls
+        former = conversation.former_name
+        if former and _FORMER_PATTERN.search(self.pattern) and fnmatchcase(former, self.pattern):
+            matching = [*begun, *conversation.continued]
+            if not matching and self.action == "lose-response":
+                self.formerly_named.add(connection)
+            elif not matching:
+                matching = [WatchedCall(former)]
         if self.action == "lose-response":
             self.awaited.update(matching)
         elif matching:
             self.call, self.connection = matching[0], connection
 
     def choose_response(self, connection: _Connection, ended: Sequence[WatchedCall]) -> None:
-        if call := next((one for one in ended if one in self.awaited and one.has_response), None):
+        matching = (one for one in ended if one in self.awaited or connection in self.formerly_named)
+        if call := next((one for one in matching if one.has_response), None):
             self.call, self.connection = call, connection
 
 
@@ -176,6 +183,8 @@ class CallWatcher:
                 fault.choose_response(connection, calls)
             elif link in fault.links:
                 fault.choose_request(connection, [call for call in calls if call.ended is None])
+        if fault and fault.call and not fault.call.number:  # a packet without a call, which is no place
+            self._add_to_log(fault.call, link, now)
         if fault and fault.call and fault.connection is connection:
             if fault.action != "delay":
                 connection.is_broken = True
@@ -232,8 +241,7 @@ class CallWatcher:
         """Record the calls that a packet begins or ends. `link` has the caller first."""
         for call in calls:
             if not call.number:
-                (call.caller, call.callee), call.sent = link, now
-                self._log.add(call)
+                self._add_to_log(call, link, now)
             if call.outcome != "unanswered":
                 call.ended = now
                 self._log.note_end(call)
@@ -242,6 +250,10 @@ class CallWatcher:
             self._places.move_to_end(place)
             if len(self._places) > _PLACES_MAX:
                 self._places.popitem(last=False)
+
+    def _add_to_log(self, call: WatchedCall, link: list[str], now: float) -> None:
+        (call.caller, call.callee), call.sent = link, now
+        self._log.add(call)
 
     def _mark_as_hit(self, call: WatchedCall, action: str) -> None:
         call.fault = action

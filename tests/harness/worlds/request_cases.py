@@ -26,6 +26,12 @@ def encode_grpc_request(encoder, stream):
     return encode_frame(1, 4, stream, encoder.encode(headers)) + encode_frame(0, 1, stream, bytes(5))
 
 
+def encode_mysql(sequence, *packets):
+    return b"".join(
+        len(one).to_bytes(3, "little") + bytes([at]) + one for at, one in enumerate(packets, sequence)
+    )
+
+
 class Pair:
     """A server on n2, and its caller."""
 

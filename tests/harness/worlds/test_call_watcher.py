@@ -149,7 +149,7 @@ def test_the_end_that_opens_a_stream_is_the_caller_whatever_its_port(watcher):
 
 
 @pytest.mark.parametrize(("former", "hit"), [("turn 2", 1), ("27 bytes", 4), ("17 bytes", 5)])
-def test_a_released_name_hits_the_call_in_that_packet_or_the_next(watcher, former, hit):
+def test_a_released_name_hits_the_same_packet(watcher, former, hit):
     watcher.arm("reset", f"{former} on port 1")
     connection, encoder = Connection(watcher), hpack.Encoder()
     connection.send("api", PREFACE)
@@ -158,6 +158,27 @@ def test_a_released_name_hits_the_call_in_that_packet_or_the_next(watcher, forme
         connection.send("db", encode_frame(0, 1, stream, bytes(5)))
         connection.send("api", encode_frame(6, 0, 0, bytes(8)) * (stream == 9))
     assert watcher.list_calls("fault") == [""] * hit + ["reset"]
+
+
+@pytest.mark.parametrize("action", ["reset", "delay", "kill-caller"])
+@pytest.mark.parametrize(("pattern", "hits"), [("5 bytes on port 1", 1), ("*", 0), ("*port*", 0)])
+def test_only_a_released_name_hits_a_last_packet_without_a_call(watcher, action, pattern, hits):
+    connection = Connection(watcher, flags=ACK)
+    connection.send("api", b"\7\0\0\0\3commit")
+    watcher.arm(action, pattern)
+    connection.send("api", b"\1\0\0\0\1")  # COM_QUIT
+    assert watcher.list_calls("fault") == ["", *[action] * hits]
+
+
+def test_a_released_name_of_a_control_frame_loses_the_response_that_is_due(watcher):
+    watcher.arm("lose-response", "17 bytes on port 1")
+    connection = Connection(watcher, flags=ACK)
+    connection.send("api", encode_grpc_request(hpack.Encoder(), 1))
+    connection.send("api", encode_frame(6, 0, 0, bytes(8)))
+    connection.send("db", encode_frame(6, 1, 0, bytes(8)))
+    assert watcher.list_calls("fault") == [""]
+    connection.send("db", encode_frame(0, 0, 1, bytes(5)))
+    assert watcher.list_calls("fault") == ["lose-response"]
 
 
 def test_an_open_poll_does_not_hold_up_a_lost_response(watcher):

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.worlds.links.protocols import Conversation
-from tests.harness.worlds.request_cases import PREFACE, encode_frame, encode_grpc_request
+from tests.harness.worlds.request_cases import PREFACE, encode_frame, encode_grpc_request, encode_mysql
 
 
 def encode_postgres(*messages):
@@ -192,12 +192,6 @@ def test_a_path_keeps_its_route_and_matches_its_released_name(path, name, releas
     [[found]] = exchange(Conversation(1, is_new=True), f"PUT {path} HTTP/1.1\r\n".encode())
     assert found == f"PUT {name}"
     assert fnmatchcase(found, f"PUT {released}")
-
-
-def encode_mysql(sequence, *packets):
-    return b"".join(
-        len(one).to_bytes(3, "little") + bytes([at]) + one for at, one in enumerate(packets, sequence)
-    )
 
 
 @pytest.mark.parametrize(

@@ -37,6 +37,7 @@ _DATA, _HEADERS, _PRIORITY, _RST_STREAM, _SETTINGS, _PUSH_PROMISE, _PING, _GOAWA
 _WINDOW_UPDATE, _CONTINUATION = 8, 9
 _FIXED_SIZES = {_PRIORITY: 5, _RST_STREAM: 4, _PING: 8, _WINDOW_UPDATE: 4}
 _END_STREAM, _END_HEADERS, _PADDED, _HAS_PRIORITY = 0x01, 0x04, 0x08, 0x20
+_RESERVED_BIT = 1 << 31
 _HEADER_BYTES_MAX = 1 << 20
 _TABLE_BYTES = 1 << 16
 """The assumed size of the table until the sender states it. Too large a table only keeps unused entries."""
@@ -54,7 +55,7 @@ class _Frame(NamedTuple):
     @classmethod
     def parse(cls, data: bytes | bytearray, offset: int = 0) -> _Frame:
         high, low, kind, flags, stream_id = _FRAME.unpack_from(data, offset)
-        return cls(high << 16 | low, kind, flags, stream_id)
+        return cls(high << 16 | low, kind, flags, stream_id & ~_RESERVED_BIT)
 
     def is_plausible(self) -> bool:
         if self.kind > _CONTINUATION or self.size != _FIXED_SIZES.get(self.kind, self.size):
@@ -66,6 +67,8 @@ class _Frame(NamedTuple):
         return self.stream_id % 2 == 1 or self.kind == _WINDOW_UPDATE
 
     def extract_header_block(self, payload: bytes) -> bytes:
+        if self.kind == _CONTINUATION:
+            return payload
         if self.flags & _PADDED:
             payload = payload[1 : len(payload) - int.from_bytes(payload[:1])]
         return payload[4 if self.kind == _PUSH_PROMISE else 5 if self.flags & _HAS_PRIORITY else 0 :]
@@ -107,7 +110,7 @@ class _PartialTable(HeaderTable):
 
     def add(self, name: bytes, value: bytes) -> None:
         self.additions += 1
-        super().add(name, value)
+        super().add(bytes(name), bytes(value))  # hpack 4.1 passes views, which would keep the whole block
 
     def get_by_index(self, index: int) -> tuple[bytes, bytes]:
         is_missing = index > self.STATIC_TABLE_LENGTH + len(self.dynamic_entries)
@@ -269,14 +272,16 @@ class Http2Session:
                 body.scanner.begin_part(is_compressed=prefix[0] == 1)
 
     def _begin_message(self, exchange: _Exchange, body: _Body) -> None:
-        if body.messages:
+        # The first message belongs to the call that opened the stream, unless that is already answered.
+        is_further = body.messages or (exchange.is_grpc and exchange.response.messages)
+        if is_further:
             body.scanner.begin_message()
         if body is exchange.response:
             arrived = [call for call in exchange.waiting if self._calls.has_arrived(call)]
             exchange.waiting = deque(call for call in exchange.waiting if call not in arrived)
             exchange.answered, exchange.is_pushing = arrived or exchange.answered, not arrived
             self._calls.end_calls(arrived, exchange.outcome, body.scanner.found)
-        elif body.messages:
+        elif is_further:
             self._begin_call(exchange)
         body.messages += 1
 

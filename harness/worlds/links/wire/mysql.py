@@ -7,13 +7,17 @@ from __future__ import annotations
 
 import re
 from collections import deque
+from io import BytesIO
 
 from splitbrain.harness.worlds.links.wire.names import name_statement
 from splitbrain.harness.worlds.links.wire.pending import PendingCalls, UnreadableConnection
 from splitbrain.harness.worlds.links.wire.stream import Parser, Stream
 
 _GREETING = re.compile(rb"..\0\0\x0a\d[ -~]+\0", re.DOTALL)
-_COMMAND = re.compile(rb"...\0(?:(?:\x03(?:\0\x01)?|\x16)[\s -~]{5}|\x17.{5}\x01\0\0\0)", re.DOTALL)
+_COMMAND = re.compile(
+    rb"...\0(?:(?:\x03(?:\0\x01)?|\x16)[\s -~]{5}|\x03[\x01-\x08]\x01.\x01|\x17.{5}\x01\0\0\0)", re.DOTALL
+)
+"""A statement's text, a query with up to eight attributes, or the execution of a prepared statement."""
 
 _QUERY, _FIELD_LIST, _CHANGE_USER, _PREPARE = 0x03, 0x04, 0x11, 0x16
 _EXECUTE, _CLOSE, _FETCH, _BULK_EXECUTE = 0x17, 0x19, 0x1C, 0xFA
@@ -31,6 +35,10 @@ _PROGRESS = b"\xff\xff\xff"
 _EOF_BYTES, _PACKET_BYTES_MAX = 5, 0xFFFFFF
 _COMPRESS, _SSL, _ZSTD = 1 << 5, 1 << 11, 1 << 26
 _IN_TRANSACTION, _MORE_RESULTS, _CURSOR_EXISTS = 0x01, 0x08, 0x40
+_METADATA_FOLLOWS = slice(12, 13)
+"""In the response to PREPARE, with CLIENT_OPTIONAL_RESULTSET_METADATA."""
+_VALUE_BYTES = {1: 1, 2: 2, 3: 4, 4: 4, 5: 8, 6: 0, 8: 8, 9: 4, 13: 2}
+"""The size of a binary number or NULL, by its type. Other values start with their length."""
 
 
 def is_greeting(data: bytes) -> bool:
@@ -106,7 +114,7 @@ class MySqlSession:
             if command == _PREPARE and packet.startswith(_OK):
                 calls.remember_statement(packet[1:5], statement)
                 definitions = int.from_bytes(packet[5:7], "little") + int.from_bytes(packet[7:9], "little")
-                while definitions:
+                while definitions and packet[_METADATA_FOLLOWS] != b"\0":
                     definitions -= not _is_eof((yield from _read_packet(stream)))
 
     def _skip_results(self, stream: Stream, packet: bytes) -> Parser[bytes]:
@@ -130,8 +138,34 @@ def _name_command(command: int, body: bytes, statements: dict[bytes, str]) -> st
         return statements.get(body[:4], "EXECUTE")
     if command != _QUERY:
         return _NAMES.get(command, "COMMAND")
-    has_attributes = body[1:2] == b"\1" and body[0] > 0  # their values precede the statement
-    return "QUERY" if has_attributes else name_statement(body, is_mysql=True)
+    return name_statement(sql, is_mysql=True) if (sql := _skip_attributes(body)) else "QUERY"
+
+
+def _skip_attributes(body: bytes) -> bytes:
+    """Return what follows a query's attributes, in which MySQL 8's clients send a trace's context."""
+    fields = BytesIO(body)
+    count = min(_read_integer(fields), len(body))
+    if fields.read(1) != b"\1":  # the number of sets of attributes, which no statement has here
+        return body
+    if count:
+        nulls = int.from_bytes(fields.read((count + 7) // 8), "little")
+        fields.read(1)  # says that the types follow, which they always do
+        types = []
+        for _ in range(count):
+            types.append(int.from_bytes(fields.read(2)[:1]))
+            fields.read(min(_read_integer(fields), len(body)))  # the name
+        for place, kind in enumerate(types):
+            if not nulls >> place & 1:
+                size = _VALUE_BYTES[kind] if kind in _VALUE_BYTES else _read_integer(fields)
+                fields.read(min(size, len(body)))
+    return fields.read()
+
+
+def _read_integer(fields: BytesIO) -> int:
+    """Consume a length-encoded integer."""
+    first = fields.read(1)
+    size = {b"\xfc": 2, b"\xfd": 3, b"\xfe": 8}.get(first)
+    return int.from_bytes(fields.read(size) if size else first, "little")
 
 
 def _read_packet(stream: Stream) -> Parser[bytes]:
@@ -162,7 +196,7 @@ def _parse_status(packet: bytes) -> int:
     """Return the server's status flags in an OK or EOF packet."""
     if _is_eof(packet):
         return int.from_bytes(packet[3:], "little")
-    rest = packet[1:]
+    fields = BytesIO(packet[1:])
     for _ in ("affected rows", "last insert ID"):
-        rest = rest[{b"\xfc": 3, b"\xfd": 4, b"\xfe": 9}.get(rest[:1], 1) :]
-    return int.from_bytes(rest[:2], "little")
+        _read_integer(fields)
+    return int.from_bytes(fields.read(2), "little")
