@@ -221,7 +221,8 @@ def schedule_faults(
         least_period = compute_min_seconds_per_fault(timing.duration)
     count = max(2, kinds, int(seconds / (timing.interval or max(timing.period / kinds, least_period))))
     if kinds > 1 and not timing.interval:
-        count = max(count, min(2 * kinds, int(seconds / least_period)))
+        fitting = int(seconds / least_period) if least_period else 2 * kinds  # a fault may be an instant
+        count = max(count, min(2 * kinds, fitting))
     period = seconds / count
     turns = range(number, count, kinds)
     brief = min(period, timing.period) if timing.long_fault_seconds else period

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import get_args
 
+import msgspec
+
 from splitbrain.harness.index.reruns import count_repeats, judge_control
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report.formatting import pluralize
@@ -17,6 +19,8 @@ from splitbrain.harness.store import FAILED, KEPT
 from splitbrain.harness.store.commands import format_short_command, shorten_path
 from splitbrain.harness.store.night import (
     FAULT_SCRIPT,
+    OUT_OF_TIME,
+    STOPPED,
     EntryRecord,
     RunRecord,
     TrialRecord,
@@ -181,7 +185,10 @@ class FailureGroup:
         """Sentences on how many trials failed, when the first did, and with which faults it repeated."""
         first = min(one.judged_seconds for one in self.trials)
         found = f"In {pluralize(len(self.trials), 'trial')}, first after {format_duration(first)}."
-        sets = self.fault_sets
+        sets, entry = self.fault_sets, self.example
+        if entry.state == "interrupted" and entry.reason_code not in (OUT_OF_TIME, STOPPED):
+            found += f" Its reruns broke off: {entry.reason}."
+            sets = msgspec.structs.replace(sets, is_out_of_time=False)
         if sets.smallest_set is not None and any(one.key != SEED for one in sets.sets):
             return f"{found} {sets.describe_smallest()} {sets.describe_others()}".rstrip()
         trials = [trial for _, trial in _iter_runs([self.example])]

@@ -382,6 +382,9 @@ class EntryRunner:
             for step in reversed(steps) if is_late else steps:
                 if not self._is_stopped and self.entry.runs[-1].trial is not None:
                     step()
+        except Exception:
+            self.entry.unfinished_causes = []  # the entry's reason names the error; time was not lacking
+            raise
         finally:
             reruns.write_repeats(self.entry, new, self._root)
 

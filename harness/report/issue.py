@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report.expectations import describe_load
 from splitbrain.harness.report.formatting import format_seconds, pluralize
 from splitbrain.harness.report.key_log_lines import choose_key_lines
@@ -59,6 +60,11 @@ def render_issue(analysis: Analysis) -> str | None:
     text.add_paragraph(
         *story.repeats or ["This run was not repeated, so it is unknown which faults it needs."]
     )
+    if run.repeats and len(run.repeats.sets) > 1:
+        rows = [
+            (str(one.size), ", ".join(one.kinds), f"{one.failures} of {one.runs}") for one in run.repeats.sets
+        ]
+        text.add_table(("faults", "of the kinds", "reruns that failed"), rows[:_OTHER_FAULTS_MAX])
     text.add_heading("Logs")
     _add_logs(text, analysis, story)
     text.add_heading("Commands and configuration")
@@ -159,8 +165,11 @@ def _add_proof(text: Document, story: Story) -> None:
 
 def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:
     survived = analysis.run.results.log_findings if analysis.run.results else []
-    errors = {one.name: one for one in reversed([*story.errors, *survived]) if one.excerpt}
-    for error in [*reversed(errors.values())][:_ERRORS_MAX]:
+    fatal = [one.error for one in analysis.run.results.problems if one.error] if analysis.run.results else []
+    errors: dict[str, LoggedError] = {}
+    for error in (one for one in (*story.errors, *fatal, *survived) if one.excerpt):
+        errors.setdefault(error.name, error)
+    for error in [*errors.values()][:_ERRORS_MAX]:
         text.add_paragraph(f"{error.node} logged" + ", without failing the run" * (error in survived) + ":")
         text.add_code(error.excerpt)
     if lines := choose_key_lines(analysis.logs, story):
@@ -175,9 +184,14 @@ def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:
 def _add_configuration(text: Document, run: StoredRun, setup: SetupRecord) -> None:
     if not setup.nodes:
         text.add_paragraph("The commands were not recorded.")
+    names_by_commands: dict[tuple[str, ...], list[str]] = {}
     for name, node in setup.nodes.items():
-        lines = [f"# {name}" + f", in the image {node.image}" * bool(node.image), *node.preparations]
-        lines += [*node.starts[:1], *["# at later starts"] * (len(node.starts) > 1), *node.starts[1:2]]
+        later = ["# at later starts", node.starts[1]] if node.starts[1:] else []
+        names_by_commands.setdefault((node.image, *node.preparations, *node.starts[:1], *later), []).append(
+            name
+        )
+    for (image, *commands), names in names_by_commands.items():
+        lines = [f"# {', '.join(names)}" + f", in the image {image}" * bool(image), *commands]
         if len(str(text)) >= _LENGTH_MAX:
             text.add_paragraph("The other nodes' commands are left out for their length.")
             break

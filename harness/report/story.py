@@ -135,6 +135,8 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
         headline += f": {errors[0].name}"
     if finding is None:
         proof = [why, *(one.evidence.summary for one in rank_anomalies(results)[:3] if one.evidence)]
+    elif crashes := [one for one in results.problems if one.error and one.at == finding.at and one.status]:
+        proof = [f"{finding.text[:-1]} ({one.status}): {one.error.title}" for one in crashes if one.error]
     elif finding.evidence is None:
         proof = [why, finding.text]
     else:
@@ -148,7 +150,7 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
     return Story(
         headline,
         describe_expectation(run.test, results),
-        _list_steps(chosen.spans, roles, until),
+        _list_steps(chosen.spans, roles, until, carrying),
         "The faults are unknown, because the history cannot be read."
         if run.history is None
         else chosen.basis,
@@ -178,12 +180,16 @@ def _place_at_call(span: FaultSpan, calls: Sequence[Call]) -> FaultSpan:
     return replace(span, requested=at, begin=at) if abs(at - span.begin) < _REPORT_SECONDS_MAX else span
 
 
-def _list_steps(spans: Sequence[FaultSpan], roles: RoleTimeline, until: float) -> list[Step]:
+def _list_steps(
+    spans: Sequence[FaultSpan], roles: RoleTimeline, until: float, carrying: Sequence[Call]
+) -> list[Step]:
     """Put ranked faults in order, with what the logs add about the leader up to the time `until`."""
     steps, told = [], list[str]()
     for rank, span in sorted(enumerate(spans), key=lambda pair: pair[1].begin):
         leaders = [node for node in roles.datacenters if roles.find_role(node, span.requested) == LEADER]
         note = roles.describe_succession(span, until)
+        if span.is_at_request and any(one.fault and get_fault_time(one) == span.begin for one in carrying):
+            note = "That call carried the failed request's ID."
         if not (span.is_ambient or span.is_at_request):
             is_news = not (note or span.was_aimed_at_leader) and leaders != told
             if is_news and len(leaders) == 1 < len(roles.datacenters):

@@ -53,6 +53,8 @@ def rank_suspects(
         if hit_at is not None and one.kind == REQUEST.name and one.began <= hit_at <= one.ended:
             return 0, 0.0, -one.began
         distance = max(one.began - failure.at, failure.at - one.ended, 0.0)
+        if failure.at <= one.began <= failure.seen:  # the damage may be from any time until it was seen
+            distance = distance / (distance + 1)
         # A write is lost by a fault after it, and mostly by one that ends a process.
         distance += _UNLIKELY_SECONDS * (one.ended < failure.at < failure.seen)
         kind = get_fault_kind(one.kind)

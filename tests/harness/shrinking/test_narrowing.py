@@ -2,6 +2,7 @@
 
 import itertools
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -12,6 +13,7 @@ from splitbrain.harness.shrinking.subsets import ScriptBuilder, SimulationBuilde
 from splitbrain.harness.store import StoreError, repeats
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.repeats import FaultSet, Repeats
+from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
 
 LOST = FailureRecord(symptom="Acknowledged writes were lost", evidence="", at=6.5, seen=30)
 KINDS = ["pause", "kill", "partition"] * 3
@@ -98,3 +100,13 @@ def test_a_damaged_or_newer_record_is_refused(tmp_path, field):
     (tmp_path / repeats.FILE).write_text(f'{{"symptom": "Lost", "fault_count": 1, {field}}}')
     with pytest.raises(StoreError, match=repeats.FILE):
         repeats.read(tmp_path)
+
+
+def test_a_late_power_cut_goes_before_an_early_pause_if_the_loss_was_seen_after_both():
+    suspects = [Suspect(0, "pause", 7, 8), Suspect(1, "power", 20, 21)]
+    assert rank_suspects(suspects, LOST)[0].kind == "power"
+
+
+def test_a_fault_without_a_least_length_takes_turns_with_others():
+    timing = FaultTiming(time_limit=12, fault_seconds=0.0, turn=(0, 3))
+    assert len(schedule_faults("request", ["reset"], timing, Random(1))) >= 4
