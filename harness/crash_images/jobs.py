@@ -17,6 +17,8 @@ from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.workers.pool import Job
 
+Role = Literal["control", "turn", "suspect", "repeat"]
+
 
 class ImageJob(Job[Any], kw_only=True):
     """A check of images. If the check itself fails, its last update is the reason, as a string."""
@@ -56,13 +58,14 @@ class ThoroughJob(ImageJob, kw_only=True):
     """Its update is the run's `Results`. It leaves the directories `image` and `run`."""
 
     point: Point
-    role: Literal["control", "turn", "suspect", "repeat"]
+    role: Role
 
     def check(self, send_update: Callable[[Any], None]) -> None:
         built, run = self.directory / "image", self.directory / "run"
         image.build_image(self.recording, assembly.build_test(self.recording.record), self.point, built)
         run.mkdir()
-        send_update(thorough.check_cluster(built, image.read_header(built), run))
+        is_patient = self.role in ("control", "repeat")
+        send_update(thorough.check_cluster(built, image.read_header(built), run, is_patient=is_patient))
 
 
 class RealRestartJob(ImageJob, kw_only=True):

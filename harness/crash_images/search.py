@@ -8,7 +8,8 @@ Rules
    fails in the same way. That bug is reported if the images show no other.
 3. A sign that most images have is normal for a lone node. Any other gets a few thorough checks, and more for
    an exit. Every third thorough check goes to the next place in turn, because a loss may give no sign.
-4. A failed image is run again. A failure to recover counts only if it repeats each time.
+4. A failed image is run again. The search itself saturates the machine, so it pauses meanwhile, and only the
+   repeats get that excuse. A failure that depends on a time bound counts only if it repeats each time.
 5. No check begins after the budget, except for a sign of an exit that has had none, and for repeats.
 """
 
@@ -24,13 +25,13 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
-from typing import Any
 
 from splitbrain.harness import store
 from splitbrain.harness.crash_images import quick, thorough
-from splitbrain.harness.crash_images.jobs import ImageJob, QuickJob, RealRestartJob, ThoroughJob
+from splitbrain.harness.crash_images.jobs import ImageJob, QuickJob, RealRestartJob, Role, ThoroughJob
 from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording
+from splitbrain.harness.run.lateness import has_missed_time_bound
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.signatures import CRASHED, FailureSignature, list_failure_signatures
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
@@ -40,9 +41,11 @@ REPEATS = 2
 
 _CONTROLS_MAX = 2
 _CHECKS_BY_SIGN = {quick.EXIT: 4, quick.BUG: 2, quick.HANG: 2, quick.WARNING: 2}
-_BATCH_SECONDS = 6.0
+_BATCH_SECONDS = 10.0
 """How long a job of quick checks should take. Each job creates a world, and reads the journals anew."""
-_FIRST_BATCH = 8
+_FIRST_BATCH = 16
+_STUCK_MAX = 4
+"""How many clusters may wait for their time bound without taking up one of the pool's slots."""
 _PROGRESS_SECONDS = 10.0
 
 
@@ -104,19 +107,17 @@ class ImageSearch:
         self._background: set[str] = set()
         """The symptoms to look past, if any restart fails."""
         self._batch, self._deadline = _FIRST_BATCH, math.inf
+        self._slots_min, self._control_seconds = 0, math.inf
 
     def run(self, pool: WorkerPool, seconds: float, print_line: Callable[[str], None]) -> Failure | None:
         """Return the first confirmed failure, if any, and close the pool. Raises NoImages."""
         printed = time.monotonic()
-        self._deadline = printed + seconds
+        self._deadline, self._slots_min = printed + seconds, pool.get_concurrency_limit()
         with closing(JobGroup[ImageJob](pool)) as group:
             while (failure := self._find_confirmed_failure()) is None:
-                while len(group.running) < (slots := pool.get_concurrency_limit()) and (
-                    job := self._choose_job([one.job for one in group.running.values()], slots)
-                ):
-                    group.start(job, job.directory.with_suffix(".txt"))
+                self._start_jobs(group, pool)
                 if not group.running:
-                    if self._failed_control is None:
+                    if self._failed_control is None or self._failed_control.symptom in self._known:
                         break
                     self._failures, self._failed_control = [self._failed_control], None
                 expect(ORDINARY_SECONDS, "in the crash images")  # the jobs have their own watchdogs
@@ -133,6 +134,17 @@ class ImageSearch:
         return [sign for sign in self._list_due_signs() if not self.tally.thorough[sign]]
 
     # --- What to check next
+
+    def _start_jobs(self, group: JobGroup[ImageJob], pool: WorkerPool) -> None:
+        while True:
+            jobs, slots = [*group.running.values()], pool.get_concurrency_limit()
+            late = time.monotonic() - 2 * self._control_seconds
+            stuck = sum(one.began < late and isinstance(one.job, ThoroughJob) for one in jobs)
+            if len(jobs) >= max(slots, self._slots_min + min(stuck, _STUCK_MAX)):
+                return
+            if (job := self._choose_job([one.job for one in jobs], slots)) is None:
+                return
+            group.start(job, job.directory.with_suffix(".txt"))
 
     def _choose_job(self, running: Collection[ImageJob], slots: int) -> ImageJob | None:
         roles = [one.role for one in running if isinstance(one, ThoroughJob)]
@@ -175,7 +187,7 @@ class ImageSearch:
         self.tally.thorough.update(name for name, points in self._suspects.items() if point in points)
         return self._make_job(point, "suspect")
 
-    def _make_job(self, point: Point, role: Any) -> ThoroughJob:
+    def _make_job(self, point: Point, role: Role) -> ThoroughJob:
         if role != "control":
             self._started.add(point)
         return ThoroughJob(
@@ -200,6 +212,8 @@ class ImageSearch:
         job, updates = ended.job, ended.updates
         error = updates.pop() if updates and isinstance(updates[-1], str) else ended.death
         if isinstance(job, ThoroughJob):
+            if job.role == "control":
+                self._control_seconds = time.monotonic() - ended.began
             self._learn_verdict(job, next(iter(updates), None), str(error))
         elif isinstance(job, RealRestartJob):
             self._learn_real_restart(next(iter(updates), None))
@@ -276,6 +290,7 @@ class ImageSearch:
         if control.results.outcome != "invalid":  # a cluster that does not serve can show nothing else
             self._failures, self._failed_control = [control], None
         else:
+            self.tally.known.update({control.symptom}.intersection(self._known))
             earlier, self._failures = self._failures, []
             for failure in earlier:
                 self._add_failure(failure.job, failure.results)
@@ -291,8 +306,17 @@ class ImageSearch:
         if not (self._are_images_sound and self._failures and self._failures[0].ended == REPEATS):
             return None
         failure = self._failures.pop(0)
-        if failure.results.outcome != "no liveness" or failure.failures == REPEATS:
+        if failure.failures == REPEATS or not _depends_on_time(failure.results):
             return failure
-        self.tally.outcomes[failure.results.outcome] -= 1
-        self.tally.undecided.append(f"a late recovery repeated in only {failure.failures} of {REPEATS} runs")
+        for one in (failure, *(other for other in self._failures if other.symptom == failure.symptom)):
+            self.tally.outcomes[one.results.outcome] -= 1
+            why = f"“{failure.symptom}” may be due to load: it repeated in {failure.failures} of {REPEATS}"
+            self.tally.undecided.insert(0, why)
+        self._failures = [one for one in self._failures if one.symptom != failure.symptom]
         return None
+
+
+def _depends_on_time(results: Results) -> bool:
+    return has_missed_time_bound(
+        [one for one in results.verdicts if one.valid == "invalid"], results.problems
+    )

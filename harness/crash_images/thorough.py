@@ -92,10 +92,13 @@ def build_run(image: Path, header: Header) -> Run:
     return Run(record, test, assembly.create_configured_world(record))
 
 
-def check_cluster(image: Path, header: Header, directory: Path) -> Results:
-    """Run the image in the existing `directory`, and return the results. Raises as `run_and_check` does."""
+def check_cluster(image: Path, header: Header, directory: Path, *, is_patient: bool = True) -> Results:
+    """Run the image in the existing `directory`, and return the results. Raises as `run_and_check` does.
+
+    If `is_patient`, a saturated machine extends the time bounds, and excuses a miss.
+    """
     run = write_record(build_run(image, header), directory)
-    checked = run_and_check(run, directory, _SharedMachine())
+    checked = run_and_check(run, directory, _SharedMachine() if is_patient else Supervisor())
     results = checked.results
     results.untested = []  # the checkers' advice is for runs that have a load after their faults
     if any(problem.kind == "interrupted" for problem in results.problems):

@@ -20,19 +20,21 @@ from splitbrain.harness.crash_images import image
 from splitbrain.harness.crash_images.jobs import preload_modules
 from splitbrain.harness.crash_images.recording import NoImages, RunRecorder
 from splitbrain.harness.crash_images.search import Failure, ImageSearch, Tally
-from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, DEFAULT_SECONDS, NO_IMAGES
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, DEFAULT_SECONDS
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.runner import CheckedRun
 from splitbrain.harness.store import ProblemRecord, Results, StoreError, places, repeats
+from splitbrain.harness.store.night import ImageStatistics
 from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK
+from splitbrain.harness.store.signatures import list_failure_signatures
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.worlds.disk import journal
 
 _JOBS_MIN = 2
-_JOBS_PER_CORE = 3
+_JOBS_PER_CORE = 4
 """A check mostly waits, for an election or for a node to stay idle."""
 _JOBS_PER_PROCESS = 200
 
@@ -57,7 +59,7 @@ def check_images(
     results, wish = checked.results, checked.run.record.plan.images
     assert wish is not None
     try:
-        if results.outcome in store.FAILED or results.problems:
+        if not _deserves_images(checked):
             results.untested.append("Crash images, because the recorded run itself did not pass.")
             return checked
         with TemporaryDirectory(prefix="images-", dir=directory, ignore_cleanup_errors=True) as scratch:
@@ -71,12 +73,12 @@ def check_images(
             if failure is not None:
                 checked = _replace_run(checked, failure, directory)
             checked.results.untested += recording.notes
-            _add_summary(checked.results, search, table.earlier)
+            _add_summary(checked.results, search, table.earlier, failure)
     except (NoImages, OSError) as error:
         message = f"The crash images have no verdict: {error}."
         results.untested.append(message)
-        results.verdicts.append(_make_verdict(message, {NO_IMAGES: str(error)}))
-        if not wish.is_optional:
+        results.verdicts.append(_make_verdict(message, ImageStatistics(obstacle=str(error))))
+        if not (wish.is_optional or results.outcome in store.FAILED):
             results.problems.append(ProblemRecord(kind="harness", message=message, code="no-crash-images"))
             results.outcome, results.summary = "unknown", message
             results.verdicts[-1] = msgspec.structs.replace(results.verdicts[-1], valid="unknown")
@@ -90,11 +92,21 @@ def check_images(
     return checked
 
 
-def _make_verdict(summary: str, details: dict[str, object]) -> Verdict:
+def _deserves_images(checked: CheckedRun) -> bool:
+    """Return whether the run has nothing new to report. A frequent bug must not cost a hunt its images."""
+    results = checked.results
+    is_known = checked.run.test.known_symptoms.issuperset(list_failure_signatures(results))
+    if results.outcome in store.FAILED and not (results.outcome == "invalid" and is_known):
+        return False
+    return all(problem.code == "never-succeeded" for problem in results.problems)
+
+
+def _make_verdict(summary: str, statistics: ImageStatistics) -> Verdict:
+    details = msgspec.to_builtins(statistics)
     return Verdict(checker=CRASH_IMAGES.name, valid="valid", outcome="test", summary=summary, details=details)
 
 
-def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> None:
+def _add_summary(results: Results, search: ImageSearch, earlier: Tally, failure: Failure | None) -> None:
     """Say what was checked and what was not. Raises NoImages if that is too little for a pass."""
     tally, counts = search.tally, search.points.counts
     if not (tally.outcomes.total() or tally.known):
@@ -105,13 +117,19 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> None:
         f"cluster on {tally.outcomes.total():,}, at {len(tried):,} of {len(counts):,} places."
     )
     new = sum(not earlier.quick[one] for one in counts) + sum(not earlier.thorough[one] for one in counts)
-    details = {
-        "quick": tally.quick.total(),
-        "thorough": tally.outcomes.total(),
-        "places": len(counts),
-        "novelty": new / 2 / len(counts),
-    }
-    results.verdicts.append(_make_verdict(summary, {**details}))
+    statistics = ImageStatistics(
+        quick=tally.quick.total(),
+        thorough=tally.outcomes.total(),
+        places=len(counts),
+        novelty=new / 2 / len(counts),
+    )
+    if failure is not None:
+        statistics.symptom, statistics.reruns, statistics.repeats = (
+            failure.symptom,
+            failure.runs,
+            failure.failures,
+        )
+    results.verdicts.append(_make_verdict(summary, statistics))
     results.tested.append(summary)
     if results.outcome in store.FAILED:
         return

@@ -12,6 +12,7 @@ from splitbrain.harness import index, store
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt import trials
+from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.places import PlaceSearch
 from splitbrain.harness.hunt.space import TrialSpace
@@ -62,7 +63,10 @@ def run_hunt(
             machines = stack.enter_context(closing(create_trial_pool(space.workloads, machines.jobs)))
             stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
         places = PlaceSearch(space, record, root, print_line)
-        drawn, progress = trials.generate_trials(space, record, places), _ProgressPrinter(record, print_line)
+        drawn, progress = (
+            trials.generate_trials(space, record, places, ImageShare(space, record)),
+            _ProgressPrinter(record, print_line),
+        )
         scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
         budget = result.format_duration(scheduler.compute_remaining_seconds())
         print_line(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
@@ -90,6 +94,7 @@ def _record_choices(record: NightRecord, space: TrialSpace) -> dict[str, str]:
         futile[f"long faults of less than {seconds:g} s"] = (
             "a majority served nothing during such faults; set `failover` to the time that it needs"
         )
+    futile |= ImageShare(space, record).explain_absence()
     news = {kind: why for kind, why in futile.items() if kind not in hunt.left_out}
     hunt.features, hunt.left_out = space.choices_by_category, {**space.left_out, **futile}
     hunt.features["faults"] = [one for one in hunt.features["faults"] if one not in futile]

@@ -42,6 +42,7 @@ from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.search import SearchSpace
 from splitbrain.harness.test import Anomaly, Test, get_traits, list_ignored_traits
 from splitbrain.harness.worlds import World
+from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.catalogue import get_world_traits
 from splitbrain.nemesis import NemesisError, list_unsurvivable_fault_factories
 from splitbrain.nemesis.membership import can_transfer_leadership
@@ -283,6 +284,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         and declared.faster_time
         and get_world_traits(world.name).is_local
         and "speed" not in given.given
+        and DISK_JOURNAL not in test.nemesis.capabilities
         and not (test.options.client or is_application)
     ):
         highest_speed = speed.compute_max_speed_factor(system.get_fault_duration_seconds(test.options))

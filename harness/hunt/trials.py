@@ -20,6 +20,7 @@ Rules
 12. A system file's run measures its capacity, and chooses its rate. A later trial has a drawn rate only if it
     aims at a high load, or if the system is fast enough for the workload's usual rate. The trials of a
     slow system last longer.
+13. Some trials record crash images (`harness.hunt.images`). They take no other kind of trial's turn.
 """
 
 from __future__ import annotations
@@ -35,10 +36,12 @@ from msgspec.structs import replace
 
 from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import REQUEST, get_fault_kind
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.plan import FaultOption, FaultPlan, NemesisError
 from splitbrain.harness.faults.plan_text import format_place, format_plan, parse_plan
 from splitbrain.harness.hunt import speed
 from splitbrain.harness.hunt.experience import TrialStatistics, list_fault_labels
+from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.places import AIMED, Aim, PlaceSearch
 from splitbrain.harness.hunt.requests import (
     REQUESTS,
@@ -108,7 +111,10 @@ def draw_trials(
 
 
 def generate_trials(
-    space: TrialSpace, record: NightRecord, places: PlaceSearch | None = None
+    space: TrialSpace,
+    record: NightRecord,
+    places: PlaceSearch | None = None,
+    images: ImageShare | None = None,
 ) -> Iterator[Trial]:
     """Yield random trials for a hunt until it reaches its trial limit, if it has one. Raises PlanError.
 
@@ -118,11 +124,15 @@ def generate_trials(
     assert hunt is not None
     rejections = 0
     while hunt.trials_max is None or len(record.entries) < hunt.trials_max:
-        seed = Random(f"{hunt.seed}/trial/{hunt.drawn}").getrandbits(31)
-        hunt.drawn += 1
         number, experience = len(record.entries), collect_experience(record)
         usable = space.narrow(experience)
         has_due_kinds = bool(usable.list_due_kinds(experience))
+        may_record = not has_due_kinds and experience.has_files is not False
+        if images and may_record and (recording := _draw_image_trial(usable, hunt.seed, images, experience)):
+            yield recording
+            continue
+        seed = Random(f"{hunt.seed}/trial/{hunt.drawn}").getrandbits(31)
+        hunt.drawn += 1
         settings: Settings = "none" if number == 0 else "all" if number == 1 else "some"
         style_quantile = (Random(f"{hunt.seed}/styles").random() + hunt.drawn * _STYLE_STEP) % 1
         trial = None
@@ -186,6 +196,22 @@ def _draw_request_trial(
     )
     trial.entry.plan_names = [REQUESTS]
     return trial
+
+
+def _draw_image_trial(
+    space: TrialSpace, hunt_seed: int, images: ImageShare, experience: TrialStatistics
+) -> Trial | None:
+    """Draw a trial that records crash images, or return None if it is not their turn or none can run."""
+    if not images.take_turn():
+        return None
+    random = Random(f"{hunt_seed}/images/{len(images.list_trials())}")
+    # Most settings lower a threshold, and so add writes that a short run would lack.
+    settings: Settings = "all" if random.random() < _CRASH_SETTINGS_CHANCE else "some"
+    with suppress(PlanError, WrongOption, NemesisError):
+        trial = _draw_trial(images.narrow(space, random), random.getrandbits(31), settings, experience)
+        trial.entry.plan_names = [CRASH_IMAGES.name]
+        return trial
+    return None
 
 
 def _force_plan(options: RunOptions, plan: FaultPlan) -> RunOptions:
@@ -323,6 +349,7 @@ class _TrialDraw:
         # A trial without faults can find only races. A high load must not last through long faults.
         is_short = 0 < max(TURNS_MIN, row.turns) * max(self.drawn.intervals) <= TIME_LIMIT_SECONDS
         self._is_high = self._plan.is_empty or (is_short and random.random() < _HIGH_LOAD_CHANCE)
+        self._is_high &= self._plan.images is None
         self.workload_name = self._draw_workload()
         self._workload = assembly.find_workload(self.workload_name)
 

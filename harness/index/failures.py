@@ -28,6 +28,7 @@ from splitbrain.harness.store.night import (
 )
 from splitbrain.harness.store.redaction import HIDDEN
 from splitbrain.harness.store.repeats import SEED, ControlResult, Repeats
+from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import choose_title
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -120,6 +121,8 @@ class FailureGroup:
         """Say whether the trial fails without faults too, and what the user should check if it does."""
         control, system = self.control, self.example.system
         if control is None or control.trial is None:
+            if self.example.failed_image:
+                return "The recorded run, which did not have this crash, did not show it."
             return "It was not repeated without faults."
         source = (
             f"Check {system} and its client first: a mistake there"
@@ -139,12 +142,13 @@ class FailureGroup:
 
     @property
     def reruns(self) -> int:
-        return len(self.example.trial_runs[1:])
+        image = self.example.failed_image
+        return image.reruns if image and image.symptom == self.name else len(self.example.trial_runs[1:])
 
     @property
     def repeats(self) -> int:
         """How many of the `reruns` have shown the failure."""
-        return len(_list_repeats(self.example, self.name))
+        return _count_repeats(self.example, self.name)
 
     @property
     def command(self) -> str:
@@ -153,6 +157,8 @@ class FailureGroup:
 
     def format_replay_command(self, root: Path, flags: Sequence[str] = ()) -> str | None:
         """Return the command for the smallest script that repeated the failure, or None."""
+        if (image := root / str(self.example_run_directory) / CRASH_IMAGE).exists():
+            return shlex.join(["splitbrain", "replay", *flags, shorten_path(image)])
         repeats = _list_repeats(self.example, self.name)
         hits = Counter(run.script for run in repeats)
         tries = Counter(run.script for run in self.example.trial_runs[1:])
@@ -176,6 +182,8 @@ class FailureGroup:
             secrets = [one for one in self.example.command if one.startswith("--setting=") and HIDDEN in one]
             again = f"--again={shorten_path(root / str(control.folder))}"
             return shlex.join(["splitbrain", "test", again, *flags, *secrets])
+        if self.example.failed_image:
+            flags = [*dict.fromkeys([*flags, "--trust"])]
         return self.format_replay_command(root, flags) or format_short_command(
             self.example.command, directory, flags
         )
@@ -189,6 +197,7 @@ class FailureGroup:
         if entry.state == "interrupted" and entry.reason_code not in (OUT_OF_TIME, STOPPED):
             found += f" Its reruns broke off: {entry.reason}."
             sets = msgspec.structs.replace(sets, is_out_of_time=False)
+        found += " A crash image shows it." * bool(self.example.failed_image)
         if sets.smallest_set is not None and any(one.key != SEED for one in sets.sets):
             return f"{found} {sets.describe_smallest()} {sets.describe_others()}".rstrip()
         trials = [trial for _, trial in _iter_runs([self.example])]
@@ -271,7 +280,7 @@ def build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Fa
         example = max(
             some,
             key=lambda one: (
-                len(_list_repeats(one, name)),
+                _count_repeats(one, name),
                 len(one.trial_runs),
                 one.fault_count > 0,
                 -one.judged_seconds,
@@ -316,7 +325,16 @@ def _iter_runs(entries: Sequence[EntryRecord]) -> Iterator[tuple[RunRecord, Tria
 
 
 def _list_runs_without_faults(entry: EntryRecord) -> list[RunRecord]:
-    return entry.trial_runs[:1] if read_plan(entry).is_empty else entry.list_checked_runs("control")
+    return (
+        entry.trial_runs[:1]
+        if read_plan(entry).is_empty and not entry.failed_image
+        else entry.list_checked_runs("control")
+    )
+
+
+def _count_repeats(entry: EntryRecord, symptom: str) -> int:
+    image = entry.failed_image
+    return image.repeats if image and image.symptom == symptom else len(_list_repeats(entry, symptom))
 
 
 def _list_repeats(entry: EntryRecord, symptom: str) -> list[RunRecord]:

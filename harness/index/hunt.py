@@ -24,6 +24,7 @@ from splitbrain.harness.store.night import (
     OUT_OF_TIME,
     STOPPED,
     EntryRecord,
+    ImageStatistics,
     NightRecord,
     PlaceCoverage,
     RunRecord,
@@ -64,6 +65,7 @@ class HuntSummary:
     log_findings: Sequence[LogFindingGroup] = ()
     places: PlaceCoverage | None = None
     failed_starts: FailedStarts | None = None
+    images: Sequence[ImageStatistics] = ()
 
     @property
     def untried_promises(self) -> list[str]:
@@ -137,6 +139,14 @@ class HuntSummary:
             rate = 60 * self.faults.total() / max(self.seconds, 1.0)
             kinds = f": {_format_counts(self.faults)}" if self.faults else ""
             yield "Faults that took effect", f"{self.faults.total():,}, or {rate:.0f} a minute{kinds}"
+        if self.images:
+            quick, thorough = sum(one.quick for one in self.images), sum(one.thorough for one in self.images)
+            text = (
+                f"{quick:,} quick and {thorough:,} thorough checks in {pluralize(len(self.images), 'trial')}"
+            )
+            if obstacles := [one.obstacle for one in self.images if one.obstacle]:
+                text += f"; in {len(obstacles)} of them, no image had a verdict: {obstacles[-1]}"
+            yield "Crash images", text
         for group, counts in self.tried.items():
             if counts:
                 yield f"Trials by {group}", _format_counts(counts)
@@ -219,6 +229,12 @@ def summarize(record: NightRecord) -> HuntSummary:
         group_log_findings(record.entries),
         hunt.places,
         FailedStarts(starts) if starts else None,
+        [
+            run.trial.images
+            for entry in record.entries
+            for run in entry.runs
+            if run.trial and run.trial.images
+        ],
     )
 
 

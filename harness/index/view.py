@@ -22,6 +22,7 @@ from splitbrain.harness.store import night as record
 from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.commands import shorten_path as shorten_path
 from splitbrain.harness.store.night import TEST, NightRecord
+from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -181,6 +182,8 @@ def _may_need_trust_flag(folder: Path) -> bool:
 
     This is a guess: an exact answer would require importing the run's adapter.
     """
+    if (folder / CRASH_IMAGE).exists():
+        return True
     try:
         test = store.read_test_record(folder)
     except (StoreError, FileNotFoundError):

@@ -32,6 +32,7 @@ from pathlib import Path
 from typing import TextIO
 
 from splitbrain.harness import index, store
+from splitbrain.harness.faults.kinds.images import DEFAULT_SECONDS
 from splitbrain.harness.night import plan, stalls
 from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import RunOptions, resolve
@@ -42,6 +43,7 @@ from splitbrain.harness.store.night import (
     STOPPED,
     EntryRecord,
     NightRecordWriter,
+    read_plan,
 )
 from splitbrain.harness.workers.interrupts import defer_ctrl_c
 from splitbrain.harness.workers.pool import Stall, Worker, WorkerPool
@@ -371,4 +373,6 @@ class _EntryRequirements:
         if get_world_traits(entry.world).is_simulated:
             return cls(options, _SWEEP_SECONDS, places)
         run = resolve.build_spec(options, entry.workload, entry.nemesis)
-        return cls(options, run.time_limit / run.speed + _OVERHEAD_SECONDS, places)
+        images = read_plan(entry).images
+        checks = (images.duration or DEFAULT_SECONDS) + _OVERHEAD_SECONDS if images else 0.0
+        return cls(options, run.time_limit / run.speed + _OVERHEAD_SECONDS + checks, places)

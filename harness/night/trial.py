@@ -11,12 +11,13 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness.faults.kinds import ActionRecord, PartitionRecord
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.places import read_notes
 from splitbrain.harness.faults.timeline import list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.night.log_templates import read_templates
 from splitbrain.harness.store import Results, read_test_record
-from splitbrain.harness.store.night import MeasuredLoad, TrialRecord
+from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialRecord
 from splitbrain.harness.store.signatures import list_failure_signatures, map_former_names
 
 _RECORDS = ("test.json", "verdicts.json")
@@ -65,6 +66,10 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
         problems=sorted({one.code for one in results.problems if one.code}),
         has_files=_find_whether_nodes_wrote(directory, history) if results.operations else None,
         idle=sorted({name.partition(":")[0] for name in faults} - met),
+        images=next(
+            (ImageStatistics(**one.details) for one in results.verdicts if one.checker == CRASH_IMAGES.name),
+            None,
+        ),
         load=_read_measured_load(directory),
         was_unserved=results.outcome == "unknown"
         and any(one.kind == "majority-unserved" for verdict in results.verdicts for one in verdict.evidence),

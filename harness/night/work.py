@@ -364,6 +364,8 @@ class EntryRunner:
 
     def _run_trial(self) -> None:
         first = self._run_until_started()
+        if self.entry.failed_image:  # it has had its control and its reruns
+            return
         if not (new := self._list_new_causes(first)) or self._is_stopped:
             return
         if first.trial is not None and first.trial.load is not None:  # later runs must have the same load

@@ -84,6 +84,23 @@ class MeasuredLoad(msgspec.Struct, kw_only=True):
     operation_timeout: Annotated[float, msgspec.Meta(gt=0)]
 
 
+class ImageStatistics(msgspec.Struct, kw_only=True):
+    """What the checks of a run's crash images have done. It is the details of the verdict `crash-images`."""
+
+    quick: int = 0
+    thorough: int = 0
+    places: int = 0
+    novelty: float = 0.0
+    """The part of the places that earlier runs had not checked. Each of the two checks counts half."""
+    obstacle: str = ""
+    """Why the images have no verdict."""
+    symptom: str = ""
+    """The failure of the image that has replaced the run, if one has."""
+    reruns: int = 0
+    repeats: int = 0
+    """How many of that image's `reruns` had the symptom."""
+
+
 class TrialRecord(msgspec.Struct, kw_only=True):
     """The statistics of one run of a hunt, which are kept when its history is deleted."""
 
@@ -118,6 +135,7 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """Those of `symptoms` that the hunt keeps apart from the same symptom in other workloads."""
     former_names: dict[str, str] | None = None
     """`signatures.map_former_names` of the run; None if an earlier release recorded it."""
+    images: ImageStatistics | None = None
 
     @property
     def causes(self) -> list[str]:
@@ -221,6 +239,12 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     def rerun_seconds(self) -> float:
         """The time that the reruns of this hunt trial have taken, including their failed set-ups."""
         return sum(run.seconds or 0.0 for run in self.runs if run.faults is not None)
+
+    @property
+    def failed_image(self) -> ImageStatistics | None:
+        """The statistics of a trial that has failed in a crash image."""
+        found = (run.trial.images for run in self.trial_runs[:1] if run.trial)
+        return next((one for one in found if one and one.symptom), None)
 
     def list_checked_runs(self, role: Role) -> list[RunRecord]:
         """Return the checked runs that have this role in a hunt's trial."""

@@ -12,8 +12,6 @@ from splitbrain.harness.faults.kinds.record import FaultRecord
 
 DEFAULT_SECONDS = 45.0
 """For how long a run's images are checked."""
-NO_IMAGES = "no images"
-"""The key, in the details of the verdict `crash-images`, of the reason why a run has none."""
 
 _LOSSES = {
     "all": "every unsynced change was lost",

@@ -398,6 +398,7 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
     for run in (run for entry in expected["entries"] for run in entry["runs"]):
         added = {"has_files": None, "idle": [], "load": None, "was_unserved": False, "workload_symptoms": []}
         added["former_names"] = None
+        added["images"] = None
         run |= {"role": "trial", "faults": None, "trial": run["trial"] and run["trial"] | added}
     for entry in expected["entries"]:
         entry |= {"fault_count": 0, "unfinished_causes": []}

@@ -1,0 +1,145 @@
+"""Decides which of a hunt's trials record crash images, and with which workload and faults.
+
+Rules
+-----
+1. These trials get a share of all trials' time. It follows the part of their places that is new.
+2. Each workload gets one. Then those with the most places get more, on the two smallest sizes of cluster: an
+   image of few nodes is cheap, and no peer repairs what a lone server loses.
+3. They have restarts and maintenance, whose writes a quiet run lacks, and no fault that would end the images.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from dataclasses import replace
+from random import Random
+from statistics import fmean
+
+from splitbrain.harness import assembly
+from splitbrain.harness.faults.kinds import KILL, MAINTENANCE, PARTITION
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
+from splitbrain.harness.faults.plan import FaultPlan, PlannedFault
+from splitbrain.harness.faults.plan_text import format_plan
+from splitbrain.harness.hunt.space import TrialSpace, fill_in_options
+from splitbrain.harness.store.night import EntryRecord, ImageStatistics, NightRecord
+from splitbrain.harness.test import get_traits
+from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
+from splitbrain.harness.worlds.catalogue import get_world_traits
+
+SHARE_MIN, SHARE_MAX = 0.05, 0.4
+BUDGET_SECONDS_MIN = 180.0
+
+_MAIN_SECONDS, _CHECK_SECONDS = 15.0, 30.0
+_USUAL_SECONDS, _IMAGE_TRIAL_SECONDS = 30.0, 70.0
+"""The assumed lengths of trials that have not ended."""
+_FIRST_TRIALS = 2
+"""These show whether the system starts at all."""
+_RECENT_TRIALS = 3
+
+
+class ImageShare:
+    """The part of one hunt that goes to crash images."""
+
+    def __init__(self, space: TrialSpace, record: NightRecord) -> None:
+        self._space, self._record = space, record
+        self._applies = (
+            "nemesis" not in space.given.given and get_world_traits(space.given.world).has_processes
+        )
+        self._offered = -1
+
+    def explain_absence(self) -> dict[str, str]:
+        """Return the entry for `HuntRecord.left_out`, if later trials can have no images."""
+        space, given, results = self._space, self._space.given, self._list_results()
+        is_futile = len(results) >= _RECENT_TRIALS and all(one.obstacle for one in results)
+        reasons = {
+            "it needs --world=netns and access to /dev/fuse": DISK_JOURNAL not in space.capabilities,
+            "`survives` does not cover a kill of all nodes": space.unkillable,
+            "it cannot have the hunt's --speed, --moment or --upgrade-to": (
+                given.speed not in (None, 1) or given.moment or given.upgrade_to
+            ),
+            f"it needs --budget={BUDGET_SECONDS_MIN / 60:g}min": self._record.budget_seconds
+            < BUDGET_SECONDS_MIN,
+            **({results[-1].obstacle: True} if is_futile else {}),
+        }
+        why = next((why for why, holds in reasons.items() if holds), None)
+        return {CRASH_IMAGES.name: why} if why and self._applies else {}
+
+    def compute_share(self) -> float:
+        novelty = fmean([one.novelty for one in self._list_results()[-_RECENT_TRIALS:]] or [1.0])
+        return SHARE_MIN + (SHARE_MAX - SHARE_MIN) * novelty
+
+    def take_turn(self) -> bool:
+        """Return whether the next trial should record. If that one does not fit the budget, another may."""
+        entries = self._record.entries
+        if (
+            not self._applies
+            or len(entries) < max(_FIRST_TRIALS, self._offered + 1)
+            or self.explain_absence()
+        ):
+            return False
+        self._offered = len(entries)
+        own = sum(map(_estimate_seconds, self.list_trials())) + _IMAGE_TRIAL_SECONDS / 2
+        return own <= self.compute_share() * (sum(map(_estimate_seconds, entries)) + _IMAGE_TRIAL_SECONDS / 2)
+
+    def narrow(self, space: TrialSpace, random: Random) -> TrialSpace:
+        """Return the space of the next recording trial, in which only settings and clients are left open."""
+        workload, nodes = self._choose_workload_and_size(space, random)
+        seconds = space.given.time_limit or _MAIN_SECONDS
+        every = round(min(space.fault_seconds, seconds / 2), 1)
+        restart = PlannedFault(KILL.name, ("one",), every=every, duration=every / 2)
+        choices = [
+            [restart],
+            [restart, PlannedFault(MAINTENANCE.name, every=every / 2, duration=every / 8, is_optional=True)],
+            [],  # a frequent bug that any restart shows would fail the recording itself
+            [
+                PlannedFault(PARTITION.name, ("one",), every=2 * every, duration=every, is_optional=True),
+                restart,
+            ],
+        ]
+        faults = choices[len(self.list_trials()) % len(choices)]
+        plan = FaultPlan(
+            tuple(one for one in faults if one.kind in space.kinds[nodes]),
+            images=PlannedFault(CRASH_IMAGES.name, duration=_CHECK_SECONDS, is_optional=True),
+        )
+        rate = None if space.is_described else max(space.rates, default=assembly.find_workload(workload).rate)
+        given = fill_in_options(space.given, nemesis=format_plan(plan), time_limit=seconds, rate=rate)
+        return replace(
+            space, given=given, workloads=[workload], nodes=[nodes], highest_speed=1, read_modes={}
+        )
+
+    def _choose_workload_and_size(self, space: TrialSpace, random: Random) -> tuple[str, int | None]:
+        traits = {name: get_traits(assembly.find_workload(name)) for name in space.workloads}
+        names = [
+            name for name, one in traits.items() if "lost write" in one.detects and not one.needs_true_clocks
+        ]
+        sizes, trials = sorted({*space.nodes}, key=lambda count: count or 0)[:2], self.list_trials()
+        places: Counter[str] = Counter()
+        for entry in trials:
+            found = (run.trial.images.places for run in entry.runs if run.trial and run.trial.images)
+            places[entry.workload] = max(places[entry.workload], 1, *found)
+        unknown = max(places.values(), default=1)
+
+        def compute_worth(pair: tuple[str, int | None]) -> tuple[float, int, float]:
+            name, size = pair
+            alike = [one.workload for one in trials if _get_size(one) == size or not sizes[1:]]
+            count = math.inf if name not in places else places[name] if places[name] > 1 else unknown
+            return count / (1 + alike.count(name)) ** 2, -len(alike), random.random() - sizes.index(size)
+
+        return max(((name, size) for name in names or traits for size in sizes), key=compute_worth)
+
+    def list_trials(self) -> list[EntryRecord]:
+        return [entry for entry in self._record.entries if CRASH_IMAGES.name in entry.plan_names]
+
+    def _list_results(self) -> list[ImageStatistics]:
+        trials = (run.trial for entry in self.list_trials() for run in entry.trial_runs[:1])
+        return [trial.images for trial in trials if trial and trial.images]
+
+
+def _get_size(entry: EntryRecord) -> int | None:
+    return next((int(one.partition("=")[2]) for one in entry.options if one.startswith("--nodes=")), None)
+
+
+def _estimate_seconds(entry: EntryRecord) -> float:
+    usual = _IMAGE_TRIAL_SECONDS if CRASH_IMAGES.name in entry.plan_names else _USUAL_SECONDS
+    return sum(run.seconds or 0 for run in entry.runs) or usual
