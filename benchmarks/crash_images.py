@@ -27,7 +27,7 @@ from pathlib import Path
 from random import Random
 
 from splitbrain.harness import assembly, store
-from splitbrain.harness.crash_images.jobs import ImageJob, QuickJob, ThoroughJob
+from splitbrain.harness.crash_images.jobs import ImageJob, QuickJob, ThoroughJob, save_recording
 from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording, RunRecorder
 from splitbrain.harness.execution.images import create_image_pool
@@ -74,6 +74,7 @@ def run_jobs(make_job: Callable[[], ImageJob | None], deadline: float) -> Iterat
 
 def measure_rate(recording: Recording, seconds: float, *, is_quick: bool) -> None:
     points = iter(Points(recording, Random(1)).list_in_turns({}))
+    file = save_recording(recording, recording.directory)
     began, busy = time.monotonic(), read_busy_seconds()
 
     def make_job() -> ImageJob | None:
@@ -81,8 +82,8 @@ def measure_rate(recording: Recording, seconds: float, *, is_quick: bool) -> Non
         if not (batch := [*islice(points, _BATCH if is_quick else 1)]):
             return None
         if is_quick:
-            return QuickJob(recording=recording, directory=directory, points=batch, deadline=began + seconds)
-        return ThoroughJob(recording=recording, directory=directory, point=batch[0], role="turn")
+            return QuickJob(recording_file=file, directory=directory, points=batch, deadline=began + seconds)
+        return ThoroughJob(recording_file=file, directory=directory, point=batch[0], role="turn")
 
     updates = [*run_jobs(make_job, began + seconds)]
     count = len({one[0] for one in updates if isinstance(one, tuple)}) + sum(

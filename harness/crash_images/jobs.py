@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -20,13 +21,24 @@ from splitbrain.harness.workers.pool import Job
 Role = Literal["control", "turn", "suspect", "repeat"]
 
 
+def save_recording(recording: Recording, scratch: Path) -> Path:
+    """Write a recording for this process's own jobs, and return its file."""
+    (file := scratch / "recording.pickle").write_bytes(pickle.dumps(recording))
+    return file
+
+
 class ImageJob(Job[Any], kw_only=True):
     """A check of images. If the check itself fails, its last update is the reason, as a string."""
 
-    recording: Recording
+    recording_file: Path
+    """The result of `save_recording`. A pool cannot start with a job as large as a recording."""
     directory: Path
     """An empty directory that belongs to the job."""
     module_directories: Sequence[Path] = msgspec.field(default_factory=registry.list_used_search_directories)
+
+    def read_recording(self) -> Recording:
+        recording: Recording = pickle.loads(self.recording_file.read_bytes())
+        return recording
 
     def run(self, send_update: Callable[[Any], None]) -> None:
         try:
@@ -51,7 +63,7 @@ class QuickJob(ImageJob, kw_only=True):
             return time.monotonic() < self.deadline
 
         with TemporaryDirectory(dir=self.directory) as scratch:
-            quick.check_alone(self.recording, self.points, Path(scratch), report)
+            quick.check_alone(self.read_recording(), self.points, Path(scratch), report)
 
 
 class ThoroughJob(ImageJob, kw_only=True):
@@ -62,7 +74,8 @@ class ThoroughJob(ImageJob, kw_only=True):
 
     def check(self, send_update: Callable[[Any], None]) -> None:
         built, run = self.directory / "image", self.directory / "run"
-        image.build_image(self.recording, assembly.build_test(self.recording.record), self.point, built)
+        recording = self.read_recording()
+        image.build_image(recording, assembly.build_test(recording.record), self.point, built)
         run.mkdir()
         is_patient = self.role in ("control", "repeat")
         send_update(thorough.check_cluster(built, image.read_header(built), run, is_patient=is_patient))
@@ -72,12 +85,12 @@ class RealRestartJob(ImageJob, kw_only=True):
     """Its update is the result of `thorough.check_real_restart`."""
 
     def check(self, send_update: Callable[[Any], None]) -> None:
-        send_update(thorough.check_real_restart(self.recording.record, self.directory))
+        send_update(thorough.check_real_restart(self.read_recording().record, self.directory))
 
 
 def preload_modules(job: ImageJob) -> None:
     """Import the built-in system and workload once for all workers. A user's module may start threads."""
-    record = job.recording.record
+    record = job.read_recording().record
     if ":" not in record.system + record.workload:
         registry.create_system(record.system)
         assembly.find_workload(record.workload)

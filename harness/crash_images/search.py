@@ -28,7 +28,14 @@ from random import Random
 
 from splitbrain.harness import store
 from splitbrain.harness.crash_images import quick, thorough
-from splitbrain.harness.crash_images.jobs import ImageJob, QuickJob, RealRestartJob, Role, ThoroughJob
+from splitbrain.harness.crash_images.jobs import (
+    ImageJob,
+    QuickJob,
+    RealRestartJob,
+    Role,
+    ThoroughJob,
+    save_recording,
+)
 from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.run.lateness import has_missed_time_bound
@@ -94,6 +101,7 @@ class ImageSearch:
         if not self.points.counts:
             raise NoImages("no node changed a file in its directory `data`; keep the system's data there")
         self.tally = Tally()
+        self._file = save_recording(recording, scratch)
         self._recording, self._scratch, self._known = recording, scratch, known_symptoms
         self._earlier: Mapping[str, int] = earlier.thorough
         self._quick = deque(self.points.list_in_turns(earlier.quick))
@@ -150,7 +158,7 @@ class ImageSearch:
         roles = [one.role for one in running if isinstance(one, ThoroughJob)]
         if self._failed_control and not self._are_images_sound:
             if not any(isinstance(one, RealRestartJob) for one in running):
-                return RealRestartJob(recording=self._recording, directory=self._make_directory())
+                return RealRestartJob(recording_file=self._file, directory=self._make_directory())
         elif not self._are_images_sound and "control" not in roles:
             return self._make_job(Point(self._recording.record.nodes[0], self._recording.end_ns), "control")
         if self._failures:
@@ -191,13 +199,13 @@ class ImageSearch:
         if role != "control":
             self._started.add(point)
         return ThoroughJob(
-            recording=self._recording, directory=self._make_directory(), point=point, role=role
+            recording_file=self._file, directory=self._make_directory(), point=point, role=role
         )
 
     def _make_quick_job(self) -> QuickJob:
         points = [self._quick.popleft() for _ in range(min(self._batch, len(self._quick)))]
         return QuickJob(
-            recording=self._recording,
+            recording_file=self._file,
             directory=self._make_directory(),
             points=points,
             deadline=self._deadline,
