@@ -40,7 +40,12 @@ from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.run.lateness import has_missed_time_bound
 from splitbrain.harness.store import Results
-from splitbrain.harness.store.signatures import CRASHED, FailureSignature, list_failure_signatures
+from splitbrain.harness.store.signatures import (
+    CRASHED,
+    FailureSignature,
+    choose_title,
+    list_failure_signatures,
+)
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
 from splitbrain.harness.workers.pool import JobGroup, JobResult, WorkerPool
 
@@ -134,7 +139,12 @@ class ImageSearch:
                 if time.monotonic() - printed > _PROGRESS_SECONDS:
                     printed = time.monotonic()
                     counts = f"{self.tally.quick.total():,} quick, {self.tally.outcomes.total():,} thorough"
-                    print_line(counts + "".join(f"; repeating: {one.symptom}" for one in self._failures[:1]))
+                    print_line(
+                        counts
+                        + "".join(
+                            f"; repeating: {choose_title(one.symptom, '')}" for one in self._failures[:1]
+                        )
+                    )
         return failure
 
     def list_unchecked_signs(self) -> list[str]:

@@ -5,7 +5,7 @@ Rules
 1. These trials get a share of all trials' time. It follows the part of their places that is new.
 2. Each workload gets one. Then those with the most places get more, on the two smallest sizes of cluster: an
    image of few nodes is cheap, and no peer repairs what a lone server loses.
-3. They have restarts and maintenance, whose writes a quiet run lacks, and no fault that would end the images.
+3. They have restarts, elections and maintenance, whose writes a quiet run lacks.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from statistics import fmean
 from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import KILL, MAINTENANCE, PARTITION
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
-from splitbrain.harness.faults.plan import FaultPlan, PlannedFault
+from splitbrain.harness.faults.plan import FaultPlan, PlannedFault, Trigger
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.hunt.space import TrialSpace, fill_in_options
 from splitbrain.harness.store.night import EntryRecord, ImageStatistics, NightRecord
@@ -88,13 +88,19 @@ class ImageShare:
         seconds = space.given.time_limit or _MAIN_SECONDS
         every = round(min(space.fault_seconds, seconds / 2), 1)
         restart = PlannedFault(KILL.name, ("one",), every=every, duration=every / 2)
+        failover = restart
+        if space.has_leader and (nodes or space.given.nodes) != 1:
+            down = round(min(space.fault_seconds, seconds / 3), 1)
+            failover = PlannedFault(
+                KILL.name, ("leader",), trigger=Trigger(start=down / 2), every=2 * down, duration=down
+            )
         choices = [
-            [restart],
+            [failover],
             [restart, PlannedFault(MAINTENANCE.name, every=every / 2, duration=every / 8, is_optional=True)],
             [],  # a frequent bug that any restart shows would fail the recording itself
             [
                 PlannedFault(PARTITION.name, ("one",), every=2 * every, duration=every, is_optional=True),
-                restart,
+                failover,
             ],
         ]
         faults = choices[len(self.list_trials()) % len(choices)]
