@@ -89,8 +89,10 @@ class ModelWorkload(Workload):
         if cluster not in _USED_KEYS:  # clients are reopened often, and reading signatures is slow
             self._require_rule_methods(client)
             test.require_methods(client, *list_rules(self.model), "close")
+            earlier = test.resumption.events if test.resumption else ()
+            _USED_KEYS[cluster] = dict.fromkeys(event.key for event in earlier if event.key is not None)
         run = f"splitbrain-{cluster.run_name}-" if isinstance(cluster, ClusterOfExistingNodes) else ""
-        return _RuleClient(client, run, self._list_final_reads()[0], _USED_KEYS.setdefault(cluster, {}))
+        return _RuleClient(client, run, self._list_final_reads()[0], _USED_KEYS[cluster])
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
         return [OperationsRecover()]  # the model itself rejects a read that misses a write

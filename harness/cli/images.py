@@ -27,7 +27,7 @@ from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import Results, redaction
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
-from splitbrain.harness.store.signatures import list_symptoms, map_former_names
+from splitbrain.harness.store.signatures import shows_symptom
 from splitbrain.harness.trust import TrustRequired
 
 _RUNS = 3
@@ -104,4 +104,4 @@ def _run_until_failure(
 
 
 def _has_symptom(results: Results, header: image.Header) -> bool:
-    return map_former_names(results).get(header.symptom, header.symptom) in list_symptoms(results)
+    return shows_symptom(results, header.symptom)

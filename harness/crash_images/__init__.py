@@ -1,10 +1,12 @@
 """Crash images: after a run, starts the system on the disk states that a crash during it could have left.
 
 recording   follows the run, and decides which of its instants can become images
+homes       polls the files beside each node's `data`
 points      finds the crash points in the journals, and lets their places take turns
 image       builds the image of a point, and reads and writes its file
 history     the history up to the crash, and the reads that show what survived
 quick       starts one node alone on many images
 thorough    starts the whole cluster on one image, as a run that continues the history
+jobs        the two checks as jobs of the pool
 search      spends the budget on those checks, and confirms a failure
 """

@@ -86,6 +86,12 @@ def list_reads_of_recent_keys(test: Test, events: Sequence[Op]) -> list[Operatio
     return [Operation("read", key=key) for key in keys]
 
 
+def has_read_earlier_data(history: History, count: int) -> bool:
+    """Return whether an operation after the first `count` events got a value for a key that those have."""
+    keys = {event.key for event in history.ops[:count] if event.type == "invoke"}
+    return any(one.type == "ok" and one.key in keys and one.value is not None for one in history.ops[count:])
+
+
 def _is_transaction(value: object) -> bool:
     return isinstance(value, list) and all(
         isinstance(step, list) and len(step) == 3 and step[0] in ("r", "w", "append") for step in value

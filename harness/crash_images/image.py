@@ -6,6 +6,7 @@ format's version, followed by a snapshot of that directory in the records of a d
 
 from __future__ import annotations
 
+import glob
 import gzip
 import math
 import os
@@ -119,6 +120,9 @@ def unpack(file: Path, image: Path) -> Header:
     """Create the directory `image` from its file. Raises StoreError."""
     try:
         _save_records(_read_file(file), image)
+        for pattern in ("*", "nodes/*", "nodes/*/log", "nodes/*/data"):  # the harness itself opens these
+            if links := [path for path in glob.glob(pattern, root_dir=image) if (image / path).is_symlink()]:
+                raise journal.BrokenJournal(f"{links[0]!r} is a symbolic link")
         return msgspec.json.decode((image / _HEADER).read_bytes(), type=Header)
     except (OSError, EOFError, ValueError, zlib.error, journal.BrokenJournal, msgspec.MsgspecError) as error:
         raise StoreError(f"{file}: the crash image cannot be unpacked: {error}; copy it again") from error

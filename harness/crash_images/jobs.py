@@ -18,7 +18,7 @@ from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.workers.pool import Job
 
-Role = Literal["control", "turn", "suspect", "repeat"]
+Role = Literal["control", "earlier", "turn", "suspect", "repeat"]
 
 
 def save_recording(recording: Recording, scratch: Path) -> Path:
@@ -77,7 +77,7 @@ class ThoroughJob(ImageJob, kw_only=True):
         recording = self.read_recording()
         image.build_image(recording, assembly.build_test(recording.record), self.point, built)
         run.mkdir()
-        is_patient = self.role in ("control", "repeat")
+        is_patient = self.role in ("control", "earlier", "repeat")
         send_update(thorough.check_cluster(built, image.read_header(built), run, is_patient=is_patient))
 
 

@@ -29,7 +29,7 @@ POINTS_PER_PLACE = 400
 """The size of the random sample that is kept of each place's points."""
 _POINTS_MAX = 50_000
 """Beyond this many, only a place without a point gets one."""
-_PAGE_BYTES = 4096
+_PAGE_BYTES, _REQUEST_BYTES = 4096, 1 << 17
 _CALLS = {int(kind): kind.name.lower() for kind in Kind}
 
 
@@ -155,9 +155,11 @@ def _get_directory(change: DiskChange) -> str:
 
 
 def _is_one_call(first: DiskChange, second: DiskChange) -> bool:
-    """Return whether the kernel may have split one write into these two."""
+    """Return whether the kernel may have split one write into these two. A kill seldom ends a write there."""
     is_adjacent = first.path == second.path and first.offset + first.size == second.offset
-    return first.call == second.call == "write" and is_adjacent and second.offset % _PAGE_BYTES == 0
+    may_be_part = first.offset % _PAGE_BYTES != 0 or first.size == _REQUEST_BYTES
+    is_split = is_adjacent and may_be_part and second.offset % _PAGE_BYTES == 0
+    return first.call == second.call == "write" and is_split
 
 
 def _generalize(change: DiskChange) -> str:

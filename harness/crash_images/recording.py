@@ -6,7 +6,6 @@ Rules
 2. The images lie between the first operation and the final reads. They end sooner at a fault that changes
    more than the disks hold, such as the membership or a clock, or after which nothing is promised.
 3. The files beside `data`, such as a configuration, are polled. No image lies between two polls that differ.
-   A file that only grows is taken for a log, and keeps its first contents.
 4. The journal gets a write through `mmap` only when the kernel writes it back. A power cut can lose such a
    write and a kill cannot, so all images of such a run count as power cuts.
 """
@@ -19,13 +18,15 @@ import math
 import os
 import stat
 import time
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, NamedTuple
+from typing import Any
 
+from splitbrain.harness.crash_images.homes import HomeFile, HomeWatcher
 from splitbrain.harness.faults.kinds import KILL, KINDS, MAINTENANCE, POWER, FaultKind
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.survival import Survival
@@ -37,31 +38,16 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.verdict import UNSURVIVED_FROM
 from splitbrain.harness.worlds import Cluster, InjectionError
 from splitbrain.harness.worlds.disk import journal
-from splitbrain.harness.worlds.disk.filesystem import REMOVED_DIRECTORY
 from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
 from splitbrain.harness.worlds.netns.cluster import NetnsCluster
 
 _POLL_SECONDS = 0.05
 _SYNC_SECONDS = 0.02
 """The longest time that a sync takes. If it took none, no response could overtake it."""
-_HOME_BYTES_MAX = 8 << 20
-"""The limit of all recorded versions of the files beside one node's `data`."""
-_HOME_FILES_MAX = 200
-_NOT_OF_THE_SYSTEM = {"data", "log", "places.jsonl", "assertions", REMOVED_DIRECTORY, journal.FILE}
 
 
 class NoImages(Exception):
     """An error for a run that can have no images. The message says why, as a clause."""
-
-
-class HomeFile(NamedTuple):
-    """A version of a file or directory beside `data`."""
-
-    since_ns: int
-    path: str
-    mode: int
-    """0 if it was removed."""
-    content: bytes
 
 
 @dataclass
@@ -82,7 +68,8 @@ class Recording:
     """What the images leave out, in one sentence each."""
 
     def can_rebuild(self, time_ns: int) -> bool:
-        return self.zero_ns <= time_ns <= self.end_ns and not any(a < time_ns < b for a, b in self.gaps)
+        begun = bisect_left(self.gaps, (time_ns, 0))
+        return self.zero_ns <= time_ns <= self.end_ns and not (begun and time_ns < self.gaps[begun - 1][1])
 
     def read_journal(self, node: str) -> Iterator[journal.Record]:
         with (self.directory / "nodes" / node / journal.FILE).open("rb") as stream:
@@ -117,60 +104,6 @@ def list_promised_crashes(test: Test) -> list[str]:
     ]
 
 
-class _HomeWatcher:
-    """The versions of the files beside one node's `data`."""
-
-    def __init__(self, home: Path) -> None:
-        self.versions: list[HomeFile] = []
-        self.unrecorded: set[str] = set()
-        self._home = home
-        self._stamps: dict[str, tuple[int, ...]] = {}
-        self._latest: dict[str, HomeFile] = {}
-        self._room = _HOME_BYTES_MAX
-
-    def poll(self, since_ns: int) -> bool:
-        """Record what has changed, and return whether anything has."""
-        count, found = len(self.versions), set[str]()
-        paths = sorted({*os.listdir(self._home)} - _NOT_OF_THE_SYSTEM)
-        for path in paths:
-            if len(found) >= _HOME_FILES_MAX:
-                self.unrecorded.add(path)
-                break
-            with suppress(OSError):  # it has just been removed
-                status = os.lstat(f"{self._home}/{path}")
-                if stat.S_ISDIR(status.st_mode):
-                    paths += sorted(f"{path}/{name}" for name in os.listdir(f"{self._home}/{path}"))
-                stamp = status.st_ino, status.st_ctime_ns, status.st_size
-                if self._stamps.get(path) != stamp and path not in self.unrecorded:
-                    self._read(since_ns, path, status)
-                    self._stamps[path] = stamp
-                found.add(path)
-        for path in self._latest.keys() - found:
-            del self._latest[path], self._stamps[path]
-            self.versions.append(HomeFile(since_ns, path, 0, b""))
-        return len(self.versions) > count
-
-    def _read(self, since_ns: int, path: str, status: os.stat_result) -> None:
-        mode, content, last = status.st_mode, b"", self._latest.get(path)
-        if stat.S_ISREG(mode):
-            if status.st_size > self._room:
-                self.unrecorded.add(path)
-                return
-            content = (self._home / path).read_bytes()
-        elif stat.S_ISLNK(mode):
-            content = os.fsencode(os.readlink(self._home / path))
-        elif not stat.S_ISDIR(mode):
-            return
-        if last and (last.mode, last.content) == (mode, content):
-            return
-        if last and last.mode == mode and last.content and content.startswith(last.content):
-            self.unrecorded.add(path)
-            return
-        self._room -= len(content)
-        self._latest[path] = HomeFile(since_ns, path, mode, content)
-        self.versions.append(self._latest[path])
-
-
 class RunRecorder:
     """The observer of a run that records. Implements `harness.test.ClusterObserver`."""
 
@@ -178,7 +111,7 @@ class RunRecorder:
         self._test = test
         self._zero_ns = self._end_ns = self._polled_ns = 0
         self._gaps: list[tuple[int, int]] = []
-        self._homes: dict[str, _HomeWatcher] = {}
+        self._homes: dict[str, HomeWatcher] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._journals: dict[str, dict[str, Any]] = {}
         self._adapter_state: dict[str, Any] = {}
@@ -187,6 +120,7 @@ class RunRecorder:
 
     async def begin(self, cluster: Cluster) -> None:
         assert isinstance(cluster, NetnsCluster)
+        cluster.first_wipe_ns = None
         if POWER.name in list_promised_crashes(self._test):
             await cluster.delay_syncs(_SYNC_SECONDS)
 
@@ -194,7 +128,7 @@ class RunRecorder:
         if phase == "main":
             # The thread may be preempted between the two clocks, which only lowers the difference.
             self._zero_ns = max(time.monotonic_ns() - now() for _ in range(20))
-            self._homes = {node: _HomeWatcher(cluster.get_log_path(node).parent) for node in cluster.nodes}
+            self._homes = {node: HomeWatcher(cluster.get_log_path(node).parent) for node in cluster.nodes}
             self._poll()
         elif phase in ("final", "close") and self._timer is not None and not self._end_ns:
             self._end_ns = time.monotonic_ns()
@@ -241,7 +175,9 @@ class RunRecorder:
             if begin_ns < recording.end_ns < end_ns:
                 recording.end_ns = max(begin_ns, self._zero_ns)
         if paths := sorted({path for home in self._homes.values() for path in home.unrecorded}):
-            recording.notes.append(f"Crash images of growing files outside `data`: {', '.join(paths[:5])}.")
+            recording.notes.append(
+                f"Crash images of large or growing files outside `data`: {', '.join(paths[:5])}."
+            )
         for node, summary in self._journals.items():
             if summary["error"]:
                 raise NoImages(f"the journal of {node} could not be written: {summary['error']}")
@@ -268,11 +204,14 @@ class RunRecorder:
 
     def _list_ends(self, checked: CheckedRun) -> Iterator[tuple[int, str]]:
         yield self._end_ns, "the final reads began"
-        if self._wiped_ns is not None and self._wiped_ns > self._zero_ns:
+        if self._wiped_ns is not None:
             yield self._wiped_ns, "a disk was replaced"
         for node, summary in self._journals.items():
             if summary["full_ns"] is not None:
                 yield summary["full_ns"], f"the journal of {node} reached {journal.BYTES_MAX >> 20} MB"
+        for node, home in self._homes.items():
+            if home.full_ns is not None:
+                yield home.full_ns, f"{node} had too many files beside `data`"
         for time_ns, kind in _list_lasting_faults(checked.history):
             yield self._zero_ns + time_ns, f"the fault {kind} changed more than an image holds"
         for verdict in checked.results.verdicts:

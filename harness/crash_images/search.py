@@ -6,10 +6,12 @@ Rules
 2. The *control* is the image of the last instant, without any loss. If it fails, the images may lack
    something that the system needs, such as files elsewhere. No failure counts then, unless a real restart
    fails in the same way. That bug is reported if the images show no other.
+   Files elsewhere may also outlive the run, and then fit only its last state. So a failure needs an earlier
+   image without a loss that passes too, or again a real restart that fails.
 3. A sign that most images have is normal for a lone node. Any other gets a few thorough checks, and more for
    an exit. Every third thorough check goes to the next place in turn, because a loss may give no sign.
-4. A failed image is run again. The search itself saturates the machine, so it pauses meanwhile, and only the
-   repeats get that excuse. A failure that depends on a time bound counts only if it repeats each time.
+4. A failed image is run again while the other checks pause, because they saturate the machine. A failure
+   that depends on a time bound counts only if it repeats each time.
 5. No check begins after the budget, except for a sign of an exit that has had none, and for repeats.
 """
 
@@ -38,6 +40,7 @@ from splitbrain.harness.crash_images.jobs import (
 )
 from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording
+from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.run.lateness import has_missed_time_bound
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.signatures import (
@@ -52,6 +55,9 @@ from splitbrain.harness.workers.pool import JobGroup, JobResult, WorkerPool
 REPEATS = 2
 
 _CONTROLS_MAX = 2
+_EARLIER_SHARES = (0.9, 0.6, 0.3)
+"""The instants of the earlier images, between the first operation and a failure."""
+_LOGGED_MAX = 3
 _CHECKS_BY_SIGN = {quick.EXIT: 4, quick.BUG: 2, quick.HANG: 2, quick.WARNING: 2}
 _BATCH_SECONDS = 10.0
 """How long a job of quick checks should take. Each job creates a world, and reads the journals anew."""
@@ -73,6 +79,9 @@ class Failure:
     runs: int = 0
     """How many repeats came to a verdict."""
     failures: int = 0
+    earlier_tries: int = 0
+    is_genuine: bool = False
+    """Whether an earlier image or a real restart has shown that the crash is to blame, and not the image."""
 
 
 @dataclass
@@ -89,8 +98,10 @@ class Tally:
     """Why each other check has none."""
     known: set[str] = field(default_factory=set)
     """The symptoms that were seen and skipped, because the hunt has them already."""
-    logged: dict[str, str] = field(default_factory=dict)
-    """The programming errors that a cluster logged and survived, each with its place."""
+    logged: dict[str, tuple[LoggedError, str, bytes]] = field(default_factory=dict)
+    """The programming errors that a cluster logged and survived, by name, with the place and the log."""
+    untested: Counter[str] = field(default_factory=Counter)
+    """What the thorough checks that passed could not show."""
     allowed: str = ""
     """The first violation that the system's promise allows."""
 
@@ -104,6 +115,8 @@ class ImageSearch:
         """`earlier` has the checks of earlier runs, which decide whose turn it is."""
         self.points = Points(recording, Random(f"{recording.record.seed}/images"))
         if not self.points.counts:
+            if recording.gaps[1:]:
+                raise NoImages("the files beside `data` kept changing; keep the system's data in it")
             raise NoImages("no node changed a file in its directory `data`; keep the system's data there")
         self.tally = Tally()
         self._file = save_recording(recording, scratch)
@@ -172,10 +185,7 @@ class ImageSearch:
         elif not self._are_images_sound and "control" not in roles:
             return self._make_job(Point(self._recording.record.nodes[0], self._recording.end_ns), "control")
         if self._failures:
-            if (failure := self._failures[0]).started == REPEATS or not self._are_images_sound:
-                return None
-            failure.started += 1
-            return self._make_job(failure.job.point, "repeat")
+            return self._confirm(self._failures[0], running) if self._are_images_sound else None
         signs = self._list_due_signs()
         if signs and signs[0].startswith(quick.EXIT) and not self.tally.thorough[signs[0]]:
             return self._check_suspect(signs[0])
@@ -189,6 +199,22 @@ class ImageSearch:
             if (point := self._turns.popleft()) not in self._started:
                 return self._make_job(point, "turn")
         return None
+
+    def _confirm(self, failure: Failure, running: Collection[ImageJob]) -> ImageJob | None:
+        roles = [one.role if isinstance(one, ThoroughJob) else type(one) for one in running]
+        if not (failure.is_genuine or "earlier" in roles or RealRestartJob in roles):
+            if failure.earlier_tries == len(_EARLIER_SHARES):
+                return RealRestartJob(recording_file=self._file, directory=self._make_directory())
+            point, zero_ns = failure.job.point, self._recording.zero_ns
+            time_ns = zero_ns + round((point.time_ns - zero_ns) * _EARLIER_SHARES[failure.earlier_tries])
+            failure.earlier_tries += 1
+            return self._make_job(
+                Point(point.node, time_ns if self._recording.can_rebuild(time_ns) else zero_ns), "earlier"
+            )
+        if failure.started == REPEATS:
+            return None
+        failure.started += 1
+        return self._make_job(failure.job.point, "repeat")
 
     def _list_due_signs(self) -> list[str]:
         ranks, total = {}, self.tally.quick.total()
@@ -262,6 +288,9 @@ class ImageSearch:
         has_recovered = results is not None and thorough.has_recovered(results)
         symptoms = list_failure_signatures(results) if results and results.outcome in store.FAILED else []
         summary = (results.summary if results else error).partition("\n")[0].removesuffix(".")
+        for one in results.log_findings if results and len(self.tally.logged) < _LOGGED_MAX else ():
+            log = (job.directory / "run" / "nodes" / one.node / "log").read_bytes()
+            self.tally.logged.setdefault(one.name, (one, job.point.place or "no change", log))
         if job.role == "control":
             self._controls, self._are_images_sound = self._controls + 1, has_recovered
             if results is not None and symptoms:
@@ -270,6 +299,8 @@ class ImageSearch:
                     self._accept_failed_control(self._failed_control, symptoms)
             elif not has_recovered and self._controls == _CONTROLS_MAX:
                 raise NoImages(f"it is unknown whether the cluster recovers from its last state: {summary}")
+        elif job.role == "earlier":
+            self._failures[0].is_genuine = has_recovered or bool(symptoms and {*symptoms} <= self._background)
         elif job.role == "repeat":
             failure = self._failures[0]
             failure.ended += 1
@@ -280,14 +311,14 @@ class ImageSearch:
         else:
             self.tally.thorough[job.point.place] += 1
             self.tally.outcomes[results.outcome] += 1
-            self.tally.logged |= {one.title: job.point.place for one in results.log_findings}
+            self.tally.untested.update(results.untested)
             if results.outcome == "allowed":
                 self.tally.allowed = self.tally.allowed or summary
             if symptoms:
                 self._add_failure(job, results)
 
     def _learn_real_restart(self, results: Results | None) -> None:
-        control = self._failed_control
+        control = self._failures[0] if self._are_images_sound else self._failed_control
         assert control is not None
         ours, real = (
             FailureSignature.from_results(control.results),
@@ -295,16 +326,21 @@ class ImageSearch:
         )
         if not (real and real.label == ours.label and (ours.detector or control.symptom in real.symptoms)):
             summary = control.results.summary.partition("\n")[0].removesuffix(".")
+            states = "early states" if self._are_images_sound else "last state"
             raise NoImages(
-                f"the cluster did not recover even from its last state, with nothing lost ({summary}). "
-                "A real restart did not fail in that way, so the system may keep state outside `data`"
+                f"the cluster did not recover even from its {states}, with nothing lost ({summary}). "
+                "A real restart did not fail in that way, so the system or its adapter may keep state "
+                "outside `data`"
             )
-        self._accept_failed_control(control, [*ours.symptoms, *real.symptoms])
+        control.is_genuine = True
+        if not self._are_images_sound:
+            self._accept_failed_control(control, [*ours.symptoms, *real.symptoms])
 
     def _accept_failed_control(self, control: Failure, symptoms: Collection[str]) -> None:
         """Go on with the images, although any restart gives these symptoms."""
         self._are_images_sound, self._background = True, {*symptoms, *self._known}
         self.tally.outcomes[control.results.outcome] += 1
+        control.is_genuine = True
         if control.results.outcome != "invalid":  # a cluster that does not serve can show nothing else
             self._failures, self._failed_control = [control], None
         else:
@@ -322,6 +358,8 @@ class ImageSearch:
 
     def _find_confirmed_failure(self) -> Failure | None:
         if not (self._are_images_sound and self._failures and self._failures[0].ended == REPEATS):
+            return None
+        if not self._failures[0].is_genuine:
             return None
         failure = self._failures.pop(0)
         if failure.failures == REPEATS or not _depends_on_time(failure.results):

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import assembly, store
-from splitbrain.harness.crash_images.history import list_reads_of_recent_keys
+from splitbrain.harness.crash_images.history import has_read_earlier_data, list_reads_of_recent_keys
 from splitbrain.harness.crash_images.image import Header, copy_tree
 from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
@@ -100,7 +100,13 @@ def check_cluster(image: Path, header: Header, directory: Path, *, is_patient: b
     run = write_record(build_run(image, header), directory)
     checked = run_and_check(run, directory, _SharedMachine() if is_patient else Supervisor())
     results = checked.results
-    results.untested = []  # the checkers' advice is for runs that have a load after their faults
+    assert run.test.resumption is not None
+    has_read = has_read_earlier_data(checked.history, len(run.test.resumption.events))
+    why = header.unjudged or "the workload read nothing that it had written before" * (not has_read)
+    # This replaces the checkers' advice, which is for runs that have a load after their faults.
+    results.untested = [f"The data after the crash, because {why}."] * bool(
+        why and results.outcome in store.KEPT
+    )
     if any(problem.kind == "interrupted" for problem in results.problems):
         raise KeyboardInterrupt
     crashes = [problem for problem in results.problems if problem.kind == "crash"]

@@ -71,10 +71,17 @@ def check_images(
             failure = search.run(pool, seconds, say)
             table.add(search)
             if failure is not None:
-                checked = _replace_run(checked, failure, directory)
+                try:
+                    checked = _replace_run(checked, failure, directory)
+                except OSError as error:
+                    raise StoreError(
+                        f"{directory}: a crash image failed ({failure.symptom}): {error}"
+                    ) from error
+            else:
+                _add_logged_errors(results, search.tally, directory)
             checked.results.untested += recording.notes
             _add_summary(checked.results, search, table.earlier, failure)
-    except (NoImages, OSError) as error:
+    except (NoImages, OSError, journal.BrokenJournal) as error:
         message = f"The crash images have no verdict: {error}."
         results.untested.append(message)
         results.verdicts.append(_make_verdict(message, ImageStatistics(obstacle=str(error))))
@@ -109,8 +116,8 @@ def _make_verdict(summary: str, statistics: ImageStatistics) -> Verdict:
 def _add_summary(results: Results, search: ImageSearch, earlier: Tally, failure: Failure | None) -> None:
     """Say what was checked and what was not. Raises NoImages if that is too little for a pass."""
     tally, counts = search.tally, search.points.counts
-    if not (tally.outcomes.total() or tally.known):
-        raise NoImages("; ".join(tally.undecided[-1:]))
+    if failure is None and len(tally.undecided) > tally.outcomes.total():
+        raise NoImages(f"most checks had none, the first because {tally.undecided[0]}")
     tried = counts.keys() & (tally.quick + tally.thorough)
     summary = (
         f"Of {counts.total():,} crash images, a node was started alone on {tally.quick.total():,} and the "
@@ -138,8 +145,8 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally, failure:
         results.tested.append(
             f"{count} of the images had an anomaly that the promise allows: {tally.allowed}."
         )
-    for title, place in [*tally.logged.items()][:3]:
-        results.tested.append(f"On the image at “{place}”, a node logged an error and went on: {title}")
+    for sentence, count in tally.untested.items():
+        results.untested.append(f"In {count} of {tally.outcomes.total()} crash images: {sentence}")
     if tally.undecided:
         results.untested.append(f"{len(tally.undecided)} crash images have no verdict: {tally.undecided[0]}.")
     if signs := search.list_unchecked_signs():
@@ -149,6 +156,18 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally, failure:
         )
     if tally.known:
         results.untested.append(f"Crash images with a known failure: {'; '.join(sorted(tally.known))}.")
+
+
+def _add_logged_errors(results: Results, tally: Tally, directory: Path) -> None:
+    """Add the errors that nodes survived on an image, and append those logs to the run's."""
+    for name in tally.logged.keys() - {one.name for one in results.log_findings}:
+        error, place, text = tally.logged[name]
+        log = directory / "nodes" / error.node / "log"
+        before = (
+            log.read_bytes() + f"\nsplitbrain: a start on the crash image at “{place}” follows\n".encode()
+        )
+        log.write_bytes(before + text)
+        results.log_findings.append(msgspec.structs.replace(error, line=error.line + before.count(b"\n")))
 
 
 def _replace_run(checked: CheckedRun, failure: Failure, directory: Path) -> CheckedRun:

@@ -36,6 +36,8 @@ _USUAL_SECONDS, _IMAGE_TRIAL_SECONDS = 30.0, 70.0
 _FIRST_TRIALS = 2
 """These show whether the system starts at all."""
 _RECENT_TRIALS = 3
+_UNCHECKED = ImageStatistics(novelty=0.3)
+"""What a trial counts as if its recorded run did not pass."""
 
 
 class ImageShare:
@@ -103,7 +105,7 @@ class ImageShare:
                 failover,
             ],
         ]
-        faults = choices[len(self.list_trials()) % len(choices)]
+        faults = choices[sum(nodes in (None, _get_size(one)) for one in self.list_trials()) % len(choices)]
         plan = FaultPlan(
             tuple(one for one in faults if one.kind in space.kinds[nodes]),
             images=PlannedFault(CRASH_IMAGES.name, duration=_CHECK_SECONDS, is_optional=True),
@@ -139,7 +141,7 @@ class ImageShare:
 
     def _list_results(self) -> list[ImageStatistics]:
         trials = (run.trial for entry in self.list_trials() for run in entry.trial_runs[:1])
-        return [trial.images for trial in trials if trial and trial.images]
+        return [trial.images or _UNCHECKED for trial in trials if trial]
 
 
 def _get_size(entry: EntryRecord) -> int | None:

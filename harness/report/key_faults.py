@@ -42,7 +42,10 @@ def choose_key_faults(
     """Choose among a run's faults. The calls in `carrying` had the ID of the finding's operation."""
     spans = [one for one in spans if not one.has_missed]
     if repeats is not None and repeats.is_image and spans:
-        basis = "The files after the crash were rebuilt from a record of all writes."
+        basis = (
+            "The files after the crash were rebuilt from a record of all writes. "
+            "Changes in other directories may have been due before the one that is named."
+        )
         if others := len(spans) - 1:
             basis += f" {pluralize(others, 'earlier fault')} may have shaped them; the last is shown."
         return KeyFaults(spans[::-1][:2], basis)

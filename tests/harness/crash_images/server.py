@@ -5,6 +5,7 @@ in-place   empties the file first, and cannot start on an empty one
 forgetful  does the same, but starts without data
 unsynced   is atomic without the syncs, and starts without data on a damaged file
 elsewhere  is atomic, but cannot start without a further file in the node's /dev/shm
+ahead      is atomic, but refuses a state that is older than a count beside this script
 mapped     is atomic, and also counts its writes in a mapped file
 
 Clients need a token that the server stores, and the file has its own absolute path.
@@ -20,6 +21,7 @@ from pathlib import Path
 
 
 def save():
+    STATE["saves"] = STATE.get("saves", 0) + 1
     target = FILE if MODE in ("in-place", "forgetful") else FILE.with_suffix(".new")
     with target.open("wb", buffering=0) as file:
         file.write(json.dumps(STATE).encode())
@@ -28,6 +30,9 @@ def save():
     target.replace(FILE)
     if MODE != "unsynced":
         os.fsync(DIRECTORY)
+    if MODE == "ahead" and "token" in STATE:
+        with Path(__file__).with_name(STATE["token"]).open("a") as count:
+            count.write(".")
     if MODE == "mapped":
         COUNTER[0] = (COUNTER[0] + 1) % 256
 
@@ -46,6 +51,8 @@ def load():
             raise
         return {"path": str(FILE)}
     assert state["path"] == str(FILE)
+    if MODE == "ahead" and state["saves"] < Path(__file__).with_name(state["token"]).stat().st_size:
+        sys.exit("the state is too old")
     return state
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from splitbrain.harness.crash_images import image
 from splitbrain.harness.crash_images.history import cut_history
+from splitbrain.harness.crash_images.homes import HomeWatcher
 from splitbrain.harness.crash_images.points import iter_points
 from splitbrain.harness.crash_images.recording import find_difference
 from splitbrain.harness.faults.plan import NemesisError
@@ -99,6 +100,23 @@ def test_no_point_divides_a_write_that_the_kernel_has_split():
     parts = [(10, 4000, 96), (20, 4096, 50), (30, 4146, 1)]
     writes = [Record(Kind.WRITE, at, 2, offset, "./state", bytes(size)) for at, offset, size in parts]
     assert [one.time_ns for one in iter_points("n1", [*BEGINNING, *writes], False)] == [29]
+
+
+def test_whole_pages_are_separate_writes():
+    writes = [Record(Kind.WRITE, 10 + i, 2, 4096 * i, "./state", bytes(4096)) for i in range(3)]
+    assert len([*iter_points("n1", [*BEGINNING, *writes], False)]) == 2
+
+
+def test_each_version_of_a_file_beside_the_data_is_kept_except_the_end_of_a_log(tmp_path):
+    watcher, texts = HomeWatcher(tmp_path), ["1", "12", "3", *("x" * size for size in range(2, 20)), "new"]
+    for since_ns, text in enumerate(texts, 1):
+        (tmp_path / "file").write_text(text)
+        watcher.poll(since_ns)
+    assert [one.content.decode() for one in watcher.versions] == [*texts[:11], "new"]
+    for number in range(201):
+        (tmp_path / str(number)).touch()
+    watcher.poll(99)
+    assert (watcher.full_ns, watcher.unrecorded) == (99, {"file"})
 
 
 def test_the_crash_ends_open_operations_and_faults():

@@ -89,6 +89,7 @@ def test_a_silent_loss_is_found(tmp_path, mode, crash):
     [
         ("unsynced", 'survives = ["kill"]\n', "valid", "promises no recovery from a power cut"),
         ("elsewhere", "", "unknown", "did not recover even from its last state"),
+        ("ahead", "", "unknown", "did not recover even from its early states"),
         ("mapped", 'survives = ["kill"]\n', "unknown", "mmap reach the journal late (counter)"),
     ],
 )
