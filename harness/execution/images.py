@@ -27,7 +27,7 @@ from splitbrain.harness.runner import CheckedRun
 from splitbrain.harness.store import ProblemRecord, Results, StoreError, places, repeats
 from splitbrain.harness.store.night import ImageStatistics
 from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK
-from splitbrain.harness.store.signatures import list_failure_signatures
+from splitbrain.harness.store.signatures import list_failure_signatures, split_by_symptom
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.local import LocalPool
@@ -186,6 +186,8 @@ def _replace_run(checked: CheckedRun, failure: Failure, directory: Path) -> Chec
     for path in run.iterdir():
         shutil.move(path, directory)
     history, results = History.read(directory / "history.jsonl"), failure.results
+    if failure.symptom != list_failure_signatures(results)[0]:  # the first is one that any restart shows
+        results.summary = split_by_symptom(results)[failure.symptom].summary
     results.summary = results.summary.replace(str(run), str(directory))
     for problem in results.problems:
         problem.message = problem.message.replace(str(run), str(directory))
