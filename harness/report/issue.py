@@ -23,6 +23,7 @@ from splitbrain.harness.store import FAILED, TestRecord, redaction
 from splitbrain.harness.store.setup_record import SetupRecord, read_secrets
 from splitbrain.harness.store.software_versions import CHECKOUT
 from splitbrain.harness.systems.described.credentials import Credentials
+from splitbrain.harness.worlds.catalogue import get_world_traits
 
 FILE = "issue.md"
 
@@ -90,7 +91,9 @@ def _list_environment(test: TestRecord, setup: SetupRecord) -> list[str]:
     if not version and (commit := test.versions.get(CHECKOUT)):
         version = f"not reported; the test was started in a checkout of the commit {commit}"
     kernel = (
-        f", on Linux {test.versions['kernel']}" if test.world == "netns" and "kernel" in test.versions else ""
+        f", on Linux {test.versions['kernel']}"
+        if get_world_traits(test.world).is_local and "kernel" in test.versions
+        else ""
     )
     addresses = {name: f" ({one.address})" for name, one in setup.nodes.items() if one.address}
     names = dict.fromkeys([*test.nodes, *(name for name, one in setup.nodes.items() if one.starts)])

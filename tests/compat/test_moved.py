@@ -29,6 +29,7 @@ UNRELATED = {
     "checkers.linearizability._search.search",
     "checkers.versions._versions.versions",
     "checkers.membership._instances.Instance",
+    "harness.simulation.sweep.Tally",
     "checkers.membership._membership.Membership",
     "checkers.membership._membership.Sample",
     "harness.index.junit.text",

@@ -246,7 +246,8 @@ async def a_cluster_rejects_unsupported_faults(probes: ProbeClient) -> None:
         "goroutine hold": lambda: _hold_goroutines(cluster),
         "request faults": lambda: _arm_request_fault(cluster),
     }
-    assert attempts.keys() == CAPABILITIES.keys() - {"stop"}  # a world may stop nodes without declaring it
+    # A world may stop nodes without declaring it. A journal is asked for before the cluster opens.
+    assert attempts.keys() == CAPABILITIES.keys() - {"stop", "disk journal"}
     for capability in attempts.keys() - cluster.capabilities:
         await assert_raises((SetupError, InjectionError), attempts[capability]())
 

@@ -72,7 +72,7 @@ def test_a_fault_says_whom_it_hit_and_how() -> None:
 def test_the_value_of_a_fault_nobody_foresaw_is_shown_as_it_is() -> None:
     assert formatting.describe_fault_effect(NODES, {"nodes": ["n3"], "condition": "slow"}) == "n3: slow"
     traps = {"nodes": ["n1", "n2"], "record": "vote", "step": "written"}
-    assert formatting.describe_fault_effect(NODES, traps) == "n1 n2: vote written"
+    assert formatting.describe_fault_effect(NODES, traps) == "n1 n2: power cut during an fsync of a vote"
     clocks = {"clocks": {"n1": {"offset": 3.0, "rate": 0.9}}}
     assert formatting.describe_fault_effect(NODES, clocks) == "n1 +3 s, 0.9 times as fast"
     clocks = {

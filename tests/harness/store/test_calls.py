@@ -13,6 +13,6 @@ def test_the_sample_opens_whole_and_a_newer_format_is_refused(tmp_path):
     file.write_text(sample)
     calls.write(tmp_path, calls.read(tmp_path))
     assert file.read_text() == sample
-    file.write_text('{"format": 2}')
+    file.write_text('{"format": 3}')
     with pytest.raises(NewerFormat):
         calls.read(tmp_path)
