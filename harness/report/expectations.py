@@ -72,4 +72,6 @@ def describe_expectation(test: TestRecord | None, results: Results) -> str:
         return "The system's own assertions hold."
     if not broken and any(one.code == "log-pattern" for one in results.problems):
         return "No node logs a line that the test forbids."
+    if not broken and (rules := [one.detail for one in results.problems if one.code == "invariant"]):
+        return f"The invariant “{rules[0]}” holds after every step."
     return test.promise if test else ""
