@@ -10,6 +10,7 @@ import asyncio
 import re
 import shutil
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import groupby, islice
@@ -39,8 +40,8 @@ SIGNS = EXIT, BUG, HANG, WARNING = "exit", "bug", "hang", "warning"
 
 _SAMPLE_SECONDS = 0.03
 _IDLE_SAMPLES = 3
-_IDLE_NS = 2_000_000
-"""The processor time that an idle node may use between two samples, for its timers."""
+_IDLE_NS = 7_000_000
+"""The processor time that an idle node may use during those samples, for its timers and reconnections."""
 _HANG_SECONDS = 15.0
 _LINES_MAX = 2000
 
@@ -102,17 +103,19 @@ async def _start_alone(test: Test, cluster: NetnsCluster, node: str) -> set[str]
 
 
 async def _await_exit_or_idleness(cluster: NetnsCluster, node: str, starting: asyncio.Task[None]) -> set[str]:
-    deadline, idle_samples, last_ns = time.monotonic() + _HANG_SECONDS, 0, 0
+    deadline, samples = time.monotonic() + _HANG_SECONDS, deque[tuple[int, bool]](maxlen=_IDLE_SAMPLES + 1)
     while time.monotonic() < deadline:
         await asyncio.sleep(_SAMPLE_SECONDS)
         if not cluster.is_process_running(node):
             if cluster.exits or starting.done():
                 return set() if cluster.exits else {f"{HANG}:not started"}
             continue
-        used_ns, is_runnable = await cluster.measure_activity(node)
-        idle_samples = 0 if is_runnable or abs(used_ns - last_ns) > _IDLE_NS else idle_samples + 1
-        last_ns = used_ns
-        if idle_samples == _IDLE_SAMPLES:
+        samples.append(await cluster.measure_activity(node))
+        # On a saturated machine, a busy node gets little time, but stays runnable.
+        is_waiting = (
+            not samples[-1][1] and sum(not is_runnable for _, is_runnable in samples) > 1
+        )
+        if is_waiting and len(samples) > _IDLE_SAMPLES and abs(samples[-1][0] - samples[0][0]) < _IDLE_NS:
             # A deadlock is idle too, but mostly comes before the node has opened all its ports.
             return {f"{HANG}:idle with {await cluster.count_listening_ports(node)} ports"}
     return {f"{HANG}:busy"}
