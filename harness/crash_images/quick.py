@@ -112,9 +112,7 @@ async def _await_exit_or_idleness(cluster: NetnsCluster, node: str, starting: as
             continue
         samples.append(await cluster.measure_activity(node))
         # On a saturated machine, a busy node gets little time, but stays runnable.
-        is_waiting = (
-            not samples[-1][1] and sum(not is_runnable for _, is_runnable in samples) > 1
-        )
+        is_waiting = not samples[-1][1] and sum(not is_runnable for _, is_runnable in samples) > 1
         if is_waiting and len(samples) > _IDLE_SAMPLES and abs(samples[-1][0] - samples[0][0]) < _IDLE_NS:
             # A deadlock is idle too, but mostly comes before the node has opened all its ports.
             return {f"{HANG}:idle with {await cluster.count_listening_ports(node)} ports"}

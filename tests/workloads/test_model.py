@@ -107,7 +107,7 @@ def test_a_mistake_in_the_client_names_its_remedy(methods, error, message):
     async def call():
         workload = Echo()
         workload.methods = methods
-        client = await workload.open(Mock(spec=["require_methods"]), Mock(spec=[]), "n1")
+        client = await workload.open(Mock(spec=["require_methods"], resumption=None), Mock(spec=[]), "n1")
         await client.invoke(Operation("echo", {"text": "a"}, 0))
 
     with pytest.raises(error, match=re.escape(message)):
