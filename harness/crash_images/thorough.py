@@ -79,15 +79,17 @@ def build_run(image: Path, header: Header) -> Run:
     events = decode_lines((image / "history.jsonl").read_bytes())
     marks = [FaultChartStyle(x.name, frozenset(x.start), frozenset(x.stop), x.colour) for x in record.marks]
     crash = FaultChartStyle("crash", _Restart.fs - {_STOP}, frozenset({_STOP}), CRASH_IMAGES.colour)
-    nemesis = _Restart(test, header.adapter_state)
     reads = list_reads_of_recent_keys(test, events)
+    test = replace(
+        test, resumption=Resumption(events, reads, lambda nodes: copy_tree(image / "nodes", nodes))
+    )
+    nemesis = _Restart(test, header.adapter_state)
     test = replace(
         test,
         nemesis=Package(
             record.nemesis, frozenset({FIXED_HOMES}), nemesis, None, Operation(_STOP), (*marks, crash)
         ),
         script=Script(None, None, final=True),
-        resumption=Resumption(events, reads, lambda nodes: copy_tree(image / "nodes", nodes)),
     )
     return Run(record, test, assembly.create_configured_world(record))
 

@@ -31,10 +31,10 @@ def run(directory, *options):
     return stored, store.read_results(stored)
 
 
-def run_server(directory, mode, nemesis, more=""):
+def run_server(directory, mode, nemesis, more="", workload="register"):
     shutil.copy(HERE / "server.py", directory)
     (directory / "server.toml").write_text(more + (HERE / "server.toml").read_text())
-    options = ["--system=server.toml", "--workload=register", "--time-limit=3", f"--setting=MODE={mode}"]
+    options = ["--system=server.toml", f"--workload={workload}", "--time-limit=3", f"--setting=MODE={mode}"]
     return run(directory, *options, f"--nemesis={nemesis}")
 
 
@@ -106,3 +106,33 @@ def test_the_deliberate_bugs_of_proconsul_are_found(tmp_path, bug):
     stored, results = run(tmp_path, *options, "--nemesis=crash-images:power[duration=600]")
     assert results.outcome in store.FAILED, results.summary
     assert (stored / "crash.image").exists()
+
+
+MODEL = """
+from splitbrain import ModelWorkload, StateMachine, rule
+
+class Cell(StateMachine):
+    def __init__(self): self.value = None
+    @rule(value=lambda draw: draw.number)
+    def put(self, value): self.value = value
+    @rule(final=True)
+    def get(self): return self.value
+
+class Client:
+    def __init__(self, keys): self.keys = keys
+    async def put(self, prefix, value): await self.keys.write(prefix, value)
+    async def get(self, prefix): return await self.keys.read(prefix)
+    async def close(self): await self.keys.close()
+
+class Cells(ModelWorkload):
+    name, model = "cells", Cell
+    async def open_client(self, test, cluster, node):
+        return Client(await test.open_system_client(cluster, node, "read", "write"))
+"""
+
+
+@pytest.mark.nightly
+def test_a_users_model_reads_the_instances_from_before_the_crash(tmp_path):
+    (tmp_path / "cells.py").write_text(MODEL)
+    _, results = run_server(tmp_path, "forgetful", "crash-images:kill[duration=120]", workload="cells:Cells")
+    assert results.outcome == "invalid", results.summary
