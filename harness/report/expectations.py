@@ -15,7 +15,7 @@ _LOGS = "send unique messages to partitions, and poll them"
 _LOCKS = "compete for a lock, hold it briefly, and release it"
 _ACTIVITIES: Mapping[str, str] = {
     "register": "write unique numbers to a few keys, and read them",
-    "set": "write new keys (`add N` writes N to the key `set/N`), and scan the prefix `set/` (`read`)",
+    "set": "write numbers to new keys with one prefix (`add N`), and list all values under it (`read`)",
     "session": "write keys, and read their own and each other's writes",
     "watch": "write keys, while others wait for changes with blocking queries",
     "revisions": "write, read and compact keys, while others watch them",
