@@ -135,7 +135,7 @@ def _add_proof(text: Document, story: Story) -> None:
     text.add_paragraph(*story.proof)
     if main := story.explanation:
         text.add_table(
-            ("sent", "ended", "sent to", "operation", "outcome", "response"),
+            ("sent", "ended", "sent to", "operation", "outcome", "status and response"),
             [
                 (
                     format_seconds(row.sent),
@@ -176,7 +176,7 @@ def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:
         text.add_paragraph(f"{error.node} logged" + ", without failing the run" * (error in survived) + ":")
         text.add_code(error.excerpt)
     if lines := choose_key_lines(analysis.logs, story):
-        text.add_paragraph("Unusual lines from the time of the faults and the failure, one of each kind:")
+        text.add_paragraph("Selected lines from the time of the faults and the failure, one of each kind:")
         times = ["" if one.at is None else f" at {format_seconds(one.at)}" for one in lines]
         quoted = (f"[{one.node}{at}] {one.text}" for one, at in zip(lines, times, strict=True))
         text.add_code("\n".join(quoted), line_max=_LOG_LINE_MAX)

@@ -64,10 +64,13 @@ class Story:
     """The logged errors that failed the run."""
     repeats: Sequence[str]
     other_symptoms: Sequence[str]
+    settings: str
+    """Those that the user gave or a hunt drew. One of them may be the whole cause."""
 
     def format_lines(self, lines_max: int = TERMINAL_LINES_MAX) -> list[str]:
         """Return the promise, the faults and the proof for a terminal. Faults make room for the proof."""
         first, proof = [f"Expected: {self.expected}"] * bool(self.expected), [f"Seen: {self.proof[0]}"]
+        first = [f"{line} Settings: {self.settings}." if self.settings else line for line in first]
         room = max(lines_max - len(first) - len(proof), 1)
         shown = [one for one in self.steps if one.rank < room]
         faults = [f"Fault: {one}" for one in shown] or [self.basis]
@@ -160,6 +163,7 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
         errors,
         run.repeats.describe() if run.repeats else (),
         [choose_title(one, "") for one in list_failure_signatures(run.results) if one not in own],
+        ", ".join(f"{name}={value}" for name, value in run.test.extra.items()) if run.test else "",
     )
 
 

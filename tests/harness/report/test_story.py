@@ -1,5 +1,6 @@
 """A failure's story on the first screen, in the terminal and in issue.md."""
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -77,6 +78,11 @@ def test_a_forbidden_line_is_not_blamed_on_later_faults(lost):
         lost, Problem("violation", "n2 logged BUG", code="log-pattern", node="n2", error=error)
     ).story
     assert [one.at for one in story.steps] == [1]
+
+
+def test_a_drawn_setting_is_part_of_the_story(lost):
+    lost.run.test = msgspec.structs.replace(lost.run.test, extra={"AOF": "no"})
+    assert check(lost).story.format_lines()[0].endswith("Settings: AOF=no.")
 
 
 def test_the_page_has_the_promise_the_faults_and_the_proof_before_the_rest(lost):
