@@ -84,7 +84,7 @@ class Story:
         ]
         spare = room - len(faults)
         proof += operations if 1 < len(operations) <= spare or any(one.response for one in rows) else []
-        proof += [f"  {one}" for one in self.proof[1:2]]
+        proof += [f"  {one}" for one in self.proof[1:3]]
         lines = [*map(_shorten, first), *faults, *map(_shorten, proof)]
         return [*map(make_printable, lines[:lines_max])]
 
@@ -146,7 +146,7 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
         proof = [finding.reason, finding.text] if finding.has_short_reason else [finding.text, finding.reason]
         proof += [
             main.summary if main else "",
-            "" if finding.reason or finding.is_loss else finding.evidence.summary,
+            "" if finding.reason else finding.evidence.summary,
             why,
         ]
     own = list_failure_signatures(results)

@@ -93,6 +93,7 @@ def test_a_long_plan_stays_text_and_wraps(chromium: Any, six_nights: Nights, tmp
     store.write_test_record(run, msgspec.structs.replace(record, nemesis=plan, command=command))
     for page in (report.write(run), index.update(tmp_path)):
         screenshot.open_page(chromium, page, width=390)
+        chromium.execute_script("document.querySelectorAll('#explanation details').forEach(d => d.open = 1)")
         assert plan in chromium.execute_script("return document.body.innerText")
         assert chromium.execute_script("return document.getElementById('injected')") is None
         assert chromium.execute_script("return document.documentElement.scrollWidth") <= 390

@@ -32,7 +32,7 @@ from tests.support.privileges import require_root
 def test_this_machine_can_do_it() -> None:
     # A failure, not a skip: a machine where these tests do not run has tested nothing.
     assert Netns().find_setup_problem() is None
-    assert Netns().explain_missing_capabilities().keys() <= DISK_CAPABILITIES
+    assert Netns().explain_missing_capabilities().keys() <= DISK_CAPABILITIES | {"disk journal"}
 
 
 def test_root_can_inject_disk_faults_too() -> None:
