@@ -16,6 +16,7 @@ Rules
 8. `lose-response` hits the first response to any matching request, so a long poll does not hold it up.
 9. A turn or size of 0.3.0 still matches a packet of HTTP/2 or MySQL. If that has no call, `lose-response`
    waits for the connection's next response.
+10. A frame that no fault can take is passed on first, and read later, so parsing does not delay it.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ import heapq
 import math
 import re
 import struct
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -50,6 +51,7 @@ RECEIVER, SENDER = slice(10, 16), slice(16, 22)
 _IP_OFFSET = 24
 
 _CONNECTIONS_MAX = 10_000
+_BACKLOG_MAX = 64
 _PLACES_MAX = 600
 """How many places fit into one response to the harness."""
 _EARLY_BYTES_MAX, _EARLY_SEGMENTS_MAX = 4 << 20, 512
@@ -122,10 +124,12 @@ class CallWatcher:
         self._places = OrderedDict[tuple[str, str, str], float]()
         """When each caller last sent each request to each callee."""
         self._log = CallLog()
+        self._backlog = deque[tuple[bytes, TcpSegment, list[str], float]]()
         self._followed = FollowedIds()
 
     def handle_request(self, request: Mapping[str, Any], now: float) -> Any:
         """Perform a step of `real.call_watching`, and return its result."""
+        self.read_backlog()
         fault = self._fault
         match request["step"]:
             case "places":
@@ -147,9 +151,29 @@ class CallWatcher:
     def inspect(self, frame: bytes, sender: str, receiver: str, now: float) -> None:
         """Put the frame into the outbox, unless a fault takes it."""
         segment = TcpSegment.parse(frame[_IP_OFFSET:])
-        is_valid = segment is not None and len(segment.tcp_header) >= 20
-        if not (segment and is_valid and self._intercept(frame, segment, [sender, receiver], now)):
+        if segment is None or len(segment.tcp_header) < 20:
             self._send(frame, now)
+        elif self._may_intercept(segment, now):
+            self.read_backlog()
+            if not self._intercept(frame, segment, [sender, receiver], now):
+                self._send(frame, now)
+        else:
+            self._send(frame, now)
+            self._backlog.append((frame, segment, [sender, receiver], now))
+            self.read_backlog(keep=_BACKLOG_MAX)
+
+    @property
+    def backlog_size(self) -> int:
+        return len(self._backlog)
+
+    def read_backlog(self, keep: int = 0) -> None:
+        """Follow the calls in the frames that were passed on unread, except in the latest `keep`."""
+        while len(self._backlog) > keep:
+            self._intercept(*self._backlog.popleft())
+
+    def _may_intercept(self, segment: TcpSegment, now: float) -> bool:
+        known = self._connections.get(frozenset(_list_ends(segment)))
+        return bool(self._fault or (known and (known.is_broken or now < known.hides_close_until)))
 
     def release_due_frames(self, now: float) -> Iterator[bytes]:
         while self.find_next_release_time() <= now:
@@ -212,9 +236,8 @@ class CallWatcher:
 
     def _find_connection(self, segment: TcpSegment) -> tuple[bytes, _Connection | None]:
         """Return the sender's end, and its connection unless that is unknown and idle."""
-        addresses, header = segment.addresses, segment.tcp_header
-        half, is_new = len(addresses) // 2, header[13] & (SYN | ACK) == SYN
-        ends = [header[:2] + addresses[:half], header[2:4] + addresses[half:]]
+        header, ends = segment.tcp_header, _list_ends(segment)
+        is_new = header[13] & (SYN | ACK) == SYN
         key = frozenset(ends)
         if is_new or (segment.payload and key not in self._connections):
             caller, callee = ends if is_new else sorted(ends, reverse=True)
@@ -267,6 +290,13 @@ class CallWatcher:
                 segment = TcpSegment.parse(frame[_IP_OFFSET:])
                 is_close = number > 0 and segment is not None and segment.tcp_header[13] & (FIN | RST) > 0
                 self._send(frame, now + _CLOSE_DELAY_SECONDS * is_close)
+
+
+def _list_ends(segment: TcpSegment) -> list[bytes]:
+    """Return the port and address of the sender, and those of the receiver."""
+    addresses, header = segment.addresses, segment.tcp_header
+    half = len(addresses) // 2
+    return [header[:2] + addresses[:half], header[2:4] + addresses[half:]]
 
 
 def _follow_callee(
