@@ -258,9 +258,9 @@
     $("#operations")?.scrollIntoView({behavior: still ? "auto" : "smooth"});
   }
 
-  async function drawCharts(library) {
+  async function drawCharts() {
     const script = document.createElement("script");
-    script.textContent = library;
+    script.textContent = await unpack("bokeh");
     document.head.append(script);
     Bokeh.logger.set_level("warn");
     const doc = Bokeh.require("document/document").Document.from_json(data.charts);
@@ -342,14 +342,13 @@
 
   async function start() {
     if (document.readyState !== "complete") await new Promise((done) => addEventListener("load", done));
-    // Decompression mostly waits for other threads, so both parts and the first paint overlap.
-    const [text, library] = await Promise.all([unpack("data"), $("#bokeh").textContent && unpack("bokeh"), idle()]);
-    data = JSON.parse(text);
+    await idle();
+    data = JSON.parse(await unpack("data"));
     if (data.protocol) window.drawProtocol(data.protocol);
     performance.mark("protocol");
     if (!data.charts) return;
     if (data.operations) prepare(data.operations);
-    await drawCharts(library);
+    await drawCharts();
   }
 
   all(".picture").forEach(readNotes);

@@ -174,8 +174,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     lines += story or ([] if stored is None else ["", f"promise: {stored.promise}"])
     for verdict in (one for one in results.verdicts if one.valid != "valid"):
         summary = remove_quoted_evidence(verdict.summary, [verdict])
-        if not (story and results.summary.startswith(f"{verdict.checker}: ")):
-            lines += ["", f"{verdict.checker}: {verdict.valid}: {summary}"]
+        lines += ["", f"{verdict.checker}: {verdict.valid}: {summary}"]
         for evidence in () if story else verdict.evidence:
             if evidence.summary != verdict.summary:
                 lines.append(f"  - {evidence.summary}")
