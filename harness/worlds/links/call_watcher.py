@@ -16,7 +16,7 @@ Rules
 8. `lose-response` hits the first response to any matching request, so a long poll does not hold it up.
 9. A turn or size of 0.3.0 still matches a packet of HTTP/2 or MySQL. If that has no call, `lose-response`
    waits for the connection's next response.
-10. A frame that no fault can take is passed on first, and read later, so parsing does not delay it.
+10. A frame that no fault can take is passed on first, and read in a batch or before the next step.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ RECEIVER, SENDER = slice(10, 16), slice(16, 22)
 _IP_OFFSET = 24
 
 _CONNECTIONS_MAX = 10_000
-_BACKLOG_MAX = 64
+_BACKLOG_MAX = 16
+"""How many frames are read in one go. Reading each at once would take the processor from its receiver."""
 _PLACES_MAX = 600
 """How many places fit into one response to the harness."""
 _EARLY_BYTES_MAX, _EARLY_SEGMENTS_MAX = 4 << 20, 512
@@ -129,7 +130,7 @@ class CallWatcher:
 
     def handle_request(self, request: Mapping[str, Any], now: float) -> Any:
         """Perform a step of `real.call_watching`, and return its result."""
-        self.read_backlog()
+        self._read_backlog()
         fault = self._fault
         match request["step"]:
             case "places":
@@ -154,21 +155,18 @@ class CallWatcher:
         if segment is None or len(segment.tcp_header) < 20:
             self._send(frame, now)
         elif self._may_intercept(segment, now):
-            self.read_backlog()
+            self._read_backlog()
             if not self._intercept(frame, segment, [sender, receiver], now):
                 self._send(frame, now)
         else:
             self._send(frame, now)
             self._backlog.append((frame, segment, [sender, receiver], now))
-            self.read_backlog(keep=_BACKLOG_MAX)
+            if len(self._backlog) >= _BACKLOG_MAX:
+                self._read_backlog()
 
-    @property
-    def backlog_size(self) -> int:
-        return len(self._backlog)
-
-    def read_backlog(self, keep: int = 0) -> None:
-        """Follow the calls in the frames that were passed on unread, except in the latest `keep`."""
-        while len(self._backlog) > keep:
+    def _read_backlog(self) -> None:
+        """Follow the calls in the frames that were passed on unread."""
+        while self._backlog:
             self._intercept(*self._backlog.popleft())
 
     def _may_intercept(self, segment: TcpSegment, now: float) -> bool:

@@ -126,8 +126,6 @@ def _run_switch(control: socket.socket) -> NoReturn:
         for sender in ready:
             forwarder.receive_packets(sender)
         forwarder.deliver_due_packets()
-        if not ready:
-            forwarder.read_one_waiting_frame()
 
 
 class _Link(NamedTuple):
@@ -242,13 +240,7 @@ class _PacketForwarder:
             if carried is not None:
                 heapq.heappush(self._waiting, (due, next(self._numbers), link, carried))
 
-    def read_one_waiting_frame(self) -> None:
-        """Let the watcher catch up by one frame, so that the next packet waits only briefly."""
-        self._watcher.read_backlog(keep=max(self._watcher.backlog_size - 1, 0))
-
     def seconds_until_next_packet(self) -> float | None:
-        if self._watcher.backlog_size:
-            return 0.0
         due = min(
             self._waiting[0][0] if self._waiting else math.inf,
             self._held_packet_queues.find_next_release_time(),
