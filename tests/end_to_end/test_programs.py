@@ -85,8 +85,9 @@ def test_synapse_needs_a_login_and_keeps_its_token_out_of_the_store(run):
 @pytest.mark.parametrize(("idempotent", "outcome"), [(0, "invalid"), (1, "valid")])
 def test_temporal_charges_twice_without_an_idempotency_key(run, idempotent, outcome):
     require_programs("temporal", "mariadbd", "uvicorn")
-    fault = 'request:lose-response[at="request:POST /v1/charges from worker to payments"]'
-    options = (f"--nemesis={fault},kill:all", f"--setting=IDEMPOTENT={idempotent}", "--time-limit=20")
+    fault = 'request:lose-response[at="request:POST /v1/charges from worker to payments" start=1 duration=6]'
+    kill = "kill:all[start=12 duration=2]"  # a slow machine sends no charge for long after a restart
+    options = (f"--nemesis={fault},{kill}", f"--setting=IDEMPOTENT={idempotent}", "--time-limit=20")
     directory = run("temporal/checkout.toml", outcome, *options)
     killed = {node for one in list_faults(directory, "kill") for node in one["nodes"]}
     assert killed == {"api", "db", "temporal", "worker"}
