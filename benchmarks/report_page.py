@@ -15,8 +15,7 @@ from pathlib import Path
 from splitbrain.harness import report
 from splitbrain.harness.report import screenshot
 from splitbrain.harness.store import protocol_trace
-from tests.harness.report.conftest import SyntheticRun
-from tests.harness.report.test_browser import requests
+from tests.support.synthetic_runs import SyntheticRun, requests
 
 DRAWN_SECONDS_MAX = 2.5
 LOADS = 5

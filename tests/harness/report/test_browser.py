@@ -17,6 +17,7 @@ from splitbrain.harness.store import calls, protocol_trace
 from splitbrain.harness.verdict import Evidence
 from tests.support.lessons import COMMANDS
 from tests.support.pages import CONTRAST
+from tests.support.synthetic_runs import requests
 
 OPENED_SECONDS_MAX = 1.0
 """The issue of speed: until verdict and evidence are painted and the page is loaded."""
@@ -47,16 +48,6 @@ def large(synthetic: Callable[..., Any], tmp_path_factory: pytest.TempPathFactor
     folder = synthetic(100_000).write(tmp_path_factory.mktemp("large"))
     protocol_trace.write(folder, requests(10_000, seconds=60), began=0.0)
     return splitbrain.harness.report.write(folder)
-
-
-def requests(count: int, seconds: float) -> Iterator[dict[str, Any]]:
-    """Reads of twenty keys, with their replies. The first reply is lost."""
-    for n in range(count):
-        at = n * seconds / count
-        message = {"about": "message", "at": at, "arrived": at + 0.001}
-        yield message | {"node": "c1", "to": "n1", "says": f"read key={n % 20} #{n}"}
-        message |= {"at": at + 0.002, "arrived": at + 0.003 if n else None}
-        yield message | {"node": "n1", "to": "c1", "says": f"read_ok value=7 re #{n}"}
 
 
 @pytest.fixture(scope="module")

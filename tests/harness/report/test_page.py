@@ -18,7 +18,7 @@ from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.verdict import Evidence, Verdict
 
 Synthetic = Callable[..., Any]
-"""Of tests/harness/report/conftest.py: SyntheticRun."""
+"""Of tests/support/synthetic_runs.py: SyntheticRun."""
 
 
 def written(run: Any, directory: Path) -> str:
