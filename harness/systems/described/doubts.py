@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.systems.described.actions import Action, Call, Request
@@ -28,6 +29,14 @@ class Doubts:
     def __init__(self) -> None:
         self._shapes = KnownShapes()
         self._forms = KnownForms()
+
+    def export_state(self) -> dict[str, Any]:
+        """Return the knowledge as JSON's types, for a crash image."""
+        return {"shapes": self._shapes.export_state(), "forms": self._forms.export_state()}
+
+    def import_state(self, state: Mapping[str, Any]) -> None:
+        self._shapes.import_state(state["shapes"])
+        self._forms.import_state(state["forms"])
 
     def begin(self, action: Action) -> None:
         """Take note that an action is about to be sent."""

@@ -100,6 +100,14 @@ class KnownForms:
         """Whether all values in the store are known to be integers."""
         self._known: dict[str, _Acknowledgements] = {}
 
+    def export_state(self) -> Any:
+        return msgspec.to_builtins((self.holds_only_integers, self._known))
+
+    def import_state(self, state: Any) -> None:
+        self.holds_only_integers, self._known = msgspec.convert(
+            state, tuple[bool, dict[str, _Acknowledgements]]
+        )
+
     def learn(self, place: str, forms: Sequence[Form], *, free_words: int = 0) -> None:
         """Accept these forms as successes of the request at `place`."""
         known = self._known.setdefault(place, _Acknowledgements())

@@ -13,6 +13,8 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal, NamedTuple
 
+import msgspec
+
 from splitbrain.harness.history import words
 
 _ERROR_FIELD = re.compile(r"err(?:ors?)?_?(?:code|msg|message)?|errno|exception", re.IGNORECASE)
@@ -105,6 +107,12 @@ class KnownShapes:
     def __init__(self) -> None:
         self._traits: dict[str, set[Trait]] = {}
         self._sampled: set[str] = set()
+
+    def export_state(self) -> Any:
+        return msgspec.to_builtins((self._traits, self._sampled))
+
+    def import_state(self, state: Any) -> None:
+        self._traits, self._sampled = msgspec.convert(state, tuple[dict[str, set[Trait]], set[str]])
 
     def add_empty_result(self, request: str, samples: Sequence[Shape]) -> None:
         """Learn an empty result from several responses, some of which may be errors."""

@@ -88,6 +88,7 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
             "saved": {name: one for name, one in saved.items() if name not in self.description.variables},
             "replicas": {host: {**one.get_saved_values()} for host, one in replicas.items()},
             "startup_seconds": self._startup_seconds,
+            "doubts": self.get_context(cluster, options).doubts.export_state(),
         }
         return {**state, "secrets": [one for one in self.description.credentials.texts if one in str(state)]}
 
@@ -96,6 +97,8 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
         context, launcher = self.get_context(cluster, options), self._get_launcher(cluster, options)
         self.description.credentials.add(state.get("secrets", ()), is_secret=True)
         context.saved.update(state["saved"])
+        if "doubts" in state:
+            context.doubts.import_state(state["doubts"])
         context.is_set_up = launcher.has_begun = True
         for host, replica in launcher.replicas.items():
             replica.resume(state["replicas"].get(host, {}))
