@@ -27,7 +27,13 @@ from pathlib import Path
 from random import Random
 
 from splitbrain.harness import assembly, store
-from splitbrain.harness.crash_images.jobs import ImageJob, QuickJob, ThoroughJob, save_recording
+from splitbrain.harness.crash_images.jobs import (
+    QUICK_POINTS_MAX,
+    ImageJob,
+    QuickJob,
+    ThoroughJob,
+    save_recording,
+)
 from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording, RunRecorder
 from splitbrain.harness.execution.images import create_image_pool
@@ -37,7 +43,6 @@ from splitbrain.harness.workers.pool import JobGroup
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind
 
-_BATCH = 40
 _USUAL_WRITES = 20_000
 """About what one node of NATS or ZooKeeper writes in a busy trial."""
 
@@ -60,7 +65,7 @@ def read_busy_seconds() -> float:
 
 
 def run_jobs(make_job: Callable[[], ImageJob | None], deadline: float) -> Iterator[object]:
-    pool = create_image_pool(is_one_of_many=False)
+    pool = create_image_pool()
     with closing(JobGroup[ImageJob](pool)) as group:
         while True:
             has_room = len(group.running) < pool.get_concurrency_limit()
@@ -79,7 +84,7 @@ def measure_rate(recording: Recording, seconds: float, *, is_quick: bool) -> Non
 
     def make_job() -> ImageJob | None:
         directory = Path(tempfile.mkdtemp(dir=recording.directory))
-        if not (batch := [*islice(points, _BATCH if is_quick else 1)]):
+        if not (batch := [*islice(points, QUICK_POINTS_MAX if is_quick else 1)]):
             return None
         if is_quick:
             return QuickJob(recording_file=file, directory=directory, points=batch, deadline=began + seconds)
@@ -134,6 +139,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("measure", choices=("rate", "recording", "memory"))
     parser.add_argument("--seconds", type=float, default=60.0, help="for each check (default: 60)")
+    parser.add_argument("--only", choices=("quick", "thorough"), help="the check whose rate is measured")
     arguments, words = parser.parse_known_args()
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
@@ -150,8 +156,8 @@ def main() -> None:
             recording = recorder.build_recording(
                 run_and_check(attach_recorder(run, recorder), directory), directory
             )
-            for is_quick in (True, False):
-                measure_rate(recording, arguments.seconds, is_quick=is_quick)
+            for check in [arguments.only] if arguments.only else ("quick", "thorough"):
+                measure_rate(recording, arguments.seconds, is_quick=check == "quick")
 
 
 if __name__ == "__main__":

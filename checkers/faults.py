@@ -37,6 +37,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.operator_actions import describe_unperformed_actions
 from splitbrain.harness.faults.kinds import ClockRecord, FaultId, PartitionRecord
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.kinds.record import decode_leniently
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.timeline import (
@@ -180,6 +181,7 @@ class FaultEffectiveness:
             details[TESTED] = f"Faults that took effect: {listed}."
         failover = None if cut_short else self._describe_missing_failover(effective)
         notes = [failover, _describe_unverified_faults(effective), describe_unperformed_actions(done)]
+        cut_short |= CRASH_IMAGES.name in acting  # no operation can begin during an image's crash
         if not (begun or cut_short):
             notes.append("No operation began during a fault.")
         elif not (served or cut_short or self.requests_to) and len(self.servers) > 2:

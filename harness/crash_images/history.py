@@ -86,6 +86,13 @@ def list_reads_of_recent_keys(test: Test, events: Sequence[Op]) -> list[Operatio
     return [Operation("read", key=key) for key in keys]
 
 
+def consists_of_probes(test: Test, events: Sequence[Op]) -> bool:
+    """Return whether the probe is all that the clients do. An unrecorded one could then hide the evidence."""
+    probe = test.workload.make_probe_operation()
+    calls = ((one.f, one.key, one.value) for one in events if one.type == "invoke")
+    return {call == (probe.f, probe.key, probe.value) for call in calls} == {True}
+
+
 def has_read_earlier_data(history: History, count: int) -> bool:
     """Return whether an operation after the first `count` events got a value for a key that those have."""
     keys = {event.key for event in history.ops[:count] if event.type == "invoke"}

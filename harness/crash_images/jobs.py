@@ -18,6 +18,9 @@ from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.workers.pool import Job
 
+QUICK_POINTS_MAX = 250
+"""The most points of one `QuickJob`."""
+
 Role = Literal["control", "earlier", "turn", "suspect", "repeat"]
 
 
@@ -52,15 +55,22 @@ class ImageJob(Job[Any], kw_only=True):
 
 
 class QuickJob(ImageJob, kw_only=True):
-    """Its updates are pairs of a point and its signs."""
+    """Its updates are pairs of a point and its signs. It gets many points, because its world is costly."""
 
     points: Sequence[Point]
     deadline: float
 
+    def stop(self) -> None:
+        """Make the job end after its current point. An interrupt would cost the pool its process."""
+        (self.directory / "stop").touch()
+
+    def is_stopped(self) -> bool:
+        return time.monotonic() >= self.deadline or (self.directory / "stop").exists()
+
     def check(self, send_update: Callable[[Any], None]) -> None:
         def report(point: Point, signs: set[str]) -> bool:
             send_update((point, signs))
-            return time.monotonic() < self.deadline
+            return not self.is_stopped()
 
         with TemporaryDirectory(dir=self.directory) as scratch:
             quick.check_alone(self.read_recording(), self.points, Path(scratch), report)
@@ -71,14 +81,14 @@ class ThoroughJob(ImageJob, kw_only=True):
 
     point: Point
     role: Role
+    is_patient: bool = False
 
     def check(self, send_update: Callable[[Any], None]) -> None:
         built, run = self.directory / "image", self.directory / "run"
         recording = self.read_recording()
         image.build_image(recording, assembly.build_test(recording.record), self.point, built)
         run.mkdir()
-        is_patient = self.role in ("control", "earlier", "repeat")
-        send_update(thorough.check_cluster(built, image.read_header(built), run, is_patient=is_patient))
+        send_update(thorough.check_cluster(built, image.read_header(built), run, is_patient=self.is_patient))
 
 
 class RealRestartJob(ImageJob, kw_only=True):

@@ -30,6 +30,7 @@ POINTS_PER_PLACE = 400
 _POINTS_MAX = 50_000
 """Beyond this many, only a place without a point gets one."""
 _PAGE_BYTES, _REQUEST_BYTES = 4096, 1 << 17
+_THEN = ", then "
 _CALLS = {int(kind): kind.name.lower() for kind in Kind}
 
 
@@ -97,13 +98,18 @@ class Points:
             sample[position] = point
 
     def list_in_turns(self, tries: Mapping[str, int]) -> list[Point]:
-        """Return the points in rounds of one for each place. The least tried places go first in a round."""
-        random = self._random
-        ranked = [
-            ((turn, tries.get(place, 0), random.random()), point)
-            for place, sample in self._samples.items()
-            for turn, point in enumerate(random.sample(sample, len(sample)))
-        ]
+        """Return the points in rounds of one for each place. The least tried places go first in a round.
+
+        Among those, each last change gets a turn before any gets a second, because it shapes the state.
+        """
+        random, siblings, ranked = self._random, Counter[str](), []
+        for place in sorted(self._samples, key=lambda one: (-tries.get(one, 0), random.random())):
+            siblings[last_change := place.partition(_THEN)[0]] += 1
+            rank, sample = (
+                (tries.get(place, 0), siblings[last_change], place.startswith("power:"), random.random()),
+                self._samples[place],
+            )
+            ranked += [((turn, rank), point) for turn, point in enumerate(random.sample(sample, len(sample)))]
         return [point for _, point in sorted(ranked, key=lambda one: one[0])]
 
 
@@ -113,7 +119,7 @@ def iter_points(node: str, records: Iterable[Record], is_power_cut: bool) -> Ite
     """For each directory, the latest point in it with its change, and the next change anywhere."""
 
     def make_point(time_ns: int, last: DiskChange, following: DiskChange) -> Point:
-        place = f"{'power' if is_power_cut else 'kill'}:{_generalize(last)}, then {_generalize(following)}"
+        place = f"{'power' if is_power_cut else 'kill'}:{_generalize(last)}{_THEN}{_generalize(following)}"
         return Point(node, time_ns, is_power_cut, place, last, following)
 
     previous, is_in_snapshot = None, False

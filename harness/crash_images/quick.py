@@ -13,11 +13,13 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from itertools import groupby, islice
 from pathlib import Path
 from typing import BinaryIO
 
 from splitbrain.harness import assembly
+from splitbrain.harness.crash_images.adapter_state import restore_adapter
 from splitbrain.harness.crash_images.image import save_node
 from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import Recording
@@ -28,7 +30,6 @@ from splitbrain.harness.log_errors.traces import remove_variable_words
 from splitbrain.harness.run.loop import configure_world
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import get_log_patterns
-from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import SetupError
@@ -44,6 +45,9 @@ _IDLE_NS = 7_000_000
 """The processor time that an idle node may use during those samples, for its timers and reconnections."""
 _HANG_SECONDS = 15.0
 _LINES_MAX = 2000
+_ONES = str.maketrans("023456789", "1" * 9)
+"""Makes a line equal to that of an earlier start, whose name is cached."""
+_FIRST_PASS_POINTS = 8
 
 
 def check_alone(
@@ -58,9 +62,8 @@ def check_alone(
     async def check_all() -> None:
         cluster = await world.open(test.nodes, scratch / "nodes", test.seed)
         try:
-            if isinstance(test.system, DescribedSystem):
-                test.system.import_state(cluster, test.options, recording.adapter_state)
-            for node, own in groupby(sorted(points, key=lambda one: one[:2]), lambda one: one.node):
+            restore_adapter(test, cluster, recording.adapter_state)
+            for node, own in _group_in_passes(points):
                 home = cluster.get_log_path(node).parent
                 with recording.open_disk(node, scratch) as disk:
                     for point in own:
@@ -72,6 +75,17 @@ def check_alone(
             await cluster.close()
 
     world.run(check_all())
+
+
+def _group_in_passes(points: Sequence[Point]) -> Iterator[tuple[str, Iterator[Point]]]:
+    """Yield groups that each need one pass through one node's journal.
+
+    The first points matter most, and a pass is costly, so the groups begin small and double.
+    """
+    begin = 0
+    while batch := points[begin : 2 * begin + _FIRST_PASS_POINTS]:
+        yield from groupby(sorted(batch, key=lambda one: one[:2]), lambda one: one.node)
+        begin += len(batch)
 
 
 def _empty_directory(directory: Path) -> None:
@@ -110,7 +124,7 @@ async def _await_exit_or_idleness(cluster: NetnsCluster, node: str, starting: as
             if cluster.exits or starting.done():
                 return set() if cluster.exits else {f"{HANG}:not started"}
             continue
-        samples.append(await cluster.measure_activity(node))
+        samples.append(await cluster.measure_activity(node, (samples[-1][0] if samples else 0) + _IDLE_NS))
         # On a saturated machine, a busy node gets little time, but stays runnable.
         is_waiting = not samples[-1][1] and sum(not is_runnable for _, is_runnable in samples) > 1
         if is_waiting and len(samples) > _IDLE_SAMPLES and abs(samples[-1][0] - samples[0][0]) < _IDLE_NS:
@@ -125,7 +139,13 @@ def _iter_logged_signs(test: Test, node: str, log: BinaryIO, patterns: LogPatter
     for _, raw in islice(read_raw_lines(log), _LINES_MAX):
         if pattern := patterns.find_failing_pattern(raw):
             yield f"{BUG}:{pattern}"
-        elif parse_level(raw)[0] in ("warn", "error", "critical") and not patterns.is_ignored(raw):
-            text = convert_to_plain_text(raw)
-            words = remove_variable_words(text[parse_level(text)[1] :], test.nodes)
-            yield f"{WARNING}:{' '.join(re.findall('[A-Za-z]+', words))}"
+        elif (name := _name_warning(raw.translate(_ONES), (*test.nodes,))) and not patterns.is_ignored(raw):
+            yield f"{WARNING}:{name}"
+
+
+@lru_cache(maxsize=1024)
+def _name_warning(line: str, nodes: tuple[str, ...]) -> str:
+    if parse_level(line)[0] not in ("warn", "error", "critical"):
+        return ""
+    text = convert_to_plain_text(line)
+    return " ".join(re.findall("[A-Za-z]+", remove_variable_words(text[parse_level(text)[1] :], nodes)))

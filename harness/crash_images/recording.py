@@ -26,6 +26,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
+from splitbrain.harness.crash_images.adapter_state import copy_plain_attributes, find_changed_attributes
 from splitbrain.harness.crash_images.homes import HomeFile, HomeWatcher
 from splitbrain.harness.faults.kinds import KILL, KINDS, MAINTENANCE, POWER, FaultKind
 from splitbrain.harness.faults.operations import list_fault_operations
@@ -115,12 +116,14 @@ class RunRecorder:
         self._timer: asyncio.TimerHandle | None = None
         self._journals: dict[str, dict[str, Any]] = {}
         self._adapter_state: dict[str, Any] = {}
+        self._first_attributes = copy_plain_attributes(test.system)
         self._obstacle = ""
         self._wiped_ns: int | None = None
 
     async def begin(self, cluster: Cluster) -> None:
         assert isinstance(cluster, NetnsCluster)
         cluster.first_wipe_ns = None
+        self._adapter_state = find_changed_attributes(self._test.system, self._first_attributes)
         if POWER.name in list_promised_crashes(self._test):
             await cluster.delay_syncs(_SYNC_SECONDS)
 

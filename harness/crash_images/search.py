@@ -11,8 +11,11 @@ Rules
 3. A sign that most images have is normal for a lone node. Any other gets a few thorough checks, and more for
    an exit. Every third thorough check goes to the next place in turn, because a loss may give no sign.
 4. A failed image is run again while the other checks pause, because they saturate the machine. A failure
-   that depends on a time bound counts only if it repeats each time.
+   that depends on a time bound counts only if it repeats each time, and an exit without a stack trace only if
+   it repeats at all.
 5. No check begins after the budget, except for a sign of an exit that has had none, and for repeats.
+6. Quick checks get half of the slots. A thrifty search ends after `_LEAST_SHARE` of its budget, once each
+   place has had a quick check, and each unusual sign a thorough one, in this run or an earlier one.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ import math
 import shutil
 import tempfile
 import time
+from bisect import insort
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Mapping
 from contextlib import closing
@@ -31,6 +35,7 @@ from random import Random
 from splitbrain.harness import store
 from splitbrain.harness.crash_images import quick, thorough
 from splitbrain.harness.crash_images.jobs import (
+    QUICK_POINTS_MAX,
     ImageJob,
     QuickJob,
     RealRestartJob,
@@ -50,6 +55,7 @@ from splitbrain.harness.store.signatures import (
     list_failure_signatures,
 )
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
+from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import JobGroup, JobResult, WorkerPool
 
 REPEATS = 2
@@ -59,9 +65,10 @@ _EARLIER_SHARES = (0.9, 0.6, 0.3)
 """The instants of the earlier images, between the first operation and a failure."""
 _LOGGED_MAX = 3
 _CHECKS_BY_SIGN = {quick.EXIT: 4, quick.BUG: 2, quick.HANG: 2, quick.WARNING: 2}
-_BATCH_SECONDS = 10.0
-"""How long a job of quick checks should take. Each job creates a world, and reads the journals anew."""
-_FIRST_BATCH = 16
+_LEAST_SHARE = 0.4
+_THOROUGH_MIN = 4
+_FAST_CONTROL_SECONDS = 20.0
+"""If the whole control took less under the search's load, that load does not explain a missed recovery."""
 _STUCK_MAX = 4
 """How many clusters may wait for their time bound without taking up one of the pool's slots."""
 _PROGRESS_SECONDS = 10.0
@@ -122,7 +129,8 @@ class ImageSearch:
         self._file = save_recording(recording, scratch)
         self._recording, self._scratch, self._known = recording, scratch, known_symptoms
         self._earlier: Mapping[str, int] = earlier.thorough
-        self._quick = deque(self.points.list_in_turns(earlier.quick))
+        self._quick = self.points.list_in_turns(earlier.quick)
+        self._checked_alone: set[Point] = set()
         self._turns = deque(self.points.list_in_turns(earlier.thorough))
         self._started: set[Point] = set()
         self._signs: Counter[str] = Counter()
@@ -132,15 +140,22 @@ class ImageSearch:
         self._failed_control: Failure | None = None
         self._background: set[str] = set()
         """The symptoms to look past, if any restart fails."""
-        self._batch, self._deadline = _FIRST_BATCH, math.inf
-        self._slots_min, self._control_seconds = 0, math.inf
+        self._untried = {place for place in self.points.counts if not earlier.quick[place]}
+        self._deadline = self._latest_end = math.inf
+        self._slots_min, self._stuck_max, self._control_seconds = 0, 0, math.inf
 
-    def run(self, pool: WorkerPool, seconds: float, print_line: Callable[[str], None]) -> Failure | None:
+    def run(
+        self, pool: LocalPool, seconds: float, print_line: Callable[[str], None], *, is_thrifty: bool = False
+    ) -> Failure | None:
         """Return the first confirmed failure, if any, and close the pool. Raises NoImages."""
         printed = time.monotonic()
-        self._deadline, self._slots_min = printed + seconds, pool.get_concurrency_limit()
+        self._latest_end, self._slots_min = printed + seconds, pool.least
+        self._stuck_max = min(_STUCK_MAX, pool.most - pool.least)
+        earliest_end = printed + seconds * (_LEAST_SHARE if is_thrifty else 1)
         with closing(JobGroup[ImageJob](pool)) as group:
             while (failure := self._find_confirmed_failure()) is None:
+                self._deadline = self._latest_end if self._has_more_to_learn() else earliest_end
+                self._stop_spare_quick_jobs([one.job for one in group.running.values()])
                 self._start_jobs(group, pool)
                 if not group.running:
                     if self._failed_control is None or self._failed_control.symptom in self._known:
@@ -149,6 +164,8 @@ class ImageSearch:
                 expect(ORDINARY_SECONDS, "in the crash images")  # the jobs have their own watchdogs
                 for ended in group.wait(1.0):
                     self._learn(ended)
+                for one in group.running.values():
+                    self._learn_quick_updates(one)
                 if time.monotonic() - printed > _PROGRESS_SECONDS:
                     printed = time.monotonic()
                     counts = f"{self.tally.quick.total():,} quick, {self.tally.outcomes.total():,} thorough"
@@ -160,9 +177,17 @@ class ImageSearch:
                     )
         return failure
 
+    def get_unconfirmed_failure(self) -> Failure | None:
+        """Return the failure that was being examined when `run` raised an exception."""
+        return self._failures[0] if self._failures else self._failed_control
+
     def list_unchecked_signs(self) -> list[str]:
         """Return the unusual signs whose images had no thorough check."""
         return [sign for sign in self._list_due_signs() if not self.tally.thorough[sign]]
+
+    def list_suspicious_places(self) -> set[str]:
+        """Return the places of the unchecked signs. They must not lose their turn in the next run."""
+        return {self._suspects[sign][0].place for sign in self.list_unchecked_signs()}
 
     # --- What to check next
 
@@ -171,13 +196,25 @@ class ImageSearch:
             jobs, slots = [*group.running.values()], pool.get_concurrency_limit()
             late = time.monotonic() - 2 * self._control_seconds
             stuck = sum(one.began < late and isinstance(one.job, ThoroughJob) for one in jobs)
-            if len(jobs) >= max(slots, self._slots_min + min(stuck, _STUCK_MAX)):
+            if len(jobs) >= max(slots, self._slots_min + min(stuck, self._stuck_max)):
                 return
-            if (job := self._choose_job([one.job for one in jobs], slots)) is None:
+            if (job := self._choose_job([one.job for one in jobs])) is None:
                 return
             group.start(job, job.directory.with_suffix(".txt"))
 
-    def _choose_job(self, running: Collection[ImageJob], slots: int) -> ImageJob | None:
+    def _has_more_to_learn(self) -> bool:
+        has_new_sign = any(not self._earlier.get(sign) for sign in self.list_unchecked_signs())
+        return has_new_sign or bool(self._untried) or len(self._started) < _THOROUGH_MIN
+
+    def _count_quick_slots(self) -> int:
+        is_over = time.monotonic() >= self._deadline and self._checked_alone
+        return 0 if self._failures or is_over else self._slots_min // 2
+
+    def _stop_spare_quick_jobs(self, running: Collection[ImageJob]) -> None:
+        for job in [one for one in running if isinstance(one, QuickJob)][self._count_quick_slots() :]:
+            job.stop()
+
+    def _choose_job(self, running: Collection[ImageJob]) -> ImageJob | None:
         roles = [one.role for one in running if isinstance(one, ThoroughJob)]
         if self._failed_control and not self._are_images_sound:
             if not any(isinstance(one, RealRestartJob) for one in running):
@@ -191,8 +228,9 @@ class ImageSearch:
             return self._check_suspect(signs[0])
         if time.monotonic() >= self._deadline and self._started:
             return None
-        if self._quick and len(running) - len(roles) < slots // 2:
-            return self._make_quick_job()
+        free = self._count_quick_slots() - sum(isinstance(one, QuickJob) for one in running)
+        if self._quick and free > 0:
+            return self._make_quick_job(free)
         if signs and len(self._started) % 3:
             return self._check_suspect(signs[0])
         while self._turns:
@@ -234,17 +272,26 @@ class ImageSearch:
     def _make_job(self, point: Point, role: Role) -> ThoroughJob:
         if role != "control":
             self._started.add(point)
+        # A hunt's other trials do not pause. Their load would excuse every hang, after minutes of waiting.
+        is_slow = self._control_seconds > _FAST_CONTROL_SECONDS
         return ThoroughJob(
-            recording_file=self._file, directory=self._make_directory(), point=point, role=role
+            recording_file=self._file,
+            directory=self._make_directory(),
+            point=point,
+            role=role,
+            is_patient=role in ("control", "earlier") or (role == "repeat" and is_slow),
         )
 
-    def _make_quick_job(self) -> QuickJob:
-        points = [self._quick.popleft() for _ in range(min(self._batch, len(self._quick)))]
+    def _make_quick_job(self, free_slots: int) -> QuickJob:
+        """Deal out the next points, so that the jobs of all free slots begin with the most urgent ones."""
+        share = slice(0, free_slots * QUICK_POINTS_MAX, free_slots)
+        points = self._quick[share]
+        del self._quick[share]
         return QuickJob(
             recording_file=self._file,
             directory=self._make_directory(),
             points=points,
-            deadline=self._deadline,
+            deadline=self._latest_end,
         )
 
     def _make_directory(self) -> Path:
@@ -261,19 +308,25 @@ class ImageSearch:
             self._learn_verdict(job, next(iter(updates), None), str(error))
         elif isinstance(job, RealRestartJob):
             self._learn_real_restart(next(iter(updates), None))
-        else:
-            pace = len(updates) / (time.monotonic() - ended.began)
-            self._batch = max(_FIRST_BATCH, round(pace * _BATCH_SECONDS))
-            for point, signs in updates:
-                self._learn_signs(point, signs)
+        elif isinstance(job, QuickJob):
+            self._learn_quick_updates(ended)
+            left = [point for point in job.points if point not in self._checked_alone]
             if error:
                 self.tally.undecided.append(f"a node could not be started alone: {error}")
-                if not updates:
+                if len(left) == len(job.points):
                     self._quick.clear()
+            else:
+                self._quick[:0] = left
         if not any(one and one.job is job for one in (*self._failures, self._failed_control)):
             shutil.rmtree(job.directory, ignore_errors=True)
 
+    def _learn_quick_updates(self, progress: JobResult[ImageJob]) -> None:
+        while progress.updates and isinstance(progress.updates[0], tuple):
+            self._learn_signs(*progress.updates.pop(0))
+
     def _learn_signs(self, point: Point, signs: set[str]) -> None:
+        self._checked_alone.add(point)
+        self._untried.discard(point.place)
         self.tally.quick[point.place] += 1
         self._signs.update(signs)
         for sign in sorted(signs):
@@ -281,8 +334,12 @@ class ImageSearch:
             if kind == quick.EXIT and f"{CRASHED}: {name}" in self._known:
                 self.tally.known.add(f"{CRASHED}: {name}")
                 self._started.add(point)
-            elif len(self._suspects[sign]) < _CHECKS_BY_SIGN[kind]:
-                self._suspects[sign].append(point)
+            elif (
+                sum(one.is_power_cut <= point.is_power_cut for one in self._suspects[sign])
+                < _CHECKS_BY_SIGN[kind]
+            ):
+                # Kills go first, because a promise may allow the same damage after a power cut.
+                insort(self._suspects[sign], point, key=lambda one: one.is_power_cut)
 
     def _learn_verdict(self, job: ThoroughJob, results: Results | None, error: str) -> None:
         has_recovered = results is not None and thorough.has_recovered(results)
@@ -327,10 +384,15 @@ class ImageSearch:
         if not (real and real.label == ours.label and (ours.detector or control.symptom in real.symptoms)):
             summary = control.results.summary.partition("\n")[0].removesuffix(".")
             states = "early states" if self._are_images_sound else "last state"
+            lost = "only writes through mmap" if self._recording.has_mapped_writes else "nothing"
+            why = "did not fail in that way, so the system or its adapter may keep state outside `data`"
+            if results is None or results.outcome not in store.KEPT | store.FAILED:
+                why = "came to no verdict; try --nemesis=kill:all"
+            elif self._recording.has_mapped_writes:
+                why = "did not fail in that way; --nemesis=power:all shows whether it needs those writes"
             raise NoImages(
-                f"the cluster did not recover even from its {states}, with nothing lost ({summary}). "
-                "A real restart did not fail in that way, so the system or its adapter may keep state "
-                "outside `data`"
+                f"the cluster did not recover even from its {states}, with {lost} lost ({summary}). "
+                f"A real restart {why}"
             )
         control.is_genuine = True
         if not self._are_images_sound:
@@ -350,7 +412,9 @@ class ImageSearch:
                 self._add_failure(failure.job, failure.results)
 
     def _add_failure(self, job: ThoroughJob, results: Results) -> None:
-        symptom = min(list_failure_signatures(results), key=self._background.__contains__)
+        symptom = min(
+            list_failure_signatures(results), key=lambda one: (one in self._known, one in self._background)
+        )
         if symptom in self._known:
             self.tally.known.add(symptom)
         elif symptom not in self._background:
@@ -362,7 +426,7 @@ class ImageSearch:
         if not self._failures[0].is_genuine:
             return None
         failure = self._failures.pop(0)
-        if failure.failures == REPEATS or not _depends_on_time(failure.results):
+        if failure.failures >= _count_needed_repeats(failure.results):
             return failure
         for one in (failure, *(other for other in self._failures if other.symptom == failure.symptom)):
             self.tally.outcomes[one.results.outcome] -= 1
@@ -372,7 +436,8 @@ class ImageSearch:
         return None
 
 
-def _depends_on_time(results: Results) -> bool:
-    return has_missed_time_bound(
-        [one for one in results.verdicts if one.valid == "invalid"], results.problems
-    )
+def _count_needed_repeats(results: Results) -> int:
+    if has_missed_time_bound([one for one in results.verdicts if one.valid == "invalid"], results.problems):
+        return REPEATS
+    has_trace = any(one.error and one.error.frame for one in results.problems)
+    return int(results.outcome == "crashed" and not has_trace)

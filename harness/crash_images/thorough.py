@@ -7,7 +7,8 @@ the checkers are those of any run, so they apply what the system promises after 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,8 +17,14 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import assembly, store
-from splitbrain.harness.crash_images.history import has_read_earlier_data, list_reads_of_recent_keys
+from splitbrain.harness.crash_images.adapter_state import restore_adapter
+from splitbrain.harness.crash_images.history import (
+    consists_of_probes,
+    has_read_earlier_data,
+    list_reads_of_recent_keys,
+)
 from splitbrain.harness.crash_images.image import Header, copy_tree
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.plan import FaultPlan, PlannedFault, Trigger
@@ -29,10 +36,12 @@ from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.startup import await_serving_nodes
 from splitbrain.harness.runner import Run, Supervisor, Watchers, run_and_check, write_record
 from splitbrain.harness.store import Results
+from splitbrain.harness.systems import await_nodes
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Environment, FaultChartStyle, Package, Resumption, Script, Test
-from splitbrain.harness.worlds import InjectionError, SetupError
+from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.harness.worlds.capabilities import FIXED_HOMES
+from splitbrain.harness.worlds.netns.cluster import NetnsCluster
 
 UNJUDGED = "reads-unjudged"
 """The code of the problem of a run that failed in a way which proves nothing (`Header.unjudged`)."""
@@ -43,27 +52,64 @@ _STOP = CRASH_IMAGES.stop_operation_name
 
 
 class _Restart:
-    """The nemesis that ends the crash."""
+    """The nemesis that ends the crash. As a `ClusterObserver`, it cancels a start that still waits.
+
+    The recovery phase judges a node that is not ready, so that a hang is the system's failure.
+    """
 
     fs = frozenset({CRASH_IMAGES.start_operation_name, _STOP})
 
-    def __init__(self, test: Test, adapter_state: dict[str, Any]) -> None:
+    def __init__(self, test: Test, adapter_state: dict[str, Any], *, may_probe: bool) -> None:
         self._test = test
         self._adapter_state = adapter_state
+        self._may_probe = may_probe
+        self._starting: asyncio.Task[None] | None = None
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        deadline = time.monotonic() + _START_SECONDS
+        self._starting = asyncio.create_task(self._start_nodes(environment))
+        await asyncio.wait([self._starting], timeout=_START_SECONDS)
+        if self._starting.done():
+            started, self._starting = self._starting, None
+            started.result()
+            with suppress(SetupError):  # the run reports an exit, or a node that still does not serve
+                await self._await_nodes(environment.cluster, deadline - time.monotonic())
+        return {"nodes": [*environment.cluster.nodes]}
+
+    async def _await_nodes(self, cluster: Cluster, seconds: float) -> None:
+        async def explain(node: str) -> str:
+            assert isinstance(cluster, NetnsCluster)
+            return "" if await cluster.count_listening_ports(node) else "it has opened no port"
+
+        if self._may_probe:
+            await await_serving_nodes(self._test, cluster, seconds)
+        else:
+            await await_nodes(cluster, seconds, explain, nodes=self._test.options.client_nodes)
+
+    async def _start_nodes(self, environment: Environment) -> None:
         cluster, system = environment.cluster, environment.system
         try:
+            restore_adapter(self._test, cluster, self._adapter_state)
             if isinstance(system, DescribedSystem):
-                system.import_state(cluster, environment.options, self._adapter_state)
                 await system.restart_services(cluster, environment.options)
             else:
                 await asyncio.gather(*map(environment.start, cluster.nodes))
         except SetupError as error:
-            raise InjectionError(str(error)) from error
-        with suppress(SetupError):  # the run reports an exit, or a node that still does not serve
-            await await_serving_nodes(self._test, cluster, _START_SECONDS)
-        return {"nodes": [*cluster.nodes]}
+            if not all(map(cluster.is_process_running, cluster.nodes)):
+                raise InjectionError(str(error)) from error
+
+    async def begin(self, cluster: Cluster) -> None:
+        pass
+
+    def on_phase(self, phase: str, cluster: Cluster, now: Callable[[], int]) -> None:
+        pass
+
+    async def finish(self, cluster: Cluster) -> None:
+        if self._starting is not None:
+            self._starting.cancel()
+            (error,) = await asyncio.gather(self._starting, return_exceptions=True)
+            if isinstance(error, Exception) and not isinstance(error, InjectionError):
+                raise SetupError(f"the system's `start` failed: {describe_exception(error)}") from error
 
 
 class _SharedMachine(Supervisor):
@@ -83,13 +129,14 @@ def build_run(image: Path, header: Header) -> Run:
     test = replace(
         test, resumption=Resumption(events, reads, lambda nodes: copy_tree(image / "nodes", nodes))
     )
-    nemesis = _Restart(test, header.adapter_state)
+    nemesis = _Restart(test, header.adapter_state, may_probe=not consists_of_probes(test, events))
     test = replace(
         test,
         nemesis=Package(
             record.nemesis, frozenset({FIXED_HOMES}), nemesis, None, Operation(_STOP), (*marks, crash)
         ),
         script=Script(None, None, final=True),
+        cluster_observer=nemesis,
     )
     return Run(record, test, assembly.create_configured_world(record))
 

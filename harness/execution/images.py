@@ -7,8 +7,10 @@ nights and hunts see an ordinary failed run.
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -20,16 +22,28 @@ from splitbrain.harness.crash_images import image
 from splitbrain.harness.crash_images.jobs import preload_modules
 from splitbrain.harness.crash_images.recording import NoImages, RunRecorder
 from splitbrain.harness.crash_images.search import Failure, ImageSearch, Tally
+from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, DEFAULT_SECONDS
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.runner import CheckedRun
-from splitbrain.harness.store import ProblemRecord, Results, StoreError, places, repeats
+from splitbrain.harness.store import (
+    ProblemRecord,
+    Results,
+    StoreError,
+    places,
+    repeats,
+    run_directory,
+    setup_record,
+)
 from splitbrain.harness.store.night import ImageStatistics
-from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK
+from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK, UNCONFIRMED_IMAGE
+from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.signatures import list_failure_signatures, split_by_symptom
+from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workers import capacity
+from splitbrain.harness.workers.expectation import is_worker
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.worlds.disk import journal
 
@@ -39,36 +53,52 @@ _JOBS_PER_CORE = 4
 _JOBS_PER_PROCESS = 200
 
 
-def create_image_pool(*, is_one_of_many: bool) -> LocalPool:
-    """Return the pool for one run's images. Beside other runs, it grows only while the machine has room."""
-    most = max(_JOBS_MIN, capacity.count_parallel_runs(_JOBS_PER_CORE))
-    least = _JOBS_MIN if is_one_of_many else max(_JOBS_MIN, 2 * most // 3)
+def create_image_pool(*, has_fixed_jobs: bool = False) -> LocalPool:
+    """Return the pool for one run's images.
+
+    In a worker of a night or a hunt, it is small, and grows by the same measure of load as their pool. If
+    that pool `has_fixed_jobs`, the run keeps to its one job, which has room for a cluster and a lone node.
+    """
+    most = _JOBS_MIN if has_fixed_jobs else max(_JOBS_MIN, capacity.count_parallel_runs(_JOBS_PER_CORE))
+    least = min(most // 2, _JOBS_PER_CORE) if is_worker() else 3 * most // 4
     return LocalPool(
-        least,
+        max(_JOBS_MIN, least),
         most=most,
         jobs_per_process=_JOBS_PER_PROCESS,
         preload=preload_modules,
-        imports_main=not is_one_of_many,
+        imports_main=not is_worker(),
     )
 
 
 def check_images(
-    recorder: RunRecorder, checked: CheckedRun, directory: Path, pool: LocalPool, say: Callable[[str], None]
+    recorder: RunRecorder, checked: CheckedRun, directory: Path, supervisor: TerminalSupervisor
 ) -> CheckedRun:
     """Return the run with the result of its images, or else the run of an image that has failed."""
+
+    def say(line: str) -> None:
+        print(make_printable(f"crash images: {line}"), file=supervisor.terminal, flush=True)
+
     results, wish = checked.results, checked.run.record.plan.images
     assert wish is not None
+    known = checked.run.test.known_symptoms.union(supervisor.read_known_symptoms())
     try:
-        if not _deserves_images(checked):
+        if not _deserves_images(results, known):
             results.untested.append("Crash images, because the recorded run itself did not pass.")
             return checked
         with TemporaryDirectory(prefix="images-", dir=directory, ignore_cleanup_errors=True) as scratch:
             recording = recorder.build_recording(checked, directory)
             table = _PlaceMemory(directory.parents[1], recording.record, say)
-            search = ImageSearch(recording, Path(scratch), table.earlier, checked.run.test.known_symptoms)
+            search = ImageSearch(recording, Path(scratch), table.earlier, known)
             counts, seconds = search.points.counts, wish.duration or DEFAULT_SECONDS
             say(f"{counts.total():,} points at {len(counts):,} places; checking them for {seconds:g} s")
-            failure = search.run(pool, seconds, say)
+            pool = create_image_pool(has_fixed_jobs=supervisor.has_fixed_jobs)
+            # Only a hunt's own trials may end early: it has other uses for their time.
+            is_thrifty = supervisor.is_one_of_many and wish.is_optional
+            try:
+                failure = search.run(pool, seconds, say, is_thrifty=is_thrifty)
+            except (NoImages, KeyboardInterrupt):
+                _keep_unconfirmed_image(search.get_unconfirmed_failure(), results, directory)
+                raise
             table.add(search)
             if failure is not None:
                 try:
@@ -99,10 +129,9 @@ def check_images(
     return checked
 
 
-def _deserves_images(checked: CheckedRun) -> bool:
+def _deserves_images(results: Results, known: frozenset[str]) -> bool:
     """Return whether the run has nothing new to report. A frequent bug must not cost a hunt its images."""
-    results = checked.results
-    is_known = checked.run.test.known_symptoms.issuperset(list_failure_signatures(results))
+    is_known = known.issuperset(list_failure_signatures(results))
     if results.outcome in store.FAILED and not (results.outcome == "invalid" and is_known):
         return False
     return all(problem.code == "never-succeeded" for problem in results.problems)
@@ -170,13 +199,35 @@ def _add_logged_errors(results: Results, tally: Tally, directory: Path) -> None:
         results.log_findings.append(msgspec.structs.replace(error, line=error.line + before.count(b"\n")))
 
 
-def _replace_run(checked: CheckedRun, failure: Failure, directory: Path) -> CheckedRun:
-    built, run = failure.job.directory / "image", failure.job.directory / "run"
+def _pack_image(failure: Failure, directory: Path, file: Path) -> None:
+    built = failure.job.directory / "image"
     # The stored record has the system's version, and no secret settings.
     recorded = msgspec.structs.replace(store.read_test_record(directory), command=[])
     header = msgspec.structs.replace(image.read_header(built), record=recorded, symptom=failure.symptom)
     image.write_header(built, header)
-    image.pack(built, run / CRASH_IMAGE)
+    image.pack(built, file)
+
+
+def _keep_unconfirmed_image(failure: Failure | None, results: Results, directory: Path) -> None:
+    if failure is not None:
+        _pack_image(failure, directory, file := directory / UNCONFIRMED_IMAGE)
+        command = shlex.join(["splitbrain", "replay", "--trust", str(file)])
+        results.untested.append(f"Whether an image's failure is a bug ({failure.symptom}): {command}")
+
+
+def _copy_preparations(recorded: Path, run: Path) -> None:
+    """Add the commands that made the nodes' files to the image's run, which has had no set-up."""
+    with suppress(FileNotFoundError):
+        first, setup = (run_directory.read(one / setup_record.FILE, SetupRecord) for one in (recorded, run))
+        setup.nodes.update(first.nodes)
+        run_directory.write(run / setup_record.FILE, setup)
+
+
+def _replace_run(checked: CheckedRun, failure: Failure, directory: Path) -> CheckedRun:
+    built, run = failure.job.directory / "image", failure.job.directory / "run"
+    recorded = store.read_test_record(directory)
+    _pack_image(failure, directory, run / CRASH_IMAGE)
+    _copy_preparations(directory, run)
     command = ["splitbrain", "replay", "--trust", str(directory / CRASH_IMAGE)]
     record = msgspec.structs.replace(store.read_test_record(run), versions=recorded.versions, command=command)
     store.write_test_record(run, record)
@@ -191,6 +242,12 @@ def _replace_run(checked: CheckedRun, failure: Failure, directory: Path) -> Chec
     results.summary = results.summary.replace(str(run), str(directory))
     for problem in results.problems:
         problem.message = problem.message.replace(str(run), str(directory))
+    names = {one.name for one in results.log_findings}
+    results.log_findings += [  # without their text, whose secrets only the recorded run's logs could locate
+        msgspec.structs.replace(one, message=one.name, line=0, excerpt="")
+        for one in checked.results.log_findings
+        if one.name not in names
+    ]
     write_repeats(directory, history, failure.symptom, failure.runs, failure.failures)
     return replace(checked, history=history, results=results)
 
@@ -222,7 +279,7 @@ class _PlaceMemory:
             warn(f"the places of earlier runs are unknown: {error}")
 
     def add(self, search: ImageSearch) -> None:
-        tally = search.tally
+        tally, suspicious = search.tally, search.list_suspicious_places()
         try:
             with places.edit_table(self._path) as table:
                 for label in filter(re.compile(places.LABEL).match, search.points.counts + tally.thorough):
@@ -230,6 +287,8 @@ class _PlaceMemory:
                     place.reached += 1
                     for check, counts in (("quick", tally.quick), ("thorough", tally.thorough)):
                         place.tries[check] = place.tries.get(check, 0) + counts[label]
+                    if label in suspicious:
+                        place.tries["quick"] = 0
                 table.trim()
         except StoreError as error:
             self._warn(f"the places are not saved: {error}")

@@ -28,7 +28,6 @@ from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.runner import CheckedRun, Run, run_and_check, write_record
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
-from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -112,15 +111,11 @@ def _run_with_images(run: Run, directory: Path, supervisor: TerminalSupervisor) 
     from splitbrain.harness.crash_images.recording import RunRecorder
     from splitbrain.harness.execution import images
 
-    def print_line(line: str) -> None:
-        print(make_printable(f"crash images: {line}"), file=supervisor.terminal, flush=True)
-
     recorder = RunRecorder(run.test)
     checked = run_and_check(
         replace(run, test=replace(run.test, cluster_observer=recorder)), directory, supervisor
     )
-    pool = images.create_image_pool(is_one_of_many=supervisor.is_one_of_many)
-    return images.check_images(recorder, checked, directory, pool, print_line)
+    return images.check_images(recorder, checked, directory, supervisor)
 
 
 def _write_scenario(checked: CheckedRun, file: Path, terminal: TextIO) -> None:

@@ -37,6 +37,10 @@ class TerminalSupervisor(Supervisor):
     stop_on_violation: bool = False
     create_load_monitor: Callable[[], CpuLoadMonitor] | None = None
     """`CpuLoadMonitor`, for a run that competes with others for the processors."""
+    has_fixed_jobs: bool = field(default=False, kw_only=True)
+    """Whether the run is one of a number of parallel jobs that the user has chosen."""
+    read_known_symptoms: Callable[[], Sequence[str]] = field(default=tuple, kw_only=True)
+    """Returns the failures that the run's hunt has found by now."""
 
     @contextmanager
     def watch_run(self, run: Run, directory: Path) -> Iterator[Watchers]:

@@ -201,6 +201,8 @@ class Scheduler:
                 trial=self._build_trial_context(entry.workload),
                 options=self._demands[number].options,
                 workers=workers,
+                # A night's other entries would take a saturated machine for a system's failure.
+                has_fixed_jobs=self.record.hunt is None or getattr(self._machines, "jobs", None) is not None,
             )
             try:
                 output.parent.mkdir(exist_ok=True)

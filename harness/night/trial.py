@@ -18,6 +18,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.night.log_templates import read_templates
 from splitbrain.harness.store import Results, read_test_record
 from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialRecord
+from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 from splitbrain.harness.store.signatures import list_failure_signatures, map_former_names
 
 _RECORDS = ("test.json", "verdicts.json")
@@ -105,7 +106,7 @@ def delete_run_files_except_records(directory: Path) -> None:
     for path in directory.iterdir():
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path, ignore_errors=True)
-        elif path.name not in _RECORDS:
+        elif path.name not in (*_RECORDS, UNCONFIRMED_IMAGE):
             path.unlink(missing_ok=True)
 
 

@@ -165,6 +165,7 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     workers: int = 1
     """How many entries may run at once."""
     is_remote: bool = False
+    has_fixed_jobs: bool = False
 
     def run(self, send_update: Callable[[EntryRecord], None]) -> None:
         EntryRunner(self, send_update).run()
@@ -219,6 +220,7 @@ class EntryRunner:
         """The scenario that the next run performs instead of the entry's nemesis, with its number."""
         self._rerun_faults: FaultSet | None = None
         self._workers, self._is_remote = job.workers, job.is_remote
+        self._has_fixed_jobs = job.has_fixed_jobs or job.is_remote
         self._role: Role = "trial"
         """The role of the next run."""
         self._is_stopped = False
@@ -308,8 +310,10 @@ class EntryRunner:
             supervisor, review = TrialSupervisor(sys.stdout), partial(self._review_trial, test_record.nodes)
             destination = dataclasses.replace(destination, review=review)
             if not get_world_traits(entry.world).is_simulated:
-                supervisor.create_load_monitor = CpuLoadMonitor
+                supervisor.create_load_monitor, context = CpuLoadMonitor, self._trial
+                supervisor.read_known_symptoms = lambda: context.read_latest().known_symptoms
                 test = dataclasses.replace(test, known_symptoms=frozenset(self._trial.known_symptoms))
+        supervisor.has_fixed_jobs = self._has_fixed_jobs
         run = Run(test_record, test, resolve.build_world(self._options))
         try:
             directory, results = execute(run, destination, supervisor)

@@ -22,6 +22,7 @@ from splitbrain.harness.store.records import (
 ADAPTER, WORKLOAD = "adapter.py", "workload.py"
 """The names of the copied source files in a run's directory."""
 
+UNCONFIRMED_IMAGE = "unconfirmed.image"
 CRASH_IMAGE = "crash.image"
 """The name of the file that repeats a run which began with a crash image."""
 

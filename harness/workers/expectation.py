@@ -71,6 +71,11 @@ def attach(descriptor: int) -> None:
     os.close(descriptor)
 
 
+def is_worker() -> bool:
+    """Return whether this process runs a pool's jobs, and so shares the machine with others."""
+    return _own is not None
+
+
 def expect(
     seconds: float, activity: str, *, is_cleaning_up: bool = False, is_setting_up: bool = False
 ) -> None:

@@ -49,7 +49,7 @@ class LocalPool:
         """
         self.jobs = jobs
         self.least = jobs or capacity.count_parallel_runs()
-        self._most = most
+        self.most = most
         self._jobs_per_process = jobs_per_process
         self._preload = preload if sys.platform == "linux" else None  # macOS's libraries break in a fork
         self._main_module = child.describe_main_module() if imports_main else {}
@@ -58,12 +58,12 @@ class LocalPool:
         self._workers: list[LocalWorker] = []
 
     def get_concurrency_limit(self) -> int:
-        if self._most <= self.least:
+        if self.most <= self.least:
             return self.least
         busy = [worker for worker in self._workers if worker.is_busy]
         setups = sum(worker.is_setting_up() for worker in busy)
         has_room = self._gate.has_spare_capacity() and self._gate.has_room_for_setup(setups)
-        return max(self.least, min(len(busy) + has_room, self._most))
+        return max(self.least, min(len(busy) + has_room, self.most))
 
     def start_worker(self, job: Job[Any], output: Path | None = None) -> LocalWorker:
         self._workers = [worker for worker in self._workers if not worker.stdout.closed]

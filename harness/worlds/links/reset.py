@@ -16,6 +16,7 @@ import socket
 import struct
 import sys
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 
 _NETLINK_SOCK_DIAG = 4
 _BY_FAMILY, _DESTROY = 20, 21
@@ -25,6 +26,7 @@ _HEADER = struct.Struct("=IHHII")
 _ASKED = struct.Struct("=BBBxI")
 _OPEN_STATES = sum(1 << state for state in (1, 4, 5, 8))
 """The mask of the established and half-closed states in tcp_states.h."""
+_LISTENING = 1 << 10
 _ID = slice(4, 52)
 """The socket id within an inet_diag message: ports, addresses, interface and cookie."""
 _ANSWER_BYTES = 1 << 16
@@ -69,6 +71,18 @@ def reset_connections(peers: Collection[str], spared: Collection[int] = ()) -> l
     return found
 
 
+def count_listening_sockets() -> int:
+    """Return the number of listening TCP sockets in this network namespace, or 0 without sock_diag.
+
+    /proc/net/tcp has them too, but each read of it walks the whole machine's table of connections.
+    """
+    count = 0
+    with suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
+        for family in (socket.AF_INET, socket.AF_INET6):
+            count += len([*_list_connections(kernel, family, _LISTENING)])
+    return count
+
+
 def explain_why_unavailable() -> str | None:
     """Return why TCP connections cannot be reset in this network namespace, or None if they can.
 
@@ -82,12 +96,12 @@ def explain_why_unavailable() -> str | None:
     return None
 
 
-def _list_connections(kernel: socket.socket, family: int) -> Iterator[bytes]:
-    """Yield the socket id of each established or half-closed TCP connection of the address family `family`.
+def _list_connections(kernel: socket.socket, family: int, states: int = _OPEN_STATES) -> Iterator[bytes]:
+    """Yield the socket id of each TCP socket of the address family `family` in one of the `states`.
 
     `kernel` is the netlink socket over which the kernel is queried.
     """
-    _send_request(kernel, _BY_FAMILY, _DUMP, family, bytes(48))
+    _send_request(kernel, _BY_FAMILY, _DUMP, family, bytes(48), states)
     while True:
         response = kernel.recv(_ANSWER_BYTES)
         while response:
@@ -111,9 +125,14 @@ def _destroy_socket(kernel: socket.socket, family: int, socket_id: bytes) -> boo
 
 
 def _send_request(
-    kernel: socket.socket, message_type: int, flags: int, family: int, socket_id: bytes
+    kernel: socket.socket,
+    message_type: int,
+    flags: int,
+    family: int,
+    socket_id: bytes,
+    states: int = _OPEN_STATES,
 ) -> None:
-    body = _ASKED.pack(family, socket.IPPROTO_TCP, 0, _OPEN_STATES) + socket_id
+    body = _ASKED.pack(family, socket.IPPROTO_TCP, 0, states) + socket_id
     kernel.send(_HEADER.pack(_HEADER.size + len(body), message_type, _REQUEST | flags, 0, 0) + body)
 
 

@@ -387,10 +387,15 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         request = {"op": "journal", "step": "end"}
         return {node: await self._hosts[node].send_request_for_result(request) for node in self.nodes}
 
-    async def measure_activity(self, node: str) -> tuple[int, bool]:
-        """Return the processor time of the node's processes in nanoseconds, and whether one is runnable."""
-        used_ns, is_runnable = await self._hosts[node].send_request_for_result({"op": "activity"})
-        return used_ns, is_runnable
+    async def measure_activity(self, node: str, busy_ns: int) -> tuple[int, bool]:
+        """Return the processor time of the node's processes in nanoseconds, and whether they are busy.
+
+        They are if that time is above `busy_ns`, or else if a thread is runnable, which is costly to read.
+        """
+        used_ns, is_busy = await self._hosts[node].send_request_for_result(
+            {"op": "activity", "busy": busy_ns}
+        )
+        return used_ns, is_busy
 
     async def count_listening_ports(self, node: str) -> int:
         return int(await self._hosts[node].send_request_for_result({"op": "listeners"}))

@@ -30,7 +30,7 @@ Each message is one JSON object in one SEQPACKET datagram:
                                       returns the connections that were reset (`links.reset`)
     {"op": "avoid bbr"}               use Reno for new connections, if the network namespace has BBR
     {"op": "is paused", "id": 7}      returns whether that process is stopped, if known
-    {"op": "activity"}                returns the threads' processor time in ns, and whether one is runnable
+    {"op": "activity", "busy": ns}    returns the processor time, and whether it is more or a thread runs
     {"op": "listeners"}               returns the number of listening TCP sockets
     {"op": "arm", "fault": {...}, "watch": as for "spawn"}
                                       set a fault at a system call (fields of `worlds.SyscallFault`)
@@ -82,7 +82,6 @@ STOP_TIMEOUT_SECONDS = 5.0
 """How long to wait for all threads of a node to stop or continue. It normally takes milliseconds."""
 
 _HALT_SECONDS = 0.5
-_TCP_LISTEN = "0A"
 
 _Result = TypeVar("_Result")
 
@@ -280,10 +279,9 @@ class _InitProcess:
             case "is paused":
                 return self._is_paused(self._find_pid(request["id"]))
             case "activity":
-                return _measure_activity()
+                return _measure_activity(request["busy"])
             case "listeners":
-                tables = (table.read_text().splitlines() for table in Path("/proc/net").glob("tcp*"))
-                return sum(line.split()[3] == _TCP_LISTEN for lines in tables for line in lines)
+                return reset.count_listening_sockets()
             case "arm":
                 self._get_or_start_syscall_supervisor(request["watch"]).arm(SyscallFault(**request["fault"]))
             case "disarm":
@@ -665,23 +663,24 @@ def _is_signal_pending(pid: int, signum: int) -> bool:
     return bool(int(status.rpartition(b"\nShdPnd:")[2].split()[0], 16) >> (signum - 1) & 1)
 
 
-def _measure_activity() -> tuple[int, bool]:
+def _measure_activity(busy_ns: int) -> tuple[int, bool]:
     used_ns = 0
     for pid in filter(str.isdigit, os.listdir("/proc")):
         with suppress(OSError):  # the process has exited meanwhile
             # This is the clock that clock_getcpuclockid(3) returns.
             used_ns += 0 if pid == "1" else time.clock_gettime_ns(~int(pid) << 3 | 2)
-    return used_ns, any(state in "RD" for _, _, state in _list_threads())
+    return used_ns, used_ns > busy_ns or any(state in "RD" for _, _, state in _list_threads())
 
 
 def _list_threads() -> Iterator[tuple[str, str, str]]:
     """Yield the pid, name and state (proc(5)) of every thread on the node, except the init's."""
-    for process in Path("/proc").iterdir():
-        if process.name.isdigit() and process.name != "1":
+    for pid in os.listdir("/proc"):
+        if pid.isdigit() and pid != "1":
             try:
-                for task in (process / "task").iterdir():
-                    # The name is in parentheses, and may hold any character.
-                    head, _, tail = (task / "stat").read_text().rpartition(")")
-                    yield process.name, f"{task.name} {head.partition('(')[2]}", tail.split()[0]
+                for task in os.listdir(f"/proc/{pid}/task"):
+                    with open(f"/proc/{pid}/task/{task}/stat", "rb", buffering=0) as file:
+                        # The name is in parentheses, and may hold any character.
+                        head, _, tail = file.read(4096).decode(errors="replace").rpartition(")")
+                    yield pid, f"{task} {head.partition('(')[2]}", tail[1]
             except (FileNotFoundError, ProcessLookupError):
                 pass  # the process has exited meanwhile

@@ -43,8 +43,12 @@ def read_crash(directory):
 
 
 def test_an_exit_is_found_named_and_replayed(tmp_path):
-    stored, results = run_server(tmp_path, "in-place", "crash-images:kill[duration=300]")
+    stored, results = run_server(
+        tmp_path, "in-place", "crash-images:kill[duration=300]", 'prepare = "touch prepared"\n'
+    )
     assert results.outcome == "crashed"
+    assert "touch prepared" in (stored / "issue.md").read_text()
+    assert not any("during a fault" in one.summary for one in results.verdicts)
     assert "JSONDecodeError" in results.summary
     assert "after the resizing of `state.json` to 0 bytes and before the write of" in (
         (stored / "issue.md").read_text()
@@ -94,7 +98,8 @@ def test_a_silent_loss_is_found(tmp_path, mode, crash):
     ],
 )
 def test_what_is_not_promised_or_not_recorded_is_no_failure(tmp_path, mode, more, outcome, note):
-    _, results = run_server(tmp_path, mode, "crash-images[duration=10]", more)
+    stored, results = run_server(tmp_path, mode, "crash-images[duration=10]", more)
+    assert (stored / "unconfirmed.image").exists() == (mode in ("elsewhere", "ahead"))
     assert results.outcome == outcome, results.summary
     assert note in " ".join(results.untested)
 
@@ -106,6 +111,29 @@ def test_the_deliberate_bugs_of_proconsul_are_found(tmp_path, bug):
     stored, results = run(tmp_path, *options, "--nemesis=crash-images:power[duration=600]")
     assert results.outcome in store.FAILED, results.summary
     assert (stored / "crash.image").exists()
+
+
+ADAPTER = """
+from splitbrain.harness.systems.etcd import Etcd
+
+class Remembering(Etcd):
+    async def install(self, cluster, options, node):
+        self.token = "learned in the set-up"
+        await super().install(cluster, options, node)
+    async def start(self, cluster, options, node):
+        assert self.token
+        await super().start(cluster, options, node)
+"""
+
+
+@pytest.mark.nightly
+@pytest.mark.skipif(not shutil.which("etcd"), reason="needs etcd")
+def test_a_users_adapter_has_its_attributes_in_both_checks(tmp_path):
+    (tmp_path / "own.py").write_text(ADAPTER)
+    options = "--system=own:Remembering", "--nodes=1", "--workload=register", "--time-limit=2"
+    _, results = run(tmp_path, *options, "--nemesis=crash-images[duration=5]")
+    assert results.outcome == "valid", results.summary
+    assert results.verdicts[-1].details["quick"] > 0 < results.verdicts[-1].details["thorough"]
 
 
 MODEL = """

@@ -1,0 +1,79 @@
+"""What the search of a recording checks first, with how many jobs, and what an image gets of the set-up."""
+
+import json
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain.harness.crash_images import adapter_state
+from splitbrain.harness.crash_images.history import consists_of_probes
+from splitbrain.harness.crash_images.points import Points
+from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.execution import images
+from splitbrain.harness.history import Op
+from splitbrain.harness.systems.described.forms import KnownForms, compute_form
+from splitbrain.harness.systems.described.shapes import KnownShapes, compute_shape
+from splitbrain.harness.worlds.disk import journal
+from splitbrain.workloads.ids import UniqueIdsWorkload
+
+
+def test_each_last_change_gets_a_turn_before_any_gets_a_second(tmp_path):
+    (tmp_path / "history.jsonl").touch()
+    (tmp_path / "nodes/n1").mkdir(parents=True)
+    writes = (
+        journal.encode(journal.Kind.WRITE, at, 2, 0, name, b"x") for at, name in enumerate("aabacadaea", 1)
+    )
+    (tmp_path / "nodes/n1" / journal.FILE).write_bytes(b"".join(writes))
+    recording = Recording(tmp_path, SimpleNamespace(nodes=["n1"]), 0, 99, crashes=("kill",))
+    for seed in range(10):
+        points = Points(recording, Random(seed))
+        turns = points.list_in_turns({})
+        assert {one.last.path for one in turns[:5]} == {*"abcde"}
+        assert points.list_in_turns({turns[0].place: 1})[-1] == turns[0]
+
+
+@pytest.mark.parametrize(
+    ("is_worker", "has_fixed_jobs", "sizes"),
+    [(False, False, (48, 64)), (True, False, (4, 64)), (True, True, (2, 2))],
+)
+def test_only_a_run_on_its_own_takes_the_machine(monkeypatch, is_worker, has_fixed_jobs, sizes):
+    monkeypatch.setattr(images.capacity, "count_parallel_runs", lambda per_core: 16 * per_core)
+    monkeypatch.setattr(images, "is_worker", lambda: is_worker)
+    pool = images.create_image_pool(has_fixed_jobs=has_fixed_jobs)
+    assert (pool.least, pool.most) == sizes
+
+
+def test_an_adapter_keeps_only_the_plain_values_that_its_set_up_has_changed():
+    adapter = SimpleNamespace(password="secret", tokens={}, ports={})
+    before = adapter_state.copy_plain_attributes(adapter)
+    adapter.tokens["n1"], adapter.ports[1], adapter.cluster_id, adapter.client = "abc", 80, 7, object()
+    test = SimpleNamespace(system=SimpleNamespace())
+    adapter_state.restore_adapter(test, None, adapter_state.find_changed_attributes(adapter, before))
+    assert vars(test.system) == {"tokens": {"n1": "abc"}, "cluster_id": 7}
+
+
+def copy_through_json(knowledge):
+    copy = type(knowledge)()
+    copy.import_state(json.loads(json.dumps(knowledge.export_state())))
+    return copy
+
+
+def test_an_image_doubts_the_responses_that_the_recorded_run_would():
+    empty, locked = (compute_shape(body, ["value"], "k") for body in ({}, {"error": "database is locked"}))
+    shapes, forms = KnownShapes(), KnownForms()
+    shapes.add_empty_result("read", [empty])
+    assert copy_through_json(shapes).admit("read", empty, is_empty=True)
+    assert not copy_through_json(shapes).admit("read", locked, is_empty=True)
+    forms.holds_only_integers = True
+    forms.learn("write", [compute_form("stored", "k"), compute_form('{"index": 1}', "k")], free_words=1)
+    assert vars(copy_through_json(forms)) == vars(forms)
+
+
+def test_no_hidden_probe_may_take_a_duplicate_id():
+    test, generate = (
+        SimpleNamespace(workload=UniqueIdsWorkload()),
+        Op(0, 0, "invoke", 0, "generate", key="ids"),
+    )
+    assert consists_of_probes(test, [generate])
+    assert not consists_of_probes(test, [generate, Op(1, 1, "invoke", 1, "read")])
