@@ -3,8 +3,8 @@
 Rules
 -----
 1. These trials get a share of all trials' time. It follows the part of their places that is new.
-2. Each workload gets one. Then those with the most places get more, on the two smallest sizes of cluster: an
-   image of few nodes is cheap, and no peer repairs what a lone server loses.
+2. Each workload gets one. Then those with the most places get more, on one node and on the smallest cluster:
+   an image of few nodes is cheap, and no peer repairs what a lone server loses.
 3. They have restarts, elections and maintenance, whose writes a quiet run lacks.
 """
 
@@ -30,12 +30,17 @@ from splitbrain.harness.worlds.catalogue import get_world_traits
 SHARE_MIN, SHARE_MAX = 0.05, 0.4
 BUDGET_SECONDS_MIN = 180.0
 
-_MAIN_SECONDS, _CHECK_SECONDS = 15.0, 30.0
+_MAIN_SECONDS = 15.0
+_CHECK_SECONDS_MIN, _CHECK_SECONDS_MAX = 30, 60
+"""A trial's checks get at most a tenth of the budget, within these bounds."""
 _USUAL_SECONDS, _IMAGE_TRIAL_SECONDS = 30.0, 70.0
 """The assumed lengths of trials that have not ended."""
 _FIRST_TRIALS = 2
 """These show whether the system starts at all."""
 _RECENT_TRIALS = 3
+_REFUSALS_MAX = 3
+_TRIALS_PER_RECORDING = 3
+"""Among the running trials. A recording is admitted while it is cheap, and its checks come later."""
 _UNCHECKED = ImageStatistics(novelty=0.3)
 """What a trial counts as if its recorded run did not pass."""
 
@@ -49,6 +54,8 @@ class ImageShare:
             "nemesis" not in space.given.given and get_world_traits(space.given.world).has_processes
         )
         self._offered = -1
+        self.refusals: list[str] = []
+        """Why the draws since the last recording trial have failed."""
 
     def explain_absence(self) -> dict[str, str]:
         """Return the entry for `HuntRecord.left_out`, if later trials can have no images."""
@@ -62,6 +69,7 @@ class ImageShare:
             ),
             f"it needs --budget={BUDGET_SECONDS_MIN / 60:g}min": self._record.budget_seconds
             < BUDGET_SECONDS_MIN,
+            **dict.fromkeys(self.refusals[_REFUSALS_MAX:], True),
             **({results[-1].obstacle: True} if is_futile else {}),
         }
         why = next((why for why, holds in reasons.items() if holds), None)
@@ -79,6 +87,9 @@ class ImageShare:
             or len(entries) < max(_FIRST_TRIALS, self._offered + 1)
             or self.explain_absence()
         ):
+            return False
+        running = [CRASH_IMAGES.name in one.plan_names for one in entries if one.state == "running"]
+        if _TRIALS_PER_RECORDING * sum(running) > len(running):
             return False
         self._offered = len(entries)
         own = sum(map(_estimate_seconds, self.list_trials())) + _IMAGE_TRIAL_SECONDS / 2
@@ -99,16 +110,19 @@ class ImageShare:
         choices = [
             [failover],
             [restart, PlannedFault(MAINTENANCE.name, every=every / 2, duration=every / 8, is_optional=True)],
-            [],  # a frequent bug that any restart shows would fail the recording itself
             [
                 PlannedFault(PARTITION.name, ("one",), every=2 * every, duration=every, is_optional=True),
                 failover,
             ],
+            [],  # a frequent bug that any restart shows would fail the recording itself
         ]
-        faults = choices[sum(nodes in (None, _get_size(one)) for one in self.list_trials()) % len(choices)]
+        # A failed image ends its trial's checks, so the same faults deserve another recording.
+        turn = sum(nodes in (None, _get_size(one)) and not one.failed_image for one in self.list_trials())
+        faults = choices[turn % len(choices)]
+        checks = min(max(self._record.budget_seconds // 10, _CHECK_SECONDS_MIN), _CHECK_SECONDS_MAX)
         plan = FaultPlan(
             tuple(one for one in faults if one.kind in space.kinds[nodes]),
-            images=PlannedFault(CRASH_IMAGES.name, duration=_CHECK_SECONDS, is_optional=True),
+            images=PlannedFault(CRASH_IMAGES.name, duration=checks, is_optional=True),
         )
         rate = None if space.is_described else max(space.rates, default=assembly.find_workload(workload).rate)
         given = fill_in_options(space.given, nemesis=format_plan(plan), time_limit=seconds, rate=rate)
@@ -121,7 +135,8 @@ class ImageShare:
         names = [
             name for name, one in traits.items() if "lost write" in one.detects and not one.needs_true_clocks
         ]
-        sizes, trials = sorted({*space.nodes}, key=lambda count: count or 0)[:2], self.list_trials()
+        sizes = sorted({*space.nodes}, key=lambda count: count or 0)[: 1 + (1 in space.nodes)]
+        trials = _drop_first_unchecked_trials(self.list_trials())
         places: Counter[str] = Counter()
         for entry in trials:
             found = (run.trial.images.places for run in entry.runs if run.trial and run.trial.images)
@@ -149,5 +164,18 @@ def _get_size(entry: EntryRecord) -> int | None:
 
 
 def _estimate_seconds(entry: EntryRecord) -> float:
-    usual = _IMAGE_TRIAL_SECONDS if CRASH_IMAGES.name in entry.plan_names else _USUAL_SECONDS
-    return sum(run.seconds or 0 for run in entry.runs) or usual
+    seconds = sum(run.seconds or 0 for run in entry.runs)
+    if CRASH_IMAGES.name in entry.plan_names:  # the time beyond this goes to reruns and to waits for a hang
+        return min(seconds or _IMAGE_TRIAL_SECONDS, _USUAL_SECONDS + _CHECK_SECONDS_MAX)
+    return seconds or _USUAL_SECONDS
+
+
+def _drop_first_unchecked_trials(trials: list[EntryRecord]) -> list[EntryRecord]:
+    """Give a workload its turn back once, if its recorded run has failed. The hunt knows that failure now."""
+    unchecked = (
+        one
+        for one in reversed(trials)
+        if any(run.trial and not run.trial.images for run in one.trial_runs[:1])
+    )
+    first = {one.workload: one for one in unchecked}
+    return [one for one in trials if first.get(one.workload) is not one]

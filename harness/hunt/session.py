@@ -57,14 +57,15 @@ def run_hunt(
     record, hunt = writer.record, writer.record.hunt
     assert hunt is not None
     hunt.events = dict(space.events)
-    _record_choices(record, space)
+    images = ImageShare(space, record)
+    _record_choices(record, space, images)
     with ExitStack() as stack:
         if isinstance(machines, LocalPool):
             machines = stack.enter_context(closing(create_trial_pool(space.workloads, machines.jobs)))
             stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
         places = PlaceSearch(space, record, root, print_line)
         drawn, progress = (
-            trials.generate_trials(space, record, places, ImageShare(space, record)),
+            trials.generate_trials(space, record, places, images),
             _ProgressPrinter(record, print_line),
         )
         scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
@@ -75,7 +76,7 @@ def run_hunt(
         obstacles, indexed = StartFailureDetector(record), time.monotonic()
         for entry in stack.enter_context(closing(scheduler.run_entries())):
             places.learn(entry)
-            for names, why in _record_choices(record, space).items():
+            for names, why in _record_choices(record, space, images).items():
                 print_line(f"Later trials leave out {names}: {why}")
             if scheduler.compute_remaining_seconds() > 0 and entry.reason_code != OUT_OF_TIME:
                 obstacles.record_trial_or_abort(entry)
@@ -84,7 +85,7 @@ def run_hunt(
                 indexed = time.monotonic()
 
 
-def _record_choices(record: NightRecord, space: TrialSpace) -> dict[str, str]:
+def _record_choices(record: NightRecord, space: TrialSpace, images: ImageShare) -> dict[str, str]:
     """Store what later trials can draw, and what is left out. Return what is newly futile, with reasons."""
     hunt = record.hunt
     assert hunt is not None
@@ -94,7 +95,7 @@ def _record_choices(record: NightRecord, space: TrialSpace) -> dict[str, str]:
         futile[f"long faults of less than {seconds:g} s"] = (
             "a majority served nothing during such faults; set `failover` to the time that it needs"
         )
-    futile |= ImageShare(space, record).explain_absence()
+    futile |= images.explain_absence()
     news = {kind: why for kind, why in futile.items() if kind not in hunt.left_out}
     hunt.features, hunt.left_out = space.choices_by_category, {**space.left_out, **futile}
     hunt.features["faults"] = [one for one in hunt.features["faults"] if one not in futile]

@@ -204,14 +204,17 @@ def _draw_image_trial(
     """Draw a trial that records crash images, or return None if it is not their turn or none can run."""
     if not images.take_turn():
         return None
-    random = Random(f"{hunt_seed}/images/{len(images.list_trials())}")
+    random = Random(f"{hunt_seed}/images/{len(images.list_trials())}/{len(images.refusals)}")
     # Most settings lower a threshold, and so add writes that a short run would lack.
     settings: Settings = "all" if random.random() < _CRASH_SETTINGS_CHANCE else "some"
-    with suppress(PlanError, WrongOption, NemesisError):
+    try:
         trial = _draw_trial(images.narrow(space, random), random.getrandbits(31), settings, experience)
-        trial.entry.plan_names = [CRASH_IMAGES.name]
-        return trial
-    return None
+    except (PlanError, WrongOption, NemesisError) as error:
+        images.refusals.append(f"no trial can record them: {error}")
+        return None
+    images.refusals.clear()
+    trial.entry.plan_names = [CRASH_IMAGES.name]
+    return trial
 
 
 def _force_plan(options: RunOptions, plan: FaultPlan) -> RunOptions:

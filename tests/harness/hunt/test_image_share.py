@@ -2,11 +2,14 @@
 
 from dataclasses import replace
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.hunt import images, session
+from splitbrain.harness.hunt import trials as drawing
 from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.index.hunt import format_summary, summarize
 from splitbrain.harness.store.night import EntryRecord, ImageStatistics, RunRecord, TrialRecord
@@ -56,11 +59,40 @@ def test_the_workload_with_most_places_gets_most_trials_on_both_small_sizes(spac
     assert {one.options[0] for one in trials if one.workload == "set"} == {"--nodes=1", "--nodes=3"}
 
 
+def test_a_workload_gets_one_more_turn_after_its_recorded_run_has_failed(space):
+    share = hunt(space, lambda name: ImageStatistics(places=5, novelty=1))
+    first, second, *others = (one for one in share.list_trials() if one.workload == "set")
+    for entry in others:
+        entry.plan_names = []
+    first.runs[0].trial.images = second.runs[0].trial.images = None
+    counted = images._drop_first_unchecked_trials(share.list_trials())
+    assert [one is second for one in counted if one.workload == "set"] == [True]
+
+
+def test_recordings_do_not_pile_up(space):
+    record = session.create_hunt_record(space, 600, 1, None)
+    record.entries += [make_entry(ImageStatistics(novelty=1)), *(make_entry(None) for _ in range(20))]
+    turns = []
+    for entry in record.entries[:3]:
+        entry.state = "running"
+        turns.append(images.ImageShare(space, record).take_turn())
+    assert turns == [False, False, True]
+
+
 def test_a_hunt_says_why_it_has_no_images(space):
     share = hunt(space, lambda workload: ImageStatistics(obstacle="no files"))
     assert (len(share.list_trials()), share.explain_absence()) == (3, {"crash-images": "no files"})
     share = hunt(replace(space, capabilities=space.capabilities - {DISK_JOURNAL}), None)
     assert "/dev/fuse" in share.explain_absence()["crash-images"]
+
+
+def test_a_hunt_says_why_it_could_draw_no_recording_trial(space, monkeypatch):
+    record = session.create_hunt_record(space, 600, 1, 60)
+    share = images.ImageShare(space, record)
+    monkeypatch.setattr(share, "narrow", Mock(side_effect=NemesisError("no such fault")))
+    for trial in drawing.generate_trials(space, record, None, share):
+        record.entries.append(trial.entry)
+    assert share.explain_absence() == {"crash-images": "no trial can record them: no such fault"}
 
 
 def test_the_summary_has_a_failed_image_with_its_repeats_and_its_file(space, tmp_path):
