@@ -10,7 +10,7 @@ _QUICK = """
     checkers/* compat/test_moved.py docs/test_pages.py end_to_end/test_promises_kept.py nemesis/* surface/*
     harness/faults/* harness/generator/* harness/history/* harness/index/* harness/options/* harness/report/*
     harness/run/* harness/store/* harness/systems/* harness/worlds/sim/* harness/night/*
-    harness/cli/test_advice.py harness/hunt/test_course.py harness/test_trust.py harness/scripted/*
+    harness/cli/test_advice.py harness/hunt/test_image_share.py harness/test_trust.py harness/scripted/*
     harness/scenarios/test_replay.py harness/simulation/test_strategies.py harness/worlds/test_conformance.py
     impl/* workloads/test_register.py workloads/test_lock.py test_tidy.py
     harness/workers/* test_tiers.py harness/worlds/test_traits.py harness/crash_images/*
@@ -27,7 +27,11 @@ _EXCEPT = """
     */test_dask.py nemesis/test_plans.py harness/options/test_plan_files.py
     harness/worlds/sim/test_under_coverage.py checkers/elle/test_phenomena.py
     harness/history/test_every_form.py harness/history/test_chunks.py checkers/test_online.py
-    nemesis/test_slow_steps.py
+    nemesis/test_slow_steps.py nemesis/test_declared_actions.py nemesis/test_sampler.py
+    nemesis/test_sequences.py nemesis/test_terminate.py harness/night/test_plan.py
+    harness/faults/test_plan_text.py harness/history/test_responses.py harness/history/test_absent_results.py
+    harness/index/test_run.py harness/index/test_compare.py harness/report/test_figures.py
+    harness/systems/described/test_invariant.py
     harness/systems/described/test_contention.py harness/systems/described/test_administration.py
     harness/systems/described/test_effects.py harness/systems/described/test_shop.py
 """
@@ -39,7 +43,7 @@ _SAMPLES = """
     impl/server/test_query.py impl/server/test_tls.py impl/simulation/test_shell_rules.py
     impl/test_address_templates.py impl/test_config_files.py impl/test_hcl.py impl/test_logs.py
     impl/simulation/test_shell_invariants.py harness/worlds/test_clocks.py harness/worlds/test_disks.py
-    harness/worlds/kubernetes/test_manifests.py harness/worlds/test_temporary_directories.py
+    harness/worlds/kubernetes/test_manifests.py
     workloads/test_agent.py workloads/test_model.py
     harness/worlds/test_operation_ids.py
 """
