@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import pickle
 import time
 from collections.abc import Callable, Sequence
@@ -11,7 +12,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from splitbrain.harness import assembly, registry
+from splitbrain.harness import assembly, registry, store
 from splitbrain.harness.crash_images import image, quick, thorough
 from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import Recording
@@ -77,7 +78,7 @@ class QuickJob(ImageJob, kw_only=True):
 
 
 class ThoroughJob(ImageJob, kw_only=True):
-    """Its update is the run's `Results`. It leaves the directories `image` and `run`."""
+    """Its update is the run's `Results`. It leaves the directory `run`, and `image` if that has failed."""
 
     point: Point
     role: Role
@@ -86,9 +87,16 @@ class ThoroughJob(ImageJob, kw_only=True):
     def check(self, send_update: Callable[[Any], None]) -> None:
         built, run = self.directory / "image", self.directory / "run"
         recording = self.read_recording()
-        image.build_image(recording, assembly.build_test(recording.record), self.point, built)
+        test = assembly.build_test(recording.record)
+        image.build_image(recording, test, self.point, built)
         run.mkdir()
-        send_update(thorough.check_cluster(built, image.read_header(built), run, is_patient=self.is_patient))
+        # Few images fail, so building those again is cheaper than copying all.
+        results = thorough.check_cluster(
+            built, image.read_header(built), run, is_patient=self.is_patient, transfer=os.rename
+        )
+        if results.outcome in store.FAILED and not (built / "nodes").exists():
+            image.build_image(recording, test, self.point, built)
+        send_update(results)
 
 
 class RealRestartJob(ImageJob, kw_only=True):

@@ -31,7 +31,11 @@ from splitbrain.harness.faults.plan import FaultPlan, PlannedFault, Trigger
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history.op import decode_lines
-from splitbrain.harness.run.checking import check_history_and_decide_outcome, copy_run_observations
+from splitbrain.harness.run.checking import (
+    check_history_and_decide_outcome,
+    copy_run_observations,
+    decide_outcome,
+)
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.startup import await_serving_nodes
 from splitbrain.harness.runner import Run, Supervisor, Watchers, run_and_check, write_record
@@ -49,6 +53,9 @@ UNJUDGED = "reads-unjudged"
 _START_SECONDS = 30.0
 """What the cluster gets before its time to recover begins, because many clusters start at once."""
 _STOP = CRASH_IMAGES.stop_operation_name
+
+_Transfer = Callable[[Path, Path], None]
+"""Copies or moves the nodes' files from an image to its run."""
 
 
 class _Restart:
@@ -118,7 +125,7 @@ class _SharedMachine(Supervisor):
         yield Watchers(crowding=CpuLoadMonitor())
 
 
-def build_run(image: Path, header: Header) -> Run:
+def build_run(image: Path, header: Header, transfer: _Transfer = copy_tree) -> Run:
     """Return the run that continues an image. It needs none of the recorded run's faults, and no FUSE."""
     record = msgspec.structs.replace(header.record, started=store.format_current_time())
     test = assembly.build_test(msgspec.structs.replace(record, nemesis="none", moment="", plan_file=None))
@@ -126,9 +133,7 @@ def build_run(image: Path, header: Header) -> Run:
     marks = [FaultChartStyle(x.name, frozenset(x.start), frozenset(x.stop), x.colour) for x in record.marks]
     crash = FaultChartStyle("crash", _Restart.fs - {_STOP}, frozenset({_STOP}), CRASH_IMAGES.colour)
     reads = list_reads_of_recent_keys(test, events)
-    test = replace(
-        test, resumption=Resumption(events, reads, lambda nodes: copy_tree(image / "nodes", nodes))
-    )
+    test = replace(test, resumption=Resumption(events, reads, lambda nodes: transfer(image / "nodes", nodes)))
     nemesis = _Restart(test, header.adapter_state, may_probe=not consists_of_probes(test, events))
     test = replace(
         test,
@@ -141,16 +146,20 @@ def build_run(image: Path, header: Header) -> Run:
     return Run(record, test, assembly.create_configured_world(record))
 
 
-def check_cluster(image: Path, header: Header, directory: Path, *, is_patient: bool = True) -> Results:
+def check_cluster(
+    image: Path, header: Header, directory: Path, *, is_patient: bool = True, transfer: _Transfer = copy_tree
+) -> Results:
     """Run the image in the existing `directory`, and return the results. Raises as `run_and_check` does.
 
     If `is_patient`, a saturated machine extends the time bounds, and excuses a miss.
     """
-    run = write_record(build_run(image, header), directory)
+    run = write_record(build_run(image, header, transfer), directory)
     checked = run_and_check(run, directory, _SharedMachine() if is_patient else Supervisor())
     results = checked.results
     assert run.test.resumption is not None
     has_read = has_read_earlier_data(checked.history, len(run.test.resumption.events))
+    if has_read:
+        excuse_short_history(results)
     why = header.unjudged or "the workload read nothing that it had written before" * (not has_read)
     # This replaces the checkers' advice, which is for runs that have a load after their faults.
     results.untested = [f"The data after the crash, because {why}."] * bool(
@@ -168,6 +177,15 @@ def check_cluster(image: Path, header: Header, directory: Path, *, is_patient: b
     narrowed = check_history_and_decide_outcome(checked.history, (), problems)
     copy_run_observations(results, narrowed)
     return narrowed
+
+
+def excuse_short_history(results: Results) -> None:
+    """Decide without `stats`. A crash may come before the first success of a rare operation."""
+    if results.outcome == "unknown":
+        results.verdicts = [one for one in results.verdicts if one.checker != "stats"]
+        results.outcome, results.summary = decide_outcome(
+            results.verdicts, results.problems, safety_only=False
+        )
 
 
 def check_real_restart(record: store.TestRecord, directory: Path) -> Results:

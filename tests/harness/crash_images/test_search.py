@@ -6,14 +6,18 @@ from types import SimpleNamespace
 
 import pytest
 
+from splitbrain.checkers.stats import Stats
 from splitbrain.harness.crash_images import adapter_state
 from splitbrain.harness.crash_images.history import consists_of_probes
 from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.thorough import excuse_short_history
 from splitbrain.harness.execution import images
-from splitbrain.harness.history import Op
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
 from splitbrain.harness.systems.described.forms import KnownForms, compute_form
 from splitbrain.harness.systems.described.shapes import KnownShapes, compute_shape
+from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.workloads.ids import UniqueIdsWorkload
 
@@ -68,6 +72,15 @@ def test_an_image_doubts_the_responses_that_the_recorded_run_would():
     forms.holds_only_integers = True
     forms.learn("write", [compute_form("stored", "k"), compute_form('{"index": 1}', "k")], free_words=1)
     assert vars(copy_through_json(forms)) == vars(forms)
+
+
+@pytest.mark.parametrize("validity", ["valid", "unknown"])
+def test_an_image_before_the_first_success_of_an_operation_has_its_checkers_verdict(validity):
+    history = History([Op(0, 0, "invoke", 0, "compact"), Op(1, 1, "info", 0, "compact")])
+    results = check_history_and_decide_outcome(history, [Stats()], [])
+    results.verdicts.append(Verdict(checker="own", valid=validity, summary=""))
+    excuse_short_history(results)
+    assert results.outcome == validity
 
 
 def test_no_hidden_probe_may_take_a_duplicate_id():
