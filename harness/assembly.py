@@ -220,7 +220,8 @@ def _build_longer_nemesis(record: TestRecord, time_limit: float) -> Package:
 
 def add_survived_faults(system: System, options: Options) -> Options:
     """Return the options with the faults that each node survives. Raises NemesisError for an unknown one."""
-    if not isinstance(system, SurvivesSomeFaults):
+    # A protocol caches its result for a class, also after a patch of that class has been undone.
+    if not (hasattr(system, "list_survived_faults") and isinstance(system, SurvivesSomeFaults)):
         return options
     survives = {}
     for node in options.nodes:
