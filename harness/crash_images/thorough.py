@@ -171,6 +171,8 @@ def check_cluster(
     if not crashes and not (header.unjudged and results.outcome in store.FAILED):
         return results
     # An exit ends the run before its final reads, without which a checker can take a lag for a loss.
+    began = store.read_test_record(directory).cluster_started
+    run = replace(run, record=msgspec.structs.replace(run.record, cluster_started=began))
     write_record(replace(run, test=replace(run.test, script=Script(None, None, final=False))), directory)
     message = f"“{results.summary}” proves nothing, because {header.unjudged}"
     problems = crashes or [store.ProblemRecord(kind="harness", message=message, code=UNJUDGED)]

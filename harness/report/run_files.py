@@ -89,7 +89,7 @@ class StoredRun:
     def start_time(self) -> datetime | None:
         """The wall-clock time at which the history began. It is used to align the logs with the history.
 
-        A run with `--speed` stores this time in test.json. For other runs, it is computed as the history
+        With `--speed` or a crash image, test.json has this time. Otherwise it is computed as the history
         file's modification time minus the history's duration. If the result is implausible, for example
         because the file was copied, the run's start time in test.json is used instead. That time is too early
         by the length of the set-up.

@@ -274,7 +274,7 @@ class _TestRunner:
                 self.phases = PhaseRunner(
                     self.test, cluster, recorder, self.problems, self._begin_phase, self.crowding
                 )
-                await self.phases.run(lambda: self._record_cluster_start_time(speed))
+                await self.phases.run(lambda: self._record_cluster_start_time(speed, recorder))
                 bound = self.test.system.get_max_recovery_seconds(self.test.options)
                 await self.exits.await_restarts(cluster, self.problems, lambda: recorder.now() / 1e9, bound)
             except StoppedAtViolation:
@@ -426,14 +426,16 @@ class _TestRunner:
             with suppress(StoreError):  # writing the history reports a full disk
                 store.record_system_version(self.directory, version)
 
-    def _record_cluster_start_time(self, speed: ClusterTimeScale) -> None:
+    def _record_cluster_start_time(self, speed: ClusterTimeScale, recorder: Recorder) -> None:
         """In a run with `--speed`, store the cluster's wall-clock time in test.json as its start time.
 
         Such a cluster's clock runs ahead of the machine's, and the report needs it to align the logs.
+        A resumed run needs it too, because its history began before the run.
         """
-        if speed.factor != 1:
+        if speed.factor != 1 or self.test.resumption is not None:
+            began_ns = speed.to_cluster_ns(time.time_ns()) - recorder.now()
             with suppress(StoreError):  # writing the history reports a full disk
-                store.record_cluster_start_time(self.directory, speed.to_cluster_ns(time.time_ns()))
+                store.record_cluster_start_time(self.directory, began_ns)
 
     # --- Failures and interruptions ------------------------------------------------------------------
 

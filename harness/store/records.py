@@ -115,7 +115,7 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     started: str
     """Local time with offset, ISO 8601."""
     cluster_started: str | None = None
-    """At a higher speed, the time of the cluster's clocks at which the history began. ISO 8601."""
+    """At a higher speed or in a crash image, the cluster's time at which the history began. ISO 8601."""
     command: list[str]
     """The command that reproduces the run, including its seed."""
     adopted: bool = False
