@@ -147,6 +147,7 @@ def _to_change(record: Record) -> DiskChange:
         case Kind.RESIZE:
             return DiskChange(call, path, size=record.number)
         case Kind.RENAME:
+            call = "replace" if record.number else call  # only this one destroys earlier state
             return DiskChange(call, path, to=_clean_path(os.fsdecode(record.data)))
     return DiskChange(call, path)
 

@@ -40,6 +40,8 @@ class DiskChange(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
                 return f"the resizing of {quote_path(self.path)} to {self.size:,} bytes"
             case "rename":
                 return f"the rename of {quote_path(self.path)} to {quote_path(self.to)}"
+            case "replace":
+                return f"the rename of {quote_path(self.path)} over {quote_path(self.to)}"
         return f"the {_NOUNS.get(self.call, self.call)} of {quote_path(self.path)}"
 
 

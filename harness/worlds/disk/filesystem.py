@@ -202,9 +202,9 @@ class FileSystem:
         if self.journal is not None:
             self.journal.add(kind, file.inode or os.stat(".").st_ino, file.get_visible_path(), number, data)
 
-    def _log_name(self, kind: Kind, path: str, new_path: str = "") -> None:
+    def _log_name(self, kind: Kind, path: str, new_path: str = "", number: int = 0) -> None:
         if self.journal is not None:
-            self.journal.add(kind, 0, path, data=os.fsencode(new_path))
+            self.journal.add(kind, 0, path, number, os.fsencode(new_path))
 
     def record_failed_fsync(self, inode: int) -> None:
         """Record that an fsync of a file failed, so that a power cut will undo the file's unsynced writes.
@@ -382,7 +382,7 @@ class FileSystem:
         os.rename(path, there)
         moved.names.remove((directory, name))
         moved.names.insert(0, (target, new))
-        self._log_name(Kind.RENAME, path, there)
+        self._log_name(Kind.RENAME, path, there, int(back is not None))
 
         def undo() -> None:
             os.rename(there, path)

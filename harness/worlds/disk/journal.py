@@ -44,7 +44,7 @@ class Kind(IntEnum):
     LINK = 3
     REMOVE = 4
     RENAME = 5
-    """`data` is the new path."""
+    """`data` is the new path. `number` is 1 if that had a file or directory, which is now gone."""
     WRITE = 6
     """`number` is the offset."""
     RESIZE = 7

@@ -96,6 +96,13 @@ def test_a_point_is_the_last_instant_before_the_next_change():
     assert [one.time_ns for one in iter_points("n1", REPLACEMENT, True)] == [19, 29, 39, 49]
 
 
+def test_a_rename_that_replaces_a_file_has_its_own_places():
+    records = [one._replace(number=1) if one.kind == Kind.RENAME else one for one in REPLACEMENT]
+    *_, point = iter_points("n1", records, False)
+    assert point.place == "kill:write #.tmp, then replace state"
+    assert str(point.following) == "the rename of `17.tmp` over `state`"
+
+
 def test_no_point_divides_a_write_that_the_kernel_has_split():
     parts = [(10, 4000, 96), (20, 4096, 50), (30, 4146, 1)]
     writes = [Record(Kind.WRITE, at, 2, offset, "./state", bytes(size)) for at, offset, size in parts]
