@@ -75,11 +75,13 @@ def list_reads_of_recent_keys(test: Test, events: Sequence[Op]) -> list[Operatio
     if test.workload.final_generator(test) is not None:
         return []
     probe, keys = test.workload.make_probe_operation(), dict[Any, None]()
+    can_read = probe.key is not None and probe.value is None
     for event in reversed(events):
-        if event.type == "invoke" and event.f == probe.f and len(keys) < _KEYS_MAX:
-            if event.f == "read" and event.value is None:
+        if event.type == "invoke" and len(keys) < _KEYS_MAX:
+            is_plain = event.value is None if event.f == "read" else can_read and event.f in ("write", "cas")
+            if probe.f == "read" and is_plain:
                 keys[event.key] = None
-            elif event.f == "txn" and event.key is None and _is_transaction(event.value):
+            elif event.f == probe.f == "txn" and event.key is None and _is_transaction(event.value):
                 keys |= dict.fromkeys(key for _, key, _ in event.value)
     if probe.f == "txn":
         return [Operation("txn", [["r", key, None]]) for key in keys]

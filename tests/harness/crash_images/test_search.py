@@ -7,8 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.checkers.stats import Stats
+from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.crash_images import adapter_state
-from splitbrain.harness.crash_images.history import consists_of_probes
+from splitbrain.harness.crash_images.history import consists_of_probes, list_reads_of_recent_keys
 from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.thorough import excuse_short_history
@@ -81,6 +82,14 @@ def test_an_image_before_the_first_success_of_an_operation_has_its_checkers_verd
     results.verdicts.append(Verdict(checker="own", valid=validity, summary=""))
     excuse_short_history(results)
     assert results.outcome == validity
+
+
+def test_a_key_that_was_only_written_is_read_after_the_crash():
+    events = [Op(0, 0, "invoke", 0, "read", key="r0"), Op(1, 1, "invoke", 1, "write", key="r1", value=1)]
+    reads = list_reads_of_recent_keys(
+        SimpleNamespace(workload=find_workload("register"), promise=None), events
+    )
+    assert [(one.f, one.key) for one in reads] == [("read", "r1"), ("read", "r0")]
 
 
 def test_no_hidden_probe_may_take_a_duplicate_id():
