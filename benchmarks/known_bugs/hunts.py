@@ -228,7 +228,7 @@ class Hunt:
         for entry in record.entries if record else ():
             options = [one for one in entry.command[2:] if one.partition("=")[0] not in own]
             seconds = entry.judged_seconds
-            for position, run in enumerate(entry.trial_runs):
+            for position, run in enumerate(entry.trial_runs + entry.list_checked_runs("image")):
                 seconds += (run.seconds or 0.0) if position else 0.0  # a rerun follows the last run at once
                 has_findings = run.trial is not None and bool(run.trial.log_findings)
                 if run.folder is not None and (run.outcome in store.FAILED or has_findings):

@@ -100,7 +100,7 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
         hunt["failures"] = [
             {
                 **{name: getattr(one, name) for name in fields},
-                "trials": len(one.trials),
+                "trials": one.trial_count,
                 "run": root / str(one.example_run_directory),
                 "smallest_run": one.find_best_run(root),
                 "fault_count": one.fault_sets.fault_count,

@@ -8,5 +8,8 @@ history     the history up to the crash, and the reads that show what survived
 quick       starts one node alone on many images
 thorough    starts the whole cluster on one image, as a run that continues the history
 jobs        the two checks as jobs of the pool
-search      spends the budget on those checks, and confirms a failure
+signs       what the quick checks have seen
+triage      confirms the failures, and tells them apart
+search      spends the budget on the checks
+turns       remembers the checked places between runs
 """

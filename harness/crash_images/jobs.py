@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Literal
+from typing import Any
 
 import msgspec
 
@@ -21,8 +21,6 @@ from splitbrain.harness.workers.pool import Job
 
 QUICK_POINTS_MAX = 250
 """The most points of one `QuickJob`."""
-
-Role = Literal["control", "earlier", "turn", "suspect", "repeat"]
 
 
 def save_recording(recording: Recording, scratch: Path) -> Path:
@@ -78,10 +76,12 @@ class QuickJob(ImageJob, kw_only=True):
 
 
 class ThoroughJob(ImageJob, kw_only=True):
-    """Its update is the run's `Results`. It leaves the directory `run`, and `image` if that has failed."""
+    """Its updates are the run's `Results`, and the signs in its logs.
+
+    It leaves the directory `run`, and `image` if that has failed.
+    """
 
     point: Point
-    role: Role
     is_patient: bool = False
 
     def check(self, send_update: Callable[[Any], None]) -> None:
@@ -97,6 +97,7 @@ class ThoroughJob(ImageJob, kw_only=True):
         if results.outcome in store.FAILED and not (built / "nodes").exists():
             image.build_image(recording, test, self.point, built)
         send_update(results)
+        send_update(quick.read_logged_signs(test, run))
 
 
 class RealRestartJob(ImageJob, kw_only=True):

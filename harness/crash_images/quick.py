@@ -28,6 +28,7 @@ from splitbrain.harness.log_errors.lines import convert_to_plain_text, read_raw_
 from splitbrain.harness.log_errors.severity import parse_level
 from splitbrain.harness.log_errors.traces import remove_variable_words
 from splitbrain.harness.run.loop import configure_world
+from splitbrain.harness.store.redaction import redact_text
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import get_log_patterns
 from splitbrain.harness.systems.log_patterns import LogPatterns
@@ -75,6 +76,15 @@ def check_alone(
             await cluster.close()
 
     world.run(check_all())
+
+
+def read_logged_signs(test: Test, run: Path) -> frozenset[str]:
+    """Return the signs in the logs of a whole cluster's run."""
+    signs, patterns = set[str](), get_log_patterns(test.system) or LogPatterns()
+    for path in run.glob("nodes/*/log"):
+        with path.open("rb") as log:
+            signs.update(_iter_logged_signs(test, path.parent.name, log, patterns))
+    return frozenset(signs)
 
 
 def _group_in_passes(points: Sequence[Point]) -> Iterator[tuple[str, Iterator[Point]]]:
@@ -147,5 +157,5 @@ def _iter_logged_signs(test: Test, node: str, log: BinaryIO, patterns: LogPatter
 def _name_warning(line: str, nodes: tuple[str, ...]) -> str:
     if parse_level(line)[0] not in ("warn", "error", "critical"):
         return ""
-    text = convert_to_plain_text(line)
+    text = redact_text(convert_to_plain_text(line))
     return " ".join(re.findall("[A-Za-z]+", remove_variable_words(text[parse_level(text)[1] :], nodes)))

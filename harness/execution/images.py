@@ -1,12 +1,11 @@
 """Checks the crash images of a run that has ended, and puts the result into the run's directory.
 
 A failed image takes the place of the recorded run, whose history it shares up to the crash. So reports,
-nights and hunts see an ordinary failed run.
+nights and hunts see an ordinary failed run. In a hunt, each further failure becomes a run beside it.
 """
 
 from __future__ import annotations
 
-import re
 import shlex
 import shutil
 from collections.abc import Callable
@@ -21,7 +20,9 @@ from splitbrain.harness import store
 from splitbrain.harness.crash_images import image
 from splitbrain.harness.crash_images.jobs import preload_modules
 from splitbrain.harness.crash_images.recording import NoImages, RunRecorder
-from splitbrain.harness.crash_images.search import Failure, ImageSearch, Tally
+from splitbrain.harness.crash_images.search import ImageSearch
+from splitbrain.harness.crash_images.triage import Failure, Tally
+from splitbrain.harness.crash_images.turns import PlaceMemory
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, DEFAULT_SECONDS
 from splitbrain.harness.faults.timeline import list_injected_faults
@@ -31,7 +32,6 @@ from splitbrain.harness.store import (
     ProblemRecord,
     Results,
     StoreError,
-    places,
     repeats,
     run_directory,
     setup_record,
@@ -44,6 +44,7 @@ from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.expectation import is_worker
+from splitbrain.harness.workers.interrupts import defer_ctrl_c
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.worlds.disk import journal
 
@@ -51,6 +52,8 @@ _JOBS_MIN = 2
 _JOBS_PER_CORE = 4
 """A check mostly waits, for an election or for a node to stay idle."""
 _JOBS_PER_PROCESS = 200
+_FAILURES_MAX = 6
+"""The most failures of one trial of a hunt."""
 
 
 def create_image_pool(*, has_fixed_jobs: bool = False) -> LocalPool:
@@ -80,37 +83,45 @@ def check_images(
 
     results, wish = checked.results, checked.run.record.plan.images
     assert wish is not None
-    known = checked.run.test.known_symptoms.union(supervisor.read_known_symptoms())
+    read_known, on_further = supervisor.read_known_failures, supervisor.on_further_failure
     try:
-        if not _deserves_images(results, known):
+        if not _deserves_images(results, frozenset(read_known())):
             results.untested.append("Crash images, because the recorded run itself did not pass.")
             return checked
         with TemporaryDirectory(prefix="images-", dir=directory, ignore_cleanup_errors=True) as scratch:
             recording = recorder.build_recording(checked, directory)
-            table = _PlaceMemory(directory.parents[1], recording.record, say)
-            search = ImageSearch(recording, Path(scratch), table.earlier, known)
+            table = PlaceMemory(directory.parents[1], recording.record, say)
+            search = ImageSearch(
+                recording, Path(scratch), table.earlier, read_known, _FAILURES_MAX if on_further else 1
+            )
             counts, seconds = search.points.counts, wish.duration or DEFAULT_SECONDS
             say(f"{counts.total():,} points at {len(counts):,} places; checking them for {seconds:g} s")
             pool = create_image_pool(has_fixed_jobs=supervisor.has_fixed_jobs)
             # Only a hunt's own trials may end early: it has other uses for their time.
             is_thrifty = supervisor.is_one_of_many and wish.is_optional
+            failures = search.triage.confirmed
             try:
-                failure = search.run(pool, seconds, say, is_thrifty=is_thrifty)
-            except (NoImages, KeyboardInterrupt):
-                _keep_unconfirmed_image(search.get_unconfirmed_failure(), results, directory)
-                raise
-            table.add(search)
-            if failure is not None:
-                try:
-                    checked = _replace_run(checked, failure, directory)
-                except OSError as error:
-                    raise StoreError(
-                        f"{directory}: a crash image failed ({failure.symptom}): {error}"
-                    ) from error
-            else:
-                _add_logged_errors(results, search.tally, directory)
-            checked.results.untested += recording.notes
-            _add_summary(checked.results, search, table.earlier, failure)
+                search.run(pool, seconds, say, is_thrifty=is_thrifty)
+            except (NoImages, OSError, KeyboardInterrupt) as error:
+                if not failures:
+                    _keep_unconfirmed_image(
+                        next(iter(search.triage.list_unconfirmed()), None), results, directory
+                    )
+                    raise
+                if isinstance(error, KeyboardInterrupt):
+                    _note_interrupt(failures[0].results)
+                else:
+                    failures[0].results.untested.append(f"Further crash images: {error}.")
+            with defer_ctrl_c():
+                if failures:
+                    checked = _store_failures(checked, failures, directory, on_further)
+                else:
+                    _add_logged_errors(results, search.tally, directory)
+                checked.results.untested += recording.notes
+                table.add(search)
+                _add_summary(checked.results, search, table.earlier)
+                if failures:  # a hunt reads this after Ctrl-C
+                    store.write_results(directory, checked.results)
     except (NoImages, OSError, journal.BrokenJournal) as error:
         message = f"The crash images have no verdict: {error}."
         results.untested.append(message)
@@ -120,13 +131,17 @@ def check_images(
             results.outcome, results.summary = "unknown", message
             results.verdicts[-1] = msgspec.structs.replace(results.verdicts[-1], valid="unknown")
     except KeyboardInterrupt:
-        message = "stopped by Ctrl-C during the crash images"
-        results.problems.append(ProblemRecord(kind="interrupted", message=message, code="stopped"))
-        results.untested.append("Crash images, because Ctrl-C stopped their checks.")
+        _note_interrupt(checked.results)
     finally:
         for file in directory.glob(f"nodes/*/{journal.FILE}"):
             file.unlink()
     return checked
+
+
+def _note_interrupt(results: Results) -> None:
+    message = "stopped by Ctrl-C during the crash images"
+    results.problems.append(ProblemRecord(kind="interrupted", message=message, code="stopped"))
+    results.untested.append("Further crash images, because Ctrl-C stopped their checks.")
 
 
 def _deserves_images(results: Results, known: frozenset[str]) -> bool:
@@ -142,9 +157,16 @@ def _make_verdict(summary: str, statistics: ImageStatistics) -> Verdict:
     return Verdict(checker=CRASH_IMAGES.name, valid="valid", outcome="test", summary=summary, details=details)
 
 
-def _add_summary(results: Results, search: ImageSearch, earlier: Tally, failure: Failure | None) -> None:
+def _count_repeats(failure: Failure) -> ImageStatistics:
+    return ImageStatistics(
+        symptom=failure.symptom, sign=failure.sign, reruns=failure.runs, repeats=failure.failures
+    )
+
+
+def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> None:
     """Say what was checked and what was not. Raises NoImages if that is too little for a pass."""
     tally, counts = search.tally, search.points.counts
+    failure = next(iter(search.triage.confirmed), None)
     if failure is None and len(tally.undecided) > tally.outcomes.total():
         raise NoImages(f"most checks had none, the first because {tally.undecided[0]}")
     tried = counts.keys() & (tally.quick + tally.thorough)
@@ -153,22 +175,18 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally, failure:
         f"cluster on {tally.outcomes.total():,}, at {len(tried):,} of {len(counts):,} places."
     )
     new = sum(not earlier.quick[one] for one in counts) + sum(not earlier.thorough[one] for one in counts)
-    statistics = ImageStatistics(
+    statistics = msgspec.structs.replace(
+        _count_repeats(failure) if failure else ImageStatistics(),
         quick=tally.quick.total(),
         thorough=tally.outcomes.total(),
         places=len(counts),
         novelty=new / 2 / len(counts),
     )
-    if failure is not None:
-        statistics.symptom, statistics.reruns, statistics.repeats = (
-            failure.symptom,
-            failure.runs,
-            failure.failures,
-        )
     results.verdicts.append(_make_verdict(summary, statistics))
     results.tested.append(summary)
     if results.outcome in store.FAILED:
         return
+    results.untested.append("Writes after the recovery from a crash image.")
     if tally.allowed:
         count = tally.outcomes["allowed"]
         results.tested.append(
@@ -200,7 +218,7 @@ def _add_logged_errors(results: Results, tally: Tally, directory: Path) -> None:
 
 
 def _pack_image(failure: Failure, directory: Path, file: Path) -> None:
-    built = failure.job.directory / "image"
+    built = failure.directory / "image"
     # The stored record has the system's version, and no secret settings.
     recorded = msgspec.structs.replace(store.read_test_record(directory), command=[])
     header = msgspec.structs.replace(image.read_header(built), record=recorded, symptom=failure.symptom)
@@ -223,33 +241,62 @@ def _copy_preparations(recorded: Path, run: Path) -> None:
         run_directory.write(run / setup_record.FILE, setup)
 
 
-def _replace_run(checked: CheckedRun, failure: Failure, directory: Path) -> CheckedRun:
-    built, run = failure.job.directory / "image", failure.job.directory / "run"
-    recorded = store.read_test_record(directory)
-    _pack_image(failure, directory, run / CRASH_IMAGE)
-    _copy_preparations(directory, run)
-    command = ["splitbrain", "replay", "--trust", str(directory / CRASH_IMAGE)]
-    record = msgspec.structs.replace(store.read_test_record(run), versions=recorded.versions, command=command)
-    store.write_test_record(run, record)
-    for path in directory.iterdir():
-        if path.name != LOCK and not run.is_relative_to(path):
-            path.rename(built / f"recorded-{path.name}")
-    for path in run.iterdir():
-        shutil.move(path, directory)
-    history, results = History.read(directory / "history.jsonl"), failure.results
-    if failure.symptom != list_failure_signatures(results)[0]:  # the first is one that any restart shows
-        results.summary = split_by_symptom(results)[failure.symptom].summary
-    results.summary = results.summary.replace(str(run), str(directory))
-    for problem in results.problems:
-        problem.message = problem.message.replace(str(run), str(directory))
-    names = {one.name for one in results.log_findings}
-    results.log_findings += [  # without their text, whose secrets only the recorded run's logs could locate
+def _store_failures(
+    checked: CheckedRun, failures: list[Failure], directory: Path, on_further: Callable[[Path], None] | None
+) -> CheckedRun:
+    """Put the first failure in the recorded run's place, and return it. The others become new runs."""
+    first, *others = failures
+    try:
+        (recorded := first.directory / "recorded").mkdir()
+        for failure in failures:  # a full disk must not cost the recorded run too
+            _pack_image(failure, directory, failure.directory / "run" / CRASH_IMAGE)
+        for path in directory.iterdir():
+            if path.name != LOCK and not recorded.is_relative_to(path):
+                path.rename(recorded / path.name)
+        history = _move_run(first, recorded, directory)
+    except OSError as error:
+        raise StoreError(f"{directory}: a crash image failed ({first.symptom}): {error}") from error
+    for failure in others:
+        assert on_further is not None
+        try:
+            on_further(_store_further_failure(failure, recorded, directory))
+        except (OSError, StoreError) as error:
+            first.results.untested.append(f"Another failed crash image ({failure.symptom}): {error}.")
+    names = {one.name for one in first.results.log_findings}
+    first.results.log_findings += [  # without their text, whose secrets only the recorded logs could locate
         msgspec.structs.replace(one, message=one.name, line=0, excerpt="")
         for one in checked.results.log_findings
         if one.name not in names
     ]
+    return replace(checked, history=history, results=first.results)
+
+
+def _store_further_failure(failure: Failure, recorded: Path, first: Path) -> Path:
+    with store.hold_run_lock(directory := run_directory.create_timestamped_directory(first.parent)):
+        _move_run(failure, recorded, directory)
+        summary = f"This is a further crash image of the run {first.name}."
+        failure.results.verdicts.append(_make_verdict(summary, _count_repeats(failure)))
+        store.write_results(directory, failure.results)
+    return directory
+
+
+def _move_run(failure: Failure, recorded: Path, directory: Path) -> History:
+    """Move a failed image's run into a directory of the store, and return its history."""
+    run, versions = failure.directory / "run", store.read_test_record(recorded).versions
+    _copy_preparations(recorded, run)
+    command = ["splitbrain", "replay", "--trust", str(directory / CRASH_IMAGE)]
+    record = msgspec.structs.replace(store.read_test_record(run), versions=versions, command=command)
+    store.write_test_record(run, record)
+    for path in run.iterdir():
+        shutil.move(path, directory)
+    history, results = History.read(directory / "history.jsonl"), failure.results
+    if failure.symptom != list_failure_signatures(results)[0]:  # other images have the first one too
+        results.summary = split_by_symptom(results)[failure.symptom].summary
+    results.summary = results.summary.replace(str(run), str(directory))
+    for problem in results.problems:
+        problem.message = problem.message.replace(str(run), str(directory))
     write_repeats(directory, history, failure.symptom, failure.runs, failure.failures)
-    return replace(checked, history=history, results=results)
+    return history
 
 
 def write_repeats(directory: Path, history: History, symptom: str, runs: int, failures: int) -> None:
@@ -261,34 +308,3 @@ def write_repeats(directory: Path, history: History, symptom: str, runs: int, fa
         symptom=symptom, fault_count=len(kinds), sets=(tried,), smallest=smallest, is_image=True
     )
     repeats.write(directory, record)
-
-
-class _PlaceMemory:
-    """The store's table of the checks at each place and for each sign. No verdict depends on it."""
-
-    def __init__(self, root: Path, record: store.TestRecord, warn: Callable[[str], None]) -> None:
-        self.earlier = Tally()
-        # Peers can repair what a lone server loses, so each size of cluster has its own turns.
-        self._path = places.get_table_path(root, record.system, f"{CRASH_IMAGES.name}-{len(record.nodes)}")
-        self._warn = warn
-        try:
-            for label, place in places.read_table(self._path).places.items():
-                self.earlier.quick[label] = place.tries.get("quick", 0)
-                self.earlier.thorough[label] = place.tries.get("thorough", 0)
-        except StoreError as error:
-            warn(f"the places of earlier runs are unknown: {error}")
-
-    def add(self, search: ImageSearch) -> None:
-        tally, suspicious = search.tally, search.list_suspicious_places()
-        try:
-            with places.edit_table(self._path) as table:
-                for label in filter(re.compile(places.LABEL).match, search.points.counts + tally.thorough):
-                    place = table.places[label] = table.places.pop(label, places.PlaceRecord())
-                    place.reached += 1
-                    for check, counts in (("quick", tally.quick), ("thorough", tally.thorough)):
-                        place.tries[check] = place.tries.get(check, 0) + counts[label]
-                    if label in suspicious:
-                        place.tries["quick"] = 0
-                table.trim()
-        except StoreError as error:
-            self._warn(f"the places are not saved: {error}")

@@ -39,8 +39,10 @@ class TerminalSupervisor(Supervisor):
     """`CpuLoadMonitor`, for a run that competes with others for the processors."""
     has_fixed_jobs: bool = field(default=False, kw_only=True)
     """Whether the run is one of a number of parallel jobs that the user has chosen."""
-    read_known_symptoms: Callable[[], Sequence[str]] = field(default=tuple, kw_only=True)
-    """Returns the failures that the run's hunt has found by now."""
+    read_known_failures: Callable[[], Sequence[str]] = field(default=tuple, kw_only=True)
+    """Returns the symptoms and signs of the failures that the run's hunt has found by now."""
+    on_further_failure: Callable[[Path], None] | None = field(default=None, kw_only=True)
+    """If set, crash images go on after a failure. It gets each further one's run, which has no report yet."""
 
     @contextmanager
     def watch_run(self, run: Run, directory: Path) -> Iterator[Watchers]:

@@ -116,7 +116,7 @@ class ImageShare:
             ],
             [],  # a frequent bug that any restart shows would fail the recording itself
         ]
-        # A failed image ends its trial's checks, so the same faults deserve another recording.
+        # Failed images take up much of a trial's time, so the same faults deserve another recording.
         turn = sum(nodes in (None, _get_size(one)) and not one.failed_image for one in self.list_trials())
         faults = choices[turn % len(choices)]
         checks = min(max(self._record.budget_seconds // 10, _CHECK_SECONDS_MIN), _CHECK_SECONDS_MAX)

@@ -80,7 +80,7 @@ def run_hunt(
                 print_line(f"Later trials leave out {names}: {why}")
             if scheduler.compute_remaining_seconds() > 0 and entry.reason_code != OUT_OF_TIME:
                 obstacles.record_trial_or_abort(entry)
-            if len(entry.trial_runs) > 1 or time.monotonic() - indexed > _INDEX_SECONDS:
+            if entry.trial_runs[1:] or entry.failed_image or time.monotonic() - indexed > _INDEX_SECONDS:
                 index.update_or_print_error(root, sys.stdout)
                 indexed = time.monotonic()
 

@@ -52,10 +52,25 @@ class FailureGroup:
     """The names of all groups of the hunt."""
     workload: str = ""
     """The trials' workload, if another workload has a group with the same name."""
+    sign: str = ""
+    """The sign of the trials' crash images, if an earlier group has the same name."""
 
     @property
     def title(self) -> str:
-        return choose_title(self.name, self.evidence) + f" (workload {self.workload})" * bool(self.workload)
+        return choose_title(self.name, self.evidence) + f" ({self.distinction})" * bool(self.distinction)
+
+    @property
+    def distinction(self) -> str:
+        """What tells the group from others with its name, or ""."""
+        parts = [f"workload {self.workload}"] * bool(self.workload)
+        return ", ".join(parts + [f"after a log line like “{self.sign.partition(':')[2]}”"] * bool(self.sign))
+
+    @property
+    def trial_count(self) -> int:
+        """The number of `trials`, where all crash images of one trial count once."""
+        return len({one.seed for one in self.trials if one.failed_image}) + sum(
+            not one.failed_image for one in self.trials
+        )
 
     @property
     def evidence(self) -> str:
@@ -192,7 +207,7 @@ class FailureGroup:
     def description(self) -> str:
         """Sentences on how many trials failed, when the first did, and with which faults it repeated."""
         first = min(one.judged_seconds for one in self.trials)
-        found = f"In {pluralize(len(self.trials), 'trial')}, first after {format_duration(first)}."
+        found = f"In {pluralize(self.trial_count, 'trial')}, first after {format_duration(first)}."
         sets, entry = self.fault_sets, self.example
         if entry.state == "interrupted" and entry.reason_code not in (OUT_OF_TIME, STOPPED):
             found += f" Its reruns broke off: {entry.reason}."
@@ -270,8 +285,13 @@ def build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Fa
             one.symptom for _, trial in _iter_runs(some) for one in trial.failures if one.follows == name
         )
     groups = []
-    parts = ((name, *part) for name in trials for part in _split_by_workload(name, trials[name]).items())
-    for name, workload, some in parts:
+    parts = (
+        (name, workload, sign, some)
+        for name in trials
+        for workload, own in _split_by_workload(name, trials[name]).items()
+        for sign, some in _split_by_sign(name, own).items()
+    )
+    for name, workload, sign, some in parts:
         others: defaultdict[str, list[str]] = defaultdict(list)
         for run, trial in _iter_runs(some):
             for symptom in trial.symptoms if run.outcome in FAILED else ():
@@ -286,7 +306,7 @@ def build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Fa
                 -one.judged_seconds,
             ),
         )
-        groups.append(FailureGroup(name, some, example, dict(others), {*trials}, workload))
+        groups.append(FailureGroup(name, some, example, dict(others), {*trials}, workload, sign))
     return sorted(groups, key=lambda group: -len(group.trials))
 
 
@@ -315,6 +335,20 @@ def _split_by_workload(symptom: str, entries: Sequence[EntryRecord]) -> Mapping[
         is_own = any(symptom in trial.workload_symptoms for _, trial in _iter_runs([entry]))
         parts[entry.workload if is_own else ""].append(entry)
     return parts if len(parts) > 1 else {"": entries}
+
+
+def _split_by_sign(symptom: str, entries: Sequence[EntryRecord]) -> Mapping[str, Sequence[EntryRecord]]:
+    """Map "" to the first trial and all that may have its bug, and each other sign to its crash images."""
+
+    def get_sign(entry: EntryRecord) -> str:
+        image = entry.failed_image
+        return image.sign if image and image.symptom == symptom else ""
+
+    first = get_sign(min(entries, key=lambda one: one.judged_seconds))
+    parts: dict[str, list[EntryRecord]] = {"": []}
+    for entry in entries:
+        parts.setdefault("" if get_sign(entry) == first else get_sign(entry), []).append(entry)
+    return parts
 
 
 def _iter_runs(entries: Sequence[EntryRecord]) -> Iterator[tuple[RunRecord, TrialRecord]]:

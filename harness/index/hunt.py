@@ -104,7 +104,8 @@ class HuntSummary:
         If no trial failed, it is `valid` when most trials passed, and `unknown` otherwise.
         """
         if self.failures:
-            return pick_most_severe_outcome(FAILED.intersection(self.outcomes))
+            images = (one.outcome for cause in self.failures for one in cause.trials if one.failed_image)
+            return pick_most_severe_outcome(FAILED.intersection([*self.outcomes, *images]))
         return "valid" if 2 * self.conclusive_trial_count > self.outcomes.total() else "unknown"
 
     @property
@@ -188,8 +189,9 @@ def summarize(record: NightRecord) -> HuntSummary:
             continue
         outcome, trial = entry.trial_runs[0].outcome or "unknown", _get_first_run_statistics(entry)
         outcomes[outcome] += 1
-        for cause in trial.causes if outcome not in KEPT else ():
-            (failures if outcome in FAILED else doubts)[cause].append(entry)
+        for part in entry.split_by_image() if outcome not in KEPT else ():
+            for cause in _get_first_run_statistics(part).causes:
+                (failures if outcome in FAILED else doubts)[cause].append(part)
         if outcome != "setup failed":
             for group, name in dict.fromkeys(_list_drawn_parameters(entry)):
                 tried[group][name] += 1
@@ -226,13 +228,13 @@ def summarize(record: NightRecord) -> HuntSummary:
         {name: name in judged_workloads for name in workloads},
         {name: name in judged_faults for name in kinds},
         hunt.left_out,
-        group_log_findings(record.entries),
+        group_log_findings([part for entry in record.entries for part in entry.split_by_image()]),
         hunt.places,
         FailedStarts(starts) if starts else None,
         [
             run.trial.images
             for entry in record.entries
-            for run in entry.runs
+            for run in entry.trial_runs
             if run.trial and run.trial.images
         ],
     )
@@ -314,6 +316,8 @@ def format_run_line(record: NightRecord, trial_index: int, run: RunRecord) -> st
     cause = f": {'; '.join(titles or run.trial.symptoms)}" * (run.outcome not in KEPT)
     if later := sum(bool(one.follows) for one in run.trial.failures):
         cause += f" (and {pluralize(later, 'likely consequence')})"
+    if run.role == "image":
+        return f"{name}, another crash image: {entry.workload}: {run.outcome}{cause}"
     if run.role == "control":
         return f"{name}, without faults: {entry.workload}: {run.outcome}{cause}"
     rerun = [one is run for one in entry.trial_runs].index(True)
@@ -336,7 +340,7 @@ def _list_drawn_parameters(entry: EntryRecord) -> Iterator[tuple[str, str]]:
     yield from (("plan", name) for name in entry.plan_names)
     plan = read_plan(entry)
     if not plan.faults:
-        yield "fault", entry.nemesis
+        yield "fault", (plan.mixture or "none") if plan.images else entry.nemesis
     for fault in plan.faults:
         works = fault.variants if fault.kind == MAINTENANCE.name else ()
         if not works:

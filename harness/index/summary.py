@@ -62,10 +62,12 @@ def _format_bug(view: NightView, bug: Bug) -> Iterator[str]:
     )
     if bug.evidence:
         yield f"\n> {escape_markdown(bug.evidence)}"
-    step = suggest_command(view.store.root, bug, view.find_failure_group(bug.system, bug.symptom))
-    if step is not None:
-        yield f"\n{step.title}:\n"
-        yield from (f"    {line}" for line in step.command.splitlines())
+    groups = view.list_failure_groups(bug.system, bug.symptom)
+    for group in [next(iter(groups), None), *(one for one in groups[1:] if one.example.failed_image)]:
+        if (step := suggest_command(view.store.root, bug, group)) is not None:
+            which = f" ({escape_markdown(group.distinction)})" if group and group.sign else ""
+            yield f"\n{step.title}{which}:\n"
+            yield from (f"    {line}" for line in step.command.splitlines())
 
 
 def _format_grid(grid: OutcomeGrid) -> Iterator[str]:

@@ -67,7 +67,7 @@ class NightView:
         return next(iter(self.list_failure_groups(system, symptom)), None)
 
     def list_failure_groups(self, system: str, symptom: str) -> list[FailureGroup]:
-        """Return all groups with this cause. A hunt of a system file may have one for each workload."""
+        """Return all groups with this cause. They differ by their workloads, or by their images' signs."""
         groups = (group for one in self.hunts for group in one.failures if group.name == symptom)
         own = {run.run for run in self.runs if run.system == system}
         return [group for group in groups if group.example_run_directory in own]

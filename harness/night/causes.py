@@ -73,6 +73,12 @@ def list_failures(
     return sorted(failures, key=lambda one: bool(one.follows))
 
 
+def put_cause_first(failures: Sequence[FailureRecord], symptom: str) -> list[FailureRecord]:
+    """Return the failures with this symptom as the first cause."""
+    first = [replace(one, follows="") for one in failures if one.symptom == symptom]
+    return first + [one for one in failures if one.symptom != symptom]
+
+
 def find_faulted_call(history: History, results: Results, symptom: str, calls: Sequence[Call]) -> Call | None:
     """Return the call with a fault that most likely belongs to the operations which show a symptom."""
     findings = locate_failures(history, signatures.split_by_symptom(results).get(symptom, results), ())

@@ -34,6 +34,7 @@ from typing import TextIO
 from splitbrain.harness import index, store
 from splitbrain.harness.faults.kinds.images import DEFAULT_SECONDS
 from splitbrain.harness.night import plan, stalls
+from splitbrain.harness.night.transfer import SharedTable
 from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import RunOptions, resolve
 from splitbrain.harness.store import StoreError
@@ -46,6 +47,7 @@ from splitbrain.harness.store.night import (
     read_plan,
 )
 from splitbrain.harness.workers.interrupts import defer_ctrl_c
+from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import Stall, Worker, WorkerPool
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -194,6 +196,7 @@ class Scheduler:
             entry.state = "running"
             self._save_after_entry_change(entry)
             output = self._writer.folder / "output" / f"{number}.txt"
+            turns = None if isinstance(self._machines, LocalPool) else self._demands[number].image_turns
             job = EntryJob(
                 entry=entry,
                 store=str(self._root),
@@ -203,6 +206,7 @@ class Scheduler:
                 workers=workers,
                 # A night's other entries would take a saturated machine for a system's failure.
                 has_fixed_jobs=self.record.hunt is None or getattr(self._machines, "jobs", None) is not None,
+                image_turns=turns and turns.read_changes(self._root),
             )
             try:
                 output.parent.mkdir(exist_ok=True)
@@ -368,6 +372,7 @@ class _EntryRequirements:
     seconds: float
     places: frozenset[str]
     """The hosts that serve as the entry's nodes, if the plan names any."""
+    image_turns: SharedTable | None = None
 
     @classmethod
     def from_entry(cls, entry: EntryRecord, options: RunOptions) -> _EntryRequirements:
@@ -377,4 +382,5 @@ class _EntryRequirements:
         run = resolve.build_spec(options, entry.workload, entry.nemesis)
         images = read_plan(entry).images
         checks = (images.duration or DEFAULT_SECONDS) + _OVERHEAD_SECONDS if images else 0.0
-        return cls(options, run.time_limit / run.speed + _OVERHEAD_SECONDS + checks, places)
+        turns = SharedTable(run.system, len(run.nodes)) if images else None
+        return cls(options, run.time_limit / run.speed + _OVERHEAD_SECONDS + checks, places, turns)

@@ -1,4 +1,4 @@
-"""Moves an entry's runs from a store on another machine into the night's store."""
+"""Moves an entry's runs, and the turns of its crash images, from another machine into the night's store."""
 
 from __future__ import annotations
 
@@ -11,12 +11,43 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.harness import report
-from splitbrain.harness.store import StoreError, repeats
+from splitbrain.harness.store import StoreError, places, repeats
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.workers.pool import RejectedResult
+
+
+class SharedTable(Struct):
+    """Rows of a system's table of crash images. No verdict depends on them, so errors are ignored."""
+
+    system: str
+    nodes: int
+    rows: dict[str, places.PlaceRecord] = {}
+
+    def read_changes(self, root: Path) -> SharedTable:
+        """Return what the store's table has added to these rows."""
+        changes = {}
+        with suppress(StoreError):
+            table = places.read_table(places.get_image_table_path(root, self.system, self.nodes))
+            for label, row in table.places.items():
+                if row != (old := self.rows.get(label, places.PlaceRecord())):
+                    tries = {check: count - old.tries.get(check, 0) for check, count in row.tries.items()}
+                    changes[label] = places.PlaceRecord(reached=row.reached - old.reached, tries=tries)
+        return replace(self, rows=changes)
+
+    def merge_into(self, root: Path) -> None:
+        with suppress(StoreError, OSError):
+            root.mkdir(parents=True, exist_ok=True)
+            with places.edit_table(places.get_image_table_path(root, self.system, self.nodes)) as table:
+                for label, change in self.rows.items():
+                    row = table.places[label] = table.places.pop(label, places.PlaceRecord())
+                    row.reached += max(0, change.reached)
+                    for check, count in change.tries.items():
+                        row.tries[check] = max(0, row.tries.get(check, 0) + count)
+                table.trim()
 
 
 def pack_runs(runs: list[RunRecord], root: Path) -> bytes:

@@ -67,14 +67,16 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
         problems=sorted({one.code for one in results.problems if one.code}),
         has_files=_find_whether_nodes_wrote(directory, history) if results.operations else None,
         idle=sorted({name.partition(":")[0] for name in faults} - met),
-        images=next(
-            (ImageStatistics(**one.details) for one in results.verdicts if one.checker == CRASH_IMAGES.name),
-            None,
-        ),
+        images=find_image_statistics(results),
         load=_read_measured_load(directory),
         was_unserved=results.outcome == "unknown"
         and any(one.kind == "majority-unserved" for verdict in results.verdicts for one in verdict.evidence),
     )
+
+
+def find_image_statistics(results: Results) -> ImageStatistics | None:
+    details = (one.details for one in results.verdicts if one.checker == CRASH_IMAGES.name)
+    return next((ImageStatistics(**one) for one in details), None)
 
 
 def _read_measured_load(directory: Path) -> MeasuredLoad | None:

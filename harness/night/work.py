@@ -69,6 +69,7 @@ from splitbrain.harness.store.repeats import FaultSet
 from splitbrain.harness.store.signatures import NOT_SET_UP, list_failure_signatures, list_workload_symptoms
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.workers import capacity, pool
+from splitbrain.harness.workers.interrupts import defer_ctrl_c
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -101,6 +102,8 @@ class TrialContext(msgspec.Struct, kw_only=True):
     """The directory of the hunt's record, which has the later failures. Another machine cannot read it."""
     known_symptoms: list[str] = []
     """Those causes, and their consequences."""
+    known_signs: list[str] = []
+    """The `ImageStatistics.sign` of each failed crash image."""
     log_findings: dict[str, int] = {}
     """How many trials had each error in their logs."""
     has_started_system: bool = False
@@ -129,6 +132,7 @@ class TrialContext(msgspec.Struct, kw_only=True):
             events=record.hunt.events if record.hunt else {},
             night=directory,
             known_symptoms=sorted(symptoms),
+            known_signs=sorted({one.images.sign for one in trials if one.images and one.images.sign}),
             log_findings=dict(Counter(error.name for one in trials for error in one.log_findings)),
             has_started_system=record.has_started_system(),
             workload=workload,
@@ -150,6 +154,10 @@ class TrialContext(msgspec.Struct, kw_only=True):
                 return self.from_record(record, self.night, before, workload=self.workload)
         return self
 
+    def read_known_failures(self) -> list[str]:
+        latest = self.read_latest()
+        return latest.known_symptoms + latest.known_signs
+
 
 class EntryJob(pool.Job[EntryRecord], kw_only=True):
     """A request to a worker: the plan entry to run, the store for its results, and the remaining time."""
@@ -166,6 +174,7 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     """How many entries may run at once."""
     is_remote: bool = False
     has_fixed_jobs: bool = False
+    image_turns: transfer.SharedTable | None = None
 
     def run(self, send_update: Callable[[EntryRecord], None]) -> None:
         EntryRunner(self, send_update).run()
@@ -185,14 +194,23 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
         return not has_user_code and threading.active_count() <= 2  # the second one listens to the pool
 
     def relocate(self, scratch: Path) -> Self:
+        if self.image_turns:
+            self.image_turns.merge_into(scratch / "store")
         return msgspec.structs.replace(self, store=str(scratch / "store"), is_remote=True)
 
-    def pack_updates(self, updates: list[EntryRecord]) -> tuple[EntryRecord, bytes]:
+    def pack_updates(
+        self, updates: list[EntryRecord]
+    ) -> tuple[EntryRecord, bytes, transfer.SharedTable | None]:
         entry = updates[-1] if updates else self.entry
-        return entry, transfer.pack_runs(self._list_new_runs(entry), Path(self.store))
+        turns = self.image_turns and self.image_turns.read_changes(Path(self.store))
+        return entry, transfer.pack_runs(self._list_new_runs(entry), Path(self.store)), turns
 
-    def unpack_updates(self, packed: tuple[EntryRecord, bytes]) -> list[EntryRecord]:
-        entry, archive = packed
+    def unpack_updates(
+        self, packed: tuple[EntryRecord, bytes, transfer.SharedTable | None]
+    ) -> list[EntryRecord]:
+        entry, archive, turns = packed
+        if turns:
+            turns.merge_into(Path(self.store))
         try:
             transfer.unpack_runs(self._list_new_runs(entry), archive, Path(self.store))
         except OSError as error:
@@ -224,6 +242,7 @@ class EntryRunner:
         self._role: Role = "trial"
         """The role of the next run."""
         self._is_stopped = False
+        self._further_images: list[Path] = []
 
     def run(self) -> None:
         """Run the plan entry, rerun it if necessary, and report its final state to the scheduler."""
@@ -310,8 +329,9 @@ class EntryRunner:
             supervisor, review = TrialSupervisor(sys.stdout), partial(self._review_trial, test_record.nodes)
             destination = dataclasses.replace(destination, review=review)
             if not get_world_traits(entry.world).is_simulated:
-                supervisor.create_load_monitor, context = CpuLoadMonitor, self._trial
-                supervisor.read_known_symptoms = lambda: context.read_latest().known_symptoms
+                supervisor.create_load_monitor = CpuLoadMonitor
+                supervisor.read_known_failures = self._trial.read_known_failures
+                supervisor.on_further_failure = None if entry.trial_runs else self._further_images.append
                 test = dataclasses.replace(test, known_symptoms=frozenset(self._trial.known_symptoms))
         supervisor.has_fixed_jobs = self._has_fixed_jobs
         run = Run(test_record, test, resolve.build_world(self._options))
@@ -367,7 +387,10 @@ class EntryRunner:
                 self._record_outcome(done, directory, write_results_and_report(directory, results))
 
     def _run_trial(self) -> None:
-        first = self._run_until_started()
+        try:
+            first = self._run_until_started()
+        finally:
+            self._add_further_images()
         if self.entry.failed_image:  # it has had its control and its reruns
             return
         if not (new := self._list_new_causes(first)) or self._is_stopped:
@@ -393,6 +416,16 @@ class EntryRunner:
             raise
         finally:
             reruns.write_repeats(self.entry, new, self._root)
+
+    def _add_further_images(self) -> None:
+        with defer_ctrl_c():
+            for directory in self._further_images if self.entry.trial_runs else ():
+                folder = directory.relative_to(self._root.resolve()).as_posix()
+                self.entry.runs.append(run := RunRecord(folder=folder, seed=self.entry.seed, role="image"))
+                history, results = History.read(directory / "history.jsonl"), store.read_results(directory)
+                self._review_trial(store.read_test_record(directory).nodes, history, results)
+                self._record_outcome(run, directory, write_results_and_report(directory, results))
+                trial.delete_node_data(directory)
 
     def _run_control(self) -> None:
         entry = self.entry
@@ -460,6 +493,10 @@ class EntryRunner:
             ):  # no error may hide the verdict; the report has the same one, and says so
                 made = calls.read(self._root / str(self.entry.runs[-1].folder)).calls
                 results.failures = causes.list_failures(history, results, nodes, known.known_causes, made)
+            if (image := trial.find_image_statistics(results)) and image.symptom:
+                if image.sign:  # its neighbor has shown that no other symptom explains it
+                    results.failures = causes.put_cause_first(results.failures, image.symptom)
+                return True
         else:
             evidence = causes.describe_missing_verdict(results)
             reasons = list_failure_signatures(results)[:1]

@@ -62,9 +62,9 @@ FAILED_BEFORE, FAILED_FOR_REAL = "failed-before", "failed-for-real"
 
 State = Literal["planned", "running", "done", "skipped", "interrupted"]
 
-Role = Literal["trial", "control", "failed start"]
+Role = Literal["trial", "control", "failed start", "image"]
 """What a hunt's run is to its trial: the trial itself or a rerun, the repetition of a failure without faults,
-or a set-up that failed and was tried again."""
+a set-up that failed and was tried again, or a further crash image that has failed."""
 
 RERUNS = 3
 """How often a failed trial is rerun with all its faults, unless the failure repeats sooner."""
@@ -96,6 +96,8 @@ class ImageStatistics(msgspec.Struct, kw_only=True):
     """Why the images have no verdict."""
     symptom: str = ""
     """The failure of the image that has replaced the run, if one has."""
+    sign: str = ""
+    """The logged warning that tells that failure from others with its symptom, if any."""
     reruns: int = 0
     repeats: int = 0
     """How many of that image's `reruns` had the symptom."""
@@ -246,6 +248,11 @@ class EntryRecord(msgspec.Struct, kw_only=True):
         found = (run.trial.images for run in self.trial_runs[:1] if run.trial)
         return next((one for one in found if one and one.symptom), None)
 
+    def split_by_image(self) -> list[EntryRecord]:
+        """Return this trial, and each of its further failed images as if that were a trial too."""
+        runs = (msgspec.structs.replace(run, role="trial") for run in self.list_checked_runs("image"))
+        return [self, *(msgspec.structs.replace(self, runs=[run], outcome=run.outcome) for run in runs)]
+
     def list_checked_runs(self, role: Role) -> list[RunRecord]:
         """Return the checked runs that have this role in a hunt's trial."""
         return [run for run in self.runs if run.trial is not None and run.role == role]
@@ -391,9 +398,9 @@ class NightRecord(msgspec.Struct, kw_only=True):
                 ]
 
     def list_first_runs(self, before: str | None = None) -> list[RunRecord]:
-        """Return each trial's first run in the order of their verdicts, up to the directory `before`."""
+        """Return each trial's first run and failed images by their verdicts' times, up to `before`."""
         entries = sorted(self.entries, key=lambda one: one.judged_seconds)
-        runs = (run for entry in entries for run in entry.trial_runs[:1])
+        runs = (run for entry in entries for run in entry.trial_runs[:1] + entry.list_checked_runs("image"))
         return [*takewhile(lambda run: before is None or run.folder != before, runs)]
 
 

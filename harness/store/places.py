@@ -87,6 +87,11 @@ def get_table_path(root: Path, system: str, world: str) -> Path:
     return root / "places" / f"{name}-{hashlib.sha256(ascii((system, world)).encode()).hexdigest()[:8]}.json"
 
 
+def get_image_table_path(root: Path, system: str, nodes: int) -> Path:
+    """Return the table of crash images. Each size has one, because peers repair what a lone server loses."""
+    return get_table_path(root, system, f"crash-images-{nodes}")
+
+
 def read_table(path: Path) -> PlaceTable:
     """Read a table, which is empty if there is no file. Raises StoreError."""
     paths.require_safe_path(path.parent)

@@ -7,17 +7,22 @@ unsynced   is atomic without the syncs, and starts without data on a damaged fil
 elsewhere  is atomic, but cannot start without a further file in the node's /dev/shm
 ahead      is atomic, but refuses a state that is older than a count beside this script
 mapped     is atomic, and also counts its writes in a mapped file
+careless   is atomic, but starts without data, and with a warning, if either of two markers is left
+hanging    is atomic, but never serves if such a marker is left
 
 Clients need a token that the server stores, and the file has its own absolute path.
 """
 
 import json
+import logging
 import mmap
 import os
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+
+MARKERS = "compaction", "backup"
 
 
 def save():
@@ -33,6 +38,9 @@ def save():
     if MODE == "ahead" and "token" in STATE:
         with Path(__file__).with_name(STATE["token"]).open("a") as count:
             count.write(".")
+    for name in MARKERS if MODE in ("careless", "hanging") else ():
+        FILE.with_name(name).touch()
+        FILE.with_name(name).unlink()
     if MODE == "mapped":
         COUNTER[0] = (COUNTER[0] + 1) % 256
 
@@ -51,6 +59,12 @@ def load():
             raise
         return {"path": str(FILE)}
     assert state["path"] == str(FILE)
+    for name in (one for one in MARKERS if FILE.with_name(one).exists()):
+        logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
+        logging.warning("the %s was interrupted", name)
+        if MODE == "hanging":
+            threading.Event().wait()
+        return {"path": str(FILE)}
     if MODE == "ahead" and state["saves"] < Path(__file__).with_name(state["token"]).stat().st_size:
         sys.exit("the state is too old")
     return state

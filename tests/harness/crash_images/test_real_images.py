@@ -1,5 +1,7 @@
 """Crash images of a small server, from the command line to the replay of a failure."""
 
+import json
+import re
 import shutil
 import subprocess
 import sys
@@ -68,6 +70,29 @@ def test_an_exit_is_found_named_and_replayed(tmp_path):
     assert "did not return" in splitbrain(tmp_path, "replay", "--trust", "--budget=1s", agent, file).stdout
 
 
+def test_one_trial_reports_two_bugs_with_the_same_symptom(tmp_path):
+    require_fuse()
+    options = [f"--system={HERE}/server.toml", "--time-limit=3", "--setting=MODE=careless", "--trials=1"]
+    done = splitbrain(tmp_path, "hunt", *options, "--nemesis=crash-images:kill[duration=30]", "--json")
+    assert done.returncode == store.EXIT_CODES["invalid"], done.stderr
+    warnings = set()
+    for failure in json.loads(done.stdout)["hunts"][0]["failures"]:
+        assert (failure["trials"], failure["repeats"]) == (1, 2)
+        issue = (tmp_path / failure["run"] / "issue.md").read_text()
+        at, warning = re.search(r"\[n1 at ([\d.]+) s\] .* the (\w+) was interrupted", issue).groups()
+        assert float(at) >= float(re.search(r"At ([\d.]+) s, n1 was killed", issue)[1])
+        again = splitbrain(tmp_path, *failure["command"].split()[1:])
+        assert "the failure returned" in again.stdout, again.stderr
+        warnings.add(warning)
+    assert warnings == {"compaction", "backup"}
+
+
+@pytest.mark.nightly
+def test_a_start_that_hangs_is_a_failure(tmp_path):
+    _, results = run_server(tmp_path, "hanging", "crash-images:kill[duration=120]", "recovery = 3\n")
+    assert results.outcome == "no liveness", results.summary
+
+
 @pytest.mark.nightly
 def test_a_correct_server_passes_and_its_places_are_remembered(tmp_path):
     _, results = run_server(
@@ -76,7 +101,7 @@ def test_a_correct_server_passes_and_its_places_are_remembered(tmp_path):
     assert results.outcome == "valid", results.summary
     assert results.verdicts[-1].details["quick"] > 0 < results.verdicts[-1].details["thorough"]
     (table,) = (tmp_path / "store/places").glob("*.json")
-    assert "power:sync state.new, then rename state.json" in places.read_table(table).places
+    assert "power:sync state.new, then replace state.json" in places.read_table(table).places
 
 
 @pytest.mark.nightly

@@ -12,6 +12,7 @@ from splitbrain.harness.hunt import images, session
 from splitbrain.harness.hunt import trials as drawing
 from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.index.hunt import format_summary, summarize
+from splitbrain.harness.night.work import TrialContext
 from splitbrain.harness.store.night import EntryRecord, ImageStatistics, RunRecord, TrialRecord
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 
@@ -105,3 +106,32 @@ def test_the_summary_has_a_failed_image_with_its_repeats_and_its_file(space, tmp
     assert "repeated in 2 of 2 reruns" in text and "1,200 quick and 9 thorough" in text
     assert f"splitbrain replay --trust {tmp_path}/a/b/crash.image" in text
     assert "fails without faults" not in text
+
+
+def test_failed_images_are_grouped_by_their_signs(space):
+    def make_failure(sign):
+        statistics = sign and ImageStatistics(symptom="Lost", sign=f"warning:{sign}")
+        return make_entry(statistics, outcome="invalid", symptoms=["Lost"])
+
+    record = session.create_hunt_record(space, 600, 1, None)
+    record.entries += [make_failure("no key"), make_failure(None)]
+    (further,) = make_failure("bad sum").runs
+    further.role = "image"
+    record.entries[0].runs.append(further)
+    summary = summarize(record)
+    assert "2 failed (2 causes)" in summary.headline
+    assert [(one.title, one.trial_count) for one in summary.failures] == [
+        ("Lost", 2),
+        ("Lost (after a log line like “bad sum”)", 1),
+    ]
+    assert TrialContext.from_record(record, "").read_known_failures() == [
+        "Lost",
+        "warning:bad sum",
+        "warning:no key",
+    ]
+
+
+def test_images_that_passed_are_not_an_untried_fault(space):
+    record = session.create_hunt_record(space, 600, 1, None)
+    record.entries.append(make_entry(ImageStatistics(quick=9, thorough=3)))
+    assert summarize(record).untried_faults == []

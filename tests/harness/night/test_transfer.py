@@ -10,7 +10,9 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from splitbrain.harness.night.transfer import SharedTable
 from splitbrain.harness.night.work import EntryJob
+from splitbrain.harness.store import places
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 from splitbrain.harness.workers.dask import RemoteWorker
 
@@ -28,7 +30,7 @@ def receive(root, members, folder="run"):
     runs = [RunRecord(folder=folder)]
     entry = EntryRecord(system="memory", world="memory", workload="set", nemesis="none", seed=7, runs=runs)
     future = Future()
-    future.set_result(pickle.dumps(((entry, packed.getvalue()), None)))
+    future.set_result(pickle.dumps(((entry, packed.getvalue(), None), None)))
     entry.runs = []
     worker = RemoteWorker(
         SimpleNamespace(submit=lambda *_, **__: future), EntryJob(entry=entry, store=str(root), seconds=1)
@@ -88,3 +90,21 @@ def test_a_resumed_entry_sends_back_only_its_new_runs(tmp_path):
         (tmp_path / directory).mkdir(parents=True)
     (update,) = job.unpack_updates(job.relocate(tmp_path / "there").pack_updates([entry]))
     assert {run.folder for run in update.runs} == {*os.listdir(tmp_path / "here")} == {"old", "new"}
+
+
+def test_the_turns_of_crash_images_go_to_other_machines_and_add_up(tmp_path):
+    def add_check(root):
+        with places.edit_table(places.get_image_table_path(root, "etcd", 3)) as table:
+            tries = table.places.setdefault("kill:write log", places.PlaceRecord(tries={"quick": 0})).tries
+            tries["quick"] += 1
+        return tries["quick"]
+
+    add_check(tmp_path)
+    entry = EntryRecord(system="etcd", world="netns", workload="set", nemesis="crash-images", seed=7)
+    turns = SharedTable("etcd", 3).read_changes(tmp_path)
+    job = EntryJob(entry=entry, store=str(tmp_path), seconds=1, image_turns=turns)
+    for machine in ("one", "other"):
+        remote = job.relocate(tmp_path / machine)
+        assert add_check(tmp_path / machine / "store") == 2
+        job.unpack_updates(remote.pack_updates([entry]))
+    assert add_check(tmp_path) == 4

@@ -140,7 +140,7 @@ def remote(root: Path, *folders: str) -> RemoteWorker:
             archive.addfile(tarfile.TarInfo(f"{folder}/test.json"), io.BytesIO())
     runs = [RunRecord(folder=folder, outcome="valid") for folder in folders]
     future: Future[bytes] = Future()
-    future.set_result(pickle.dumps(((entry(state="done", runs=runs), packed.getvalue()), None)))
+    future.set_result(pickle.dumps(((entry(state="done", runs=runs), packed.getvalue(), None), None)))
     client: Any = SimpleNamespace(submit=lambda *_, **__: future)
     return RemoteWorker(client, EntryJob(entry=entry(), store=str(root), seconds=1))
 

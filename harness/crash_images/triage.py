@@ -1,0 +1,345 @@
+"""Decides which of a recording's failed images are bugs, and which of those differ. It starts no process.
+
+Rules
+-----
+1. The *control* is the image of the last instant, without any loss. If it fails, the images may lack
+   something that the system needs, such as files elsewhere. No failure counts then, unless a real restart
+   fails in the same way. That bug is reported if the images show no other.
+2. Files elsewhere may also outlive the run, and then fit only its last state. So a failure needs an earlier
+   image without a loss that passes too, or again a real restart that fails.
+3. Many bugs share a symptom, such as a lost write. So a failure is also new if its *sign* is: an unusual
+   warning in its logs. The sign counts only if the nearest image without it lacks the symptom.
+4. A failed image is run again. A failure that depends on a time bound, or is new only by its sign, counts
+   only if it repeats each time. An exit without a stack trace counts if it repeats at all.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from splitbrain.harness import store
+from splitbrain.harness.crash_images import thorough
+from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.crash_images.recording import NoImages, Recording
+from splitbrain.harness.crash_images.signs import Signs
+from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.run.lateness import has_missed_time_bound
+from splitbrain.harness.store import Results
+from splitbrain.harness.store.signatures import NOT_RECOVERED, FailureSignature, list_failure_signatures
+
+REPEATS = 2
+
+_CONTROLS_MAX = 2
+_NEIGHBORS_MAX = 3
+_EARLIER_SHARES = (0.9, 0.6, 0.3)
+"""The instants of the earlier images, between the first operation and a failure."""
+
+
+@dataclass(eq=False)
+class Failure:
+    """A failed image with its first run, and the outcome of its further checks."""
+
+    point: Point
+    directory: Path
+    """That of its `ThoroughJob`."""
+    results: Results
+    logged: frozenset[str]
+    """The signs in the nodes' logs."""
+    symptom: str = ""
+    sign: str = ""
+    neighbor: Point | None = None
+    """The image that has yet to show whether the sign belongs to the symptom."""
+    tried_neighbors: list[Point] = field(default_factory=list)
+    ended: int = 0
+    runs: int = 0
+    """How many repeats came to a verdict."""
+    failures: int = 0
+    earlier_tries: int = 0
+    is_genuine: bool = False
+    """Whether an earlier image or a real restart has shown that the crash is to blame, and not the image."""
+
+    def is_among(self, names: Collection[str]) -> bool:
+        return all(one in names for one in (self.symptom, self.sign) if one)
+
+
+class Check(NamedTuple):
+    """One start of the cluster, and the failure that it examines, if any."""
+
+    role: Literal["first", "control", "neighbor", "earlier", "repeat", "real restart"]
+    point: Point
+    failure: Failure | None = None
+
+
+class Observation(NamedTuple):
+    """What a check has shown."""
+
+    directory: Path
+    results: Results | None = None
+    logged: frozenset[str] = frozenset()
+    error: str = ""
+    """Why it has no results."""
+
+    @property
+    def symptoms(self) -> list[str]:
+        results = self.results
+        return list_failure_signatures(results) if results and results.outcome in store.FAILED else []
+
+    @property
+    def outcome(self) -> store.Outcome:
+        return self.results.outcome if self.results else "unknown"
+
+    @property
+    def summary(self) -> str:
+        return (self.results.summary if self.results else self.error).partition("\n")[0].removesuffix(".")
+
+    def has_recovered(self) -> bool:
+        return self.results is not None and thorough.has_recovered(self.results)
+
+    def to_failure(self, point: Point) -> Failure:
+        assert self.results is not None
+        return Failure(point, self.directory, self.results, self.logged, self.symptoms[0])
+
+
+@dataclass
+class Tally:
+    """What a search has done."""
+
+    quick: Counter[str] = field(default_factory=Counter)
+    """The number of quick checks at each place."""
+    thorough: Counter[str] = field(default_factory=Counter)
+    """The number of thorough checks at each place, and for each sign."""
+    outcomes: Counter[str] = field(default_factory=Counter)
+    """The outcomes of the thorough checks that came to a verdict."""
+    undecided: list[str] = field(default_factory=list)
+    """Why each other check has none."""
+    known: set[str] = field(default_factory=set)
+    """The symptoms that were seen and skipped, because the hunt has them already."""
+    logged: dict[str, tuple[LoggedError, str, bytes]] = field(default_factory=dict)
+    """The programming errors that a cluster logged and survived, by name, with the place and the log."""
+    untested: Counter[str] = field(default_factory=Counter)
+    """What the thorough checks that passed could not show."""
+    allowed: str = ""
+    """The first violation that the system's promise allows."""
+
+
+class Triage:
+    """The failed images of one recording. Each waits, is examined, and is then confirmed or dropped."""
+
+    def __init__(self, recording: Recording, signs: Signs, tally: Tally, failures_max: int = 1) -> None:
+        self.known: set[str] = set()
+        """The symptoms and signs of the failures that the hunt has."""
+        self.waiting: list[Failure] = []
+        self.examined: list[Failure] = []
+        self.confirmed: list[Failure] = []
+        self._recording, self._signs, self._tally, self._failures_max = recording, signs, tally, failures_max
+        self._controls, self._are_images_sound = 0, False
+        self._failed_control: Failure | None = None
+        self._background: set[str] = set()
+        """The symptoms to look past, because any restart has them."""
+
+    def is_full(self) -> bool:
+        # If no restart leaves a cluster that serves, the images can show nothing else.
+        is_blind = any(one.symptom in self._background for one in self.confirmed)
+        return is_blind or len(self.confirmed) >= self._failures_max
+
+    def list_unconfirmed(self) -> list[Failure]:
+        return [*self.examined, *self.waiting, *filter(None, [self._failed_control])]
+
+    # --- What to check next
+
+    def examine_waiting(self) -> None:
+        """Examine the waiting failures that differ. One that resembles an examined one waits for its fate."""
+        # An image with more symptoms shows more of its bug.
+        ranked = sorted(self.waiting, key=lambda one: -len(list_failure_signatures(one.results)))
+        for failure in ranked if self._are_images_sound else ():
+            self._name(failure)
+            has_room = len(self.examined) + len(self.confirmed) < self._failures_max
+            if self._note_if_known(failure):
+                self.waiting.remove(failure)
+            elif has_room and not failure.is_among(self._list_names(self.examined)):
+                self.waiting.remove(failure)
+                self.examined.append(failure)
+
+    def examine_failed_control(self) -> None:
+        """Examine the failure that any restart has, unless the images have shown another."""
+        control, self._failed_control = self._failed_control, None
+        if control and not self.confirmed and not self._note_if_known(control):
+            self.examined.append(control)
+
+    def choose_check(self, running: Collection[Check]) -> Check | None:
+        """Return the next check that the control or an examined failure needs."""
+        if self._are_images_sound:
+            return next(filter(None, (self._choose_check_of(one, running) for one in self.examined)), None)
+        point = Point(self._recording.record.nodes[0], self._recording.end_ns)
+        check = Check("real restart" if self._failed_control else "control", point, self._failed_control)
+        return None if check in running else check
+
+    def _choose_check_of(self, failure: Failure, running: Collection[Check]) -> Check | None:
+        roles = [one.role for one in running if one.failure is failure]
+        if failure.neighbor:
+            return None if roles else Check("neighbor", failure.neighbor, failure)
+        if not (failure.is_genuine or "earlier" in roles or "real restart" in roles):
+            if failure.earlier_tries == len(_EARLIER_SHARES):
+                return Check("real restart", failure.point, failure)
+            point, zero_ns = failure.point, self._recording.zero_ns
+            time_ns = zero_ns + round((point.time_ns - zero_ns) * _EARLIER_SHARES[failure.earlier_tries])
+            earlier = Point(point.node, time_ns if self._recording.can_rebuild(time_ns) else zero_ns)
+            return Check("earlier", earlier, failure)
+        is_due = failure.ended + roles.count("repeat") < REPEATS
+        return Check("repeat", failure.point, failure) if is_due else None
+
+    # --- Which failures differ
+
+    def _name(self, failure: Failure) -> None:
+        sign = self._signs.choose_cause(failure.logged, self._list_names(self.examined))
+        failure.neighbor, tried = None, failure.tried_neighbors
+        if sign and failure.results.outcome != "crashed" and len(tried) < _NEIGHBORS_MAX:  # exits have names
+            failure.neighbor = self._signs.find_neighbor(failure.point, failure.logged - {sign}, tried)
+        failure.sign = sign if failure.neighbor else ""
+        failure.symptom = self._choose_symptom(failure)
+
+    def _choose_symptom(self, failure: Failure, shared: Collection[str] = ()) -> str:
+        """Return the most telling symptom that neither the control nor the neighbor shares, or ""."""
+        names, foreign = self._list_names(), self._background.union(shared)
+        own = (one for one in list_failure_signatures(failure.results) if one not in foreign)
+        return min(
+            own, key=lambda one: (bool(failure.sign) and one == NOT_RECOVERED, one in names), default=""
+        )
+
+    def _list_names(self, others: Iterable[Failure] = ()) -> set[str]:
+        """Return the symptoms and signs of the known and the confirmed failures, and of these others."""
+        failures = *self.confirmed, *others
+        return self.known.union(*([one.sign, *list_failure_signatures(one.results)] for one in failures))
+
+    def _note_if_known(self, failure: Failure) -> bool:
+        """Return whether a failure shows nothing new, and count it if so."""
+        if failure.symptom and not failure.is_among(self._list_names()):
+            return False
+        self._tally.known |= self.known.intersection(list_failure_signatures(failure.results))
+        return True
+
+    # --- What a check has shown
+
+    def learn(self, check: Check, seen: Observation) -> None:
+        """Take in a check that has ended. Raises NoImages if the images lack some of the system's state."""
+        is_usual = seen.symptoms and {*seen.symptoms} <= self._background and not check.point.is_power_cut
+        if seen.outcome == "valid" or is_usual:
+            self._signs.passes.update(seen.logged)
+        elif seen.symptoms and check.role == "first":
+            self._signs.failures.update(seen.logged)
+        if (failure := check.failure) is None:
+            (self._learn_control if check.role == "control" else self._learn_first)(check.point, seen)
+        elif check.role == "neighbor":
+            self._learn_neighbor(failure, check.point, seen)
+        elif check.role == "real restart":
+            self._learn_real_restart(failure, seen)
+        elif check.role == "earlier":
+            others = self._background | self._list_names() if self._background or failure.sign else set()
+            has_other_bug = seen.outcome == "invalid" and {*seen.symptoms} <= others - {failure.symptom}
+            failure.is_genuine = seen.has_recovered() or has_other_bug
+            failure.earlier_tries += 1
+        else:
+            failure.ended += 1
+            failure.runs += seen.has_recovered() or bool(seen.symptoms)
+            failure.failures += failure.symptom in seen.symptoms
+        if failure and failure.is_genuine and failure.ended == REPEATS:
+            self._conclude(failure)
+
+    def _learn_first(self, point: Point, seen: Observation) -> None:
+        tally = self._tally
+        if seen.results is None or seen.outcome not in store.KEPT | store.FAILED:
+            tally.undecided.append(seen.summary)
+            return
+        tally.thorough[point.place] += 1
+        tally.outcomes[seen.outcome] += 1
+        tally.untested.update(seen.results.untested)
+        if seen.outcome == "allowed":
+            tally.allowed = tally.allowed or seen.summary
+        if seen.symptoms:
+            self._name(failure := seen.to_failure(point))
+            if not self._note_if_known(failure):
+                self.waiting.append(failure)
+
+    def _learn_control(self, point: Point, seen: Observation) -> None:
+        self._controls, self._are_images_sound = self._controls + 1, seen.has_recovered()
+        if seen.symptoms:
+            self._failed_control = seen.to_failure(point)
+            if {*seen.symptoms} <= self.known and seen.outcome == "invalid":
+                self._accept_failed_control(self._failed_control, seen.symptoms)
+        elif not self._are_images_sound and self._controls == _CONTROLS_MAX:
+            raise NoImages(f"it is unknown whether the cluster recovers from its last state: {seen.summary}")
+
+    def _learn_neighbor(self, failure: Failure, point: Point, seen: Observation) -> None:
+        if not self._list_names(self.examined + self.waiting).issuperset(seen.symptoms):
+            self._learn_first(point, seen)
+        own, failure.neighbor = self._choose_symptom(failure, seen.symptoms), None
+        if failure.sign not in seen.logged:
+            if not own:
+                self._signs.refuted.add(failure.sign)
+            elif seen.outcome in {*store.KEPT, "invalid"}:
+                failure.symptom = own
+                return
+        failure.tried_neighbors.append(point)
+        self.examined.remove(failure)
+        self.waiting.insert(0, failure)
+
+    def _learn_real_restart(self, failure: Failure, seen: Observation) -> None:
+        ours = FailureSignature.from_results(failure.results)
+        real = seen.results and FailureSignature.from_results(seen.results)
+        if not (real and real.label == ours.label and (ours.detector or failure.symptom in real.symptoms)):
+            summary = Observation(failure.directory, failure.results).summary
+            states = "early states" if self._are_images_sound else "last state"
+            lost = "only writes through mmap" if self._recording.has_mapped_writes else "nothing"
+            why = "did not fail in that way, so the system or its adapter may keep state outside `data`"
+            if seen.outcome not in store.KEPT | store.FAILED:
+                why = "came to no verdict; try --nemesis=kill:all"
+            elif self._recording.has_mapped_writes:
+                why = "did not fail in that way; --nemesis=power:all shows whether it needs those writes"
+            reason = (
+                f"the cluster did not recover even from its {states}, with {lost} lost ({summary}). "
+                f"A real restart {why}"
+            )
+            if not (self._are_images_sound and (self.examined[1:] or failure.symptom in self.known)):
+                raise NoImages(reason)
+            self._drop(failure, reason)  # the other failures have their own evidence
+            return
+        failure.is_genuine = True
+        if not self._are_images_sound:
+            self._accept_failed_control(failure, [*ours.symptoms, *real.symptoms])
+
+    def _accept_failed_control(self, control: Failure, symptoms: Collection[str]) -> None:
+        """Go on with the images, although any restart gives these symptoms."""
+        self._are_images_sound, self._background, control.is_genuine = True, {*symptoms}, True
+        self._signs.refuted |= control.logged
+        self._tally.outcomes[control.results.outcome] += 1
+        if control.results.outcome != "invalid":
+            self.examined, self._failed_control = [control], None
+
+    def _conclude(self, failure: Failure) -> None:
+        has_old_symptom = bool(failure.sign) and failure.symptom in self._list_names()
+        if failure.failures >= (REPEATS if has_old_symptom else _count_needed_repeats(failure.results)):
+            self.examined.remove(failure)
+            self.confirmed.append(failure)
+        else:
+            why = f"“{failure.symptom}” may be due to load: it repeated in {failure.failures} of {REPEATS}"
+            self._drop(failure, why)
+
+    def _drop(self, failure: Failure, why: str) -> None:
+        self.examined.remove(failure)
+        self._background.discard(failure.symptom)  # a control that does not repeat excuses no later image
+        alike = [one for one in self.waiting if (one.symptom, one.sign) == (failure.symptom, failure.sign)]
+        self.waiting = [one for one in self.waiting if one not in alike]
+        for one in (failure, *alike):
+            self._tally.outcomes[one.results.outcome] -= 1
+            self._tally.undecided.insert(0, why)
+
+
+def _count_needed_repeats(results: Results) -> int:
+    if has_missed_time_bound([one for one in results.verdicts if one.valid == "invalid"], results.problems):
+        return REPEATS
+    has_trace = any(one.error and one.error.frame for one in results.problems)
+    return int(results.outcome == "crashed" and not has_trace)

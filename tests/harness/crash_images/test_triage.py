@@ -1,0 +1,120 @@
+"""Which failed images count, and which of them are one bug."""
+
+from itertools import chain, repeat
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.crash_images.quick import read_logged_signs
+from splitbrain.harness.crash_images.recording import NoImages, Recording
+from splitbrain.harness.crash_images.signs import Signs
+from splitbrain.harness.crash_images.triage import Check, Observation, Tally, Triage
+from splitbrain.harness.history import History
+from splitbrain.harness.run.checking import check_history_and_decide_outcome, decide_outcome
+from splitbrain.harness.store import ProblemRecord
+from splitbrain.harness.verdict import Verdict
+
+KEY, SUM, USUAL = "warning:no key", "warning:bad sum", "warning:no peers"
+PROBLEMS = {
+    "lost": ProblemRecord(kind="violation", message="lost", detail="Loss"),
+    "stale": ProblemRecord(kind="violation", message="stale", detail="Staleness"),
+    "hang": ProblemRecord(kind="recovery", message="hang"),
+    "exit": ProblemRecord(kind="crash", message="exit", status="status"),
+    "unknown": ProblemRecord(kind="harness", message="unknown"),
+}
+
+
+def examine(failing, signs_by_time, known=(), first=None, restart=""):
+    """Return the confirmed failures of the images 1 to 100. A list in `failing` has an image's runs."""
+    recording, signs = Recording(Path(), SimpleNamespace(nodes=["n1"]), 0, 100), Signs()
+    for time in range(1, 101):
+        signs.add(Point("n1", time), frozenset({USUAL, *signs_by_time.get(time, ())}))
+    runs = {
+        time: chain(one, repeat("")) if isinstance(one, list) else repeat(one)
+        for time, one in failing.items()
+    }
+    triage = Triage(recording, signs, Tally(), failures_max=6)
+    triage.known.update(known)
+
+    def perform(check):
+        words = restart if check.role == "real restart" else next(runs.get(check.point.time_ns, repeat("")))
+        results = check_history_and_decide_outcome(History([]), (), [PROBLEMS[one] for one in words.split()])
+        results.verdicts = [Verdict(checker="own", valid="valid", summary="")]
+        results.outcome, _ = decide_outcome(results.verdicts, results.problems, safety_only=False)
+        triage.learn(check, Observation(Path(), results, signs.by_point[check.point]))
+
+    for time in first or failing:
+        perform(Check("first", Point("n1", time)))
+    for _ in range(100):
+        triage.examine_waiting()
+        if check := triage.choose_check(()):
+            perform(check)
+        else:
+            triage.examine_failed_control()
+    assert not triage.list_unconfirmed()
+    return [(one.symptom, one.sign) for one in triage.confirmed]
+
+
+def test_each_sign_of_one_symptom_is_one_failure():
+    failing, signs = dict.fromkeys((20, 40, 60, 80), "lost"), {20: [KEY], 40: [SUM], 60: [KEY]}
+    assert examine(failing, signs) == examine(failing, signs, ["Loss"]) == [("Loss", KEY), ("Loss", SUM)]
+    assert examine(failing, signs, ["Loss", KEY]) == [("Loss", SUM)]
+
+
+def test_the_image_with_the_worse_effect_stands_for_its_sign():
+    assert examine({20: "hang", 40: "lost hang"}, {20: [KEY], 40: [KEY]}) == [("Loss", KEY)]
+
+
+def test_a_sign_that_only_accompanies_a_failure_does_not_make_it_new():
+    failing = dict.fromkeys(range(48, 53), "lost")
+    assert examine(failing, {50: [KEY]}, ["Loss"], first=[50]) == []
+    assert examine(failing, {50: [KEY]}, first=[50]) == [("Loss", "")]
+    assert examine({20: "", 30: "", 50: "lost"}, {20: [KEY], 30: [KEY], 50: [KEY]}, ["Loss"]) == []
+    assert examine({50: ["lost", "lost"]}, {50: [KEY]}, ["Loss"]) == []
+
+
+def test_one_image_with_nothing_to_lose_does_not_clear_a_sign():
+    assert examine({2: "", 50: "lost"}, {2: [KEY], 50: [KEY]}, ["Loss"]) == [("Loss", KEY)]
+
+
+def test_a_sign_gets_the_symptom_that_its_neighbor_lacks():
+    failing = dict.fromkeys(range(1, 99), "stale") | {50: "stale lost"}
+    assert examine(failing, {50: [KEY]}, ["Loss", "Staleness"], first=[50]) == [("Loss", KEY)]
+
+
+@pytest.mark.parametrize(("neighbor", "count"), [("unknown", 1), ("exit", 2), ("hang", 2)])
+def test_a_neighbor_that_shows_nothing_about_the_sign_is_replaced(neighbor, count):
+    found = examine({49: neighbor, 50: "lost"}, {50: [KEY]}, ["Loss"], first=[50])
+    assert ("Loss", KEY) in found and len(found) == count
+
+
+def test_a_warning_with_a_random_word_does_not_fill_a_hunt():
+    assert examine({50: "lost"}, {50: [KEY]}, ["Loss", *(f"{KEY} {word}" for word in "abcdefghijkl")]) == []
+
+
+@pytest.mark.parametrize(("problem", "runs"), [("exit", 2), ("hang", 3)])
+def test_what_load_can_cause_must_repeat(problem, runs):
+    assert [len(examine({50: [problem] * count}, {})) for count in (runs - 1, runs)] == [0, 1]
+
+
+def test_a_failure_of_all_earlier_images_needs_a_real_restart():
+    failing = dict.fromkeys(range(1, 51), "lost")
+    assert examine(failing, {}, first=[50], restart="lost") == [("Loss", "")]
+    with pytest.raises(NoImages, match="early states"):
+        examine(failing, {}, first=[50])
+    assert examine(failing | {90: "hang"}, {}, first=[50, 90]) == [("Did not recover", "")]
+
+
+def test_the_failure_of_any_restart_is_reported_only_if_there_is_no_other():
+    failing = dict.fromkeys(range(1, 101), "stale")
+    assert examine(failing, {}, first=[50], restart="stale") == [("Staleness", "")]
+    assert examine(failing | {50: "stale lost"}, {}, first=[50], restart="stale") == [("Loss", "")]
+
+
+def test_a_sign_has_no_secret(tmp_path):
+    (tmp_path / "nodes/n1").mkdir(parents=True)
+    (tmp_path / "nodes/n1/log").write_text("WARN rejoin failed password=correct-horse\n")
+    (sign,) = read_logged_signs(SimpleNamespace(system=None, nodes=["n1"]), tmp_path)
+    assert "rejoin failed" in sign and "horse" not in sign
