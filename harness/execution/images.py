@@ -120,8 +120,6 @@ def check_images(
                 checked.results.untested += recording.notes
                 table.add(search)
                 _add_summary(checked.results, search, table.earlier)
-                if failures:  # a hunt reads this after Ctrl-C
-                    store.write_results(directory, checked.results)
     except (NoImages, OSError, journal.BrokenJournal) as error:
         message = f"The crash images have no verdict: {error}."
         results.untested.append(message)
@@ -242,7 +240,10 @@ def _copy_preparations(recorded: Path, run: Path) -> None:
 
 
 def _store_failures(
-    checked: CheckedRun, failures: list[Failure], directory: Path, on_further: Callable[[Path], None] | None
+    checked: CheckedRun,
+    failures: list[Failure],
+    directory: Path,
+    on_further: Callable[[Path, Results], None] | None,
 ) -> CheckedRun:
     """Put the first failure in the recorded run's place, and return it. The others become new runs."""
     first, *others = failures
@@ -259,7 +260,7 @@ def _store_failures(
     for failure in others:
         assert on_further is not None
         try:
-            on_further(_store_further_failure(failure, recorded, directory))
+            on_further(_store_further_failure(failure, recorded, directory), failure.results)
         except (OSError, StoreError) as error:
             first.results.untested.append(f"Another failed crash image ({failure.symptom}): {error}.")
     names = {one.name for one in first.results.log_findings}
@@ -276,7 +277,6 @@ def _store_further_failure(failure: Failure, recorded: Path, first: Path) -> Pat
         _move_run(failure, recorded, directory)
         summary = f"This is a further crash image of the run {first.name}."
         failure.results.verdicts.append(_make_verdict(summary, _count_repeats(failure)))
-        store.write_results(directory, failure.results)
     return directory
 
 

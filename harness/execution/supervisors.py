@@ -17,6 +17,7 @@ from splitbrain.harness.run.compilation_progress import show_compilation_progres
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.progress import ProgressDisplay
 from splitbrain.harness.runner import Run, Supervisor, Watchers
+from splitbrain.harness.store import Results
 from splitbrain.harness.test import get_online_checkers
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -41,8 +42,8 @@ class TerminalSupervisor(Supervisor):
     """Whether the run is one of a number of parallel jobs that the user has chosen."""
     read_known_failures: Callable[[], Sequence[str]] = field(default=tuple, kw_only=True)
     """Returns the symptoms and signs of the failures that the run's hunt has found by now."""
-    on_further_failure: Callable[[Path], None] | None = field(default=None, kw_only=True)
-    """If set, crash images go on after a failure. It gets each further one's run, which has no report yet."""
+    on_further_failure: Callable[[Path, Results], None] | None = field(default=None, kw_only=True)
+    """If set, crash images go on after a failure. It gets each further one's run, and writes its results."""
 
     @contextmanager
     def watch_run(self, run: Run, directory: Path) -> Iterator[Watchers]:

@@ -242,7 +242,7 @@ class EntryRunner:
         self._role: Role = "trial"
         """The role of the next run."""
         self._is_stopped = False
-        self._further_images: list[Path] = []
+        self._further_images: dict[Path, Results] = {}
 
     def run(self) -> None:
         """Run the plan entry, rerun it if necessary, and report its final state to the scheduler."""
@@ -331,7 +331,7 @@ class EntryRunner:
             if not get_world_traits(entry.world).is_simulated:
                 supervisor.create_load_monitor = CpuLoadMonitor
                 supervisor.read_known_failures = self._trial.read_known_failures
-                supervisor.on_further_failure = None if entry.trial_runs else self._further_images.append
+                supervisor.on_further_failure = None if entry.trial_runs else self._further_images.__setitem__
                 test = dataclasses.replace(test, known_symptoms=frozenset(self._trial.known_symptoms))
         supervisor.has_fixed_jobs = self._has_fixed_jobs
         run = Run(test_record, test, resolve.build_world(self._options))
@@ -419,10 +419,11 @@ class EntryRunner:
 
     def _add_further_images(self) -> None:
         with defer_ctrl_c():
-            for directory in self._further_images if self.entry.trial_runs else ():
+            for directory, results in self._further_images.items() if self.entry.trial_runs else ():
                 folder = directory.relative_to(self._root.resolve()).as_posix()
                 self.entry.runs.append(run := RunRecord(folder=folder, seed=self.entry.seed, role="image"))
-                history, results = History.read(directory / "history.jsonl"), store.read_results(directory)
+                self._send_update(self.entry)  # the index gives a run its night as soon as it has a verdict
+                history = History.read(directory / "history.jsonl")
                 self._review_trial(store.read_test_record(directory).nodes, history, results)
                 self._record_outcome(run, directory, write_results_and_report(directory, results))
                 trial.delete_node_data(directory)
