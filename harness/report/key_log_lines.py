@@ -17,6 +17,7 @@ from splitbrain.harness.report.story import Story
 LINES_MAX = 12
 _NEAR_SECONDS = 3.0
 _VARIABLE = re.compile(r"\w*\d\w*")
+_WHOLE_SECONDS = re.compile(r"\d:\d\d:\d\d(?![.,:]\d)")
 _FORM_WORDS = 12
 
 
@@ -40,7 +41,7 @@ def choose_key_lines(logs: Sequence[Log], story: Story) -> list[QuotedLine]:
         for at, text, level in zip(log.times, log.lines, log.levels, strict=True)
         if text[:1].strip() and not text.endswith("):")  # one line of a trace says nothing
     ]
-    routine = {form for line, _, form in lines if line.at is not None and line.at < first_fault}
+    routine = {form for line, _, form in lines if _is_surely_before(line, first_fault)}
     counts = Counter(form for _, _, form in lines)
     begin, end = min(moments, default=0.0), max(moments) if main else float("inf")
     ranked = []
@@ -60,6 +61,11 @@ def choose_key_lines(logs: Sequence[Log], story: Story) -> list[QuotedLine]:
         best.setdefault(form, position)
     chosen = [lines[position][0] for position in sorted([*best.values()][:LINES_MAX])]
     return sorted(chosen, key=lambda one: (one.at is None, one.at or 0.0))
+
+
+def _is_surely_before(line: QuotedLine, at: float) -> bool:
+    """Allow for a timestamp in whole seconds, which can date a line before the fault that caused it."""
+    return line.at is not None and line.at + bool(_WHOLE_SECONDS.search(line.text)) < at
 
 
 def _compute_form(line: str) -> str:
