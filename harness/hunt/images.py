@@ -3,8 +3,9 @@
 Rules
 -----
 1. These trials get a share of all trials' time. It follows the part of their places that is new.
-2. Each workload gets one. Then those with the most places get more, on one node and on the smallest cluster:
-   an image of few nodes is cheap, and no peer repairs what a lone server loses.
+2. Each workload that is made to detect lost writes gets one, and so do the others if those are few. Then the
+   workloads with the most places get more, on one node and on the smallest cluster: an image of few nodes is
+   cheap, and no peer repairs what a lone server loses.
 3. They have restarts, elections and maintenance, whose writes a quiet run lacks.
 """
 
@@ -38,6 +39,7 @@ _USUAL_SECONDS, _IMAGE_TRIAL_SECONDS = 30.0, 70.0
 _FIRST_TRIALS = 2
 """These show whether the system starts at all."""
 _RECENT_TRIALS = 3
+_WORKLOADS_MIN = 3
 _REFUSALS_MAX = 3
 _TRIALS_PER_RECORDING = 3
 """Among the running trials. A recording is admitted while it is cheap, and its checks come later."""
@@ -137,6 +139,8 @@ class ImageShare:
         ]
         sizes = sorted({*space.nodes}, key=lambda count: count or 0)[: 1 + (1 in space.nodes)]
         trials = _drop_first_unchecked_trials(self.list_trials())
+        if len(names) < _WORKLOADS_MIN and {one.workload for one in trials}.issuperset(names):
+            names = [name for name, one in traits.items() if not one.needs_true_clocks]
         places: Counter[str] = Counter()
         for entry in trials:
             found = (run.trial.images.places for run in entry.runs if run.trial and run.trial.images)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.index.failures import (
     FailedStarts,
     LogFindingGroup,
@@ -148,6 +149,8 @@ class HuntSummary:
             if obstacles := [one.obstacle for one in self.images if one.obstacle]:
                 text += f"; in {len(obstacles)} of them, no image had a verdict: {obstacles[-1]}"
             yield "Crash images", text
+        elif self.tried.get("plan", Counter())[CRASH_IMAGES.name]:
+            yield "Crash images", "none, because no recorded run passed"
         for group, counts in self.tried.items():
             if counts:
                 yield f"Trials by {group}", _format_counts(counts)

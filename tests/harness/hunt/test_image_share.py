@@ -70,6 +70,14 @@ def test_a_workload_gets_one_more_turn_after_its_recorded_run_has_failed(space):
     assert [one is second for one in counted if one.workload == "set"] == [True]
 
 
+def test_a_system_with_few_workloads_records_them_all(space):
+    space = replace(space, workloads=["counter", "register", "set"])
+    names = [
+        one.workload for one in hunt(space, lambda name: ImageStatistics(places=5, novelty=1)).list_trials()
+    ]
+    assert (names[0], sorted(names[:3])) == ("set", space.workloads)
+
+
 def test_recordings_do_not_pile_up(space):
     record = session.create_hunt_record(space, 600, 1, None)
     record.entries += [make_entry(ImageStatistics(novelty=1)), *(make_entry(None) for _ in range(20))]
