@@ -505,9 +505,9 @@ class Resumption:
 
     events: Sequence[Op]
     """The history so far. No operation is open."""
-    reads: Sequence[Operation]
-    """What every node is asked before the workload's final operations."""
     create_nodes_directory: Callable[[Path], None]
+    writes: Sequence[Operation] = ()
+    """If there are any, one of them must succeed after the final operations."""
 
 
 class ClusterObserver(Protocol):
@@ -568,6 +568,8 @@ class Test:
     """Whether `rate` is only an upper bound, which the set-up lowers to what the system can bear."""
     build_longer_nemesis: Callable[[float], Package] | None = None
     """Returns the same faults for a longer time limit. None if the set-up may not raise `time_limit`."""
+    choose_extra_reads: Callable[[Sequence[Op]], Sequence[Operation]] | None = None
+    """Gets the history so far, and returns what every node is asked before the final operations."""
     resumption: Resumption | None = None
     """The crash image that the run continues."""
     cluster_observer: ClusterObserver | None = None

@@ -15,7 +15,21 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.test import Test, get_traits
 
-_KEYS_MAX = 24
+_LATEST_KEYS, _OLDER_KEYS = 20, 8
+_WRITES_MIN, _WRITES_MAX = 3, 20
+"""A write that has timed out may have happened, and a system may refuse it from then on."""
+_WRITE_FUNCTIONS = {
+    "register": "write",
+    "set": "add",
+    "counter": "add",
+    "queue": "enqueue",
+    "append": "txn",
+    "wr": "txn",
+}
+"""The workloads with a write that can succeed whatever the crash has left of the open operations."""
+
+Write = tuple[str, Any, int | str | None]
+"""An operation's function, value and key."""
 
 
 def cut_history(history: History, time_ns: int, crash: Mapping[str, Any]) -> list[Op]:
@@ -67,25 +81,41 @@ def explain_unjudged_reads(test: Test, history: History, time_ns: int) -> str:
     return ""
 
 
-def list_reads_of_recent_keys(test: Test, events: Sequence[Op]) -> list[Operation]:
-    """Return reads of the keys that were used last, for a workload that has no final reads of its own.
+def list_reads_of_earlier_keys(test: Test, events: Sequence[Op]) -> list[Operation]:
+    """Return reads of the latest keys and of some older ones, for a workload without final reads.
 
-    Its probe shows how a key is read: by the function `read`, or by a transaction.
+    Only older keys depend on snapshots. The workload's probe shows whether a read is a transaction.
     """
     if test.workload.final_generator(test) is not None:
         return []
     probe, keys = test.workload.make_probe_operation(), dict[Any, None]()
     can_read = probe.key is not None and probe.value is None
     for event in reversed(events):
-        if event.type == "invoke" and len(keys) < _KEYS_MAX:
+        if event.type == "invoke":
             is_plain = event.value is None if event.f == "read" else can_read and event.f in ("write", "cas")
             if probe.f == "read" and is_plain:
                 keys[event.key] = None
             elif event.f == probe.f == "txn" and event.key is None and _is_transaction(event.value):
                 keys |= dict.fromkeys(key for _, key, _ in event.value)
+    older = [*keys][_LATEST_KEYS:]
+    chosen = [*keys][:_LATEST_KEYS] + older[:: -1 - len(older) // _OLDER_KEYS]
     if probe.f == "txn":
-        return [Operation("txn", [["r", key, None]]) for key in keys]
-    return [Operation("read", key=key) for key in keys]
+        return [Operation("txn", [["r", key, None]]) for key in chosen]
+    return [Operation("read", key=key) for key in chosen]
+
+
+def list_next_writes(workload: str, history: History, time_ns: int) -> list[Write]:
+    """Return the first writes that the recorded run began after that time and that succeeded, or []."""
+    begun: dict[int | str, Op] = {}
+    writes: list[Write] = []
+    for event in history.ops[int(history.time.searchsorted(time_ns, "right")) :]:
+        if event.type == "invoke" and event.f == _WRITE_FUNCTIONS.get(workload):
+            # A write of None is a delete, which may have nothing to do.
+            if any(step[0] != "r" for step in event.value) if event.f == "txn" else event.value is not None:
+                begun[event.process] = event
+        elif (call := begun.pop(event.process, None)) and event.type == "ok" and len(writes) < _WRITES_MAX:
+            writes.append((call.f, call.value, call.key))
+    return writes if len(writes) >= _WRITES_MIN else []
 
 
 def consists_of_probes(test: Test, events: Sequence[Op]) -> bool:

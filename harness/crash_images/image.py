@@ -20,8 +20,13 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.crash_images.history import cut_history, explain_unjudged_reads
-from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.crash_images.history import (
+    Write,
+    cut_history,
+    explain_unjudged_reads,
+    list_next_writes,
+)
+from splitbrain.harness.crash_images.points import Point, clean_path
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.history import History
 from splitbrain.harness.history.op import encode
@@ -43,14 +48,20 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     unjudged: str = ""
     """Why only an exit counts as a failure, or "" if the checkers' verdicts do too."""
     symptom: str = ""
+    writes: list[Write] = []
+    """`Resumption.writes`."""
 
 
-def save_node(recording: Recording, disk: RebuiltDisk, node: str, point: Point, home: Path) -> None:
-    """Write one node's part of the point's image into `home`. Both checks get the same files."""
+def save_node(recording: Recording, disk: RebuiltDisk, node: str, point: Point, home: Path) -> list[str]:
+    """Write one node's part of the point's image into `home`, and return the files that have lost data.
+
+    Both checks get the same files.
+    """
     disk.advance(point.time_ns)
     random = Random(f"{point.time_ns}/{node}") if point.is_power_cut else None
-    disk.save(home / "data", random, may_keep_some=_may_keep_some(point))
+    damaged = disk.save(home / "data", random, may_keep_some=_may_keep_some(point))
     recording.save_home(node, point.time_ns, home)
+    return [*map(clean_path, damaged)]
 
 
 def _may_keep_some(point: Point) -> bool:
@@ -59,15 +70,17 @@ def _may_keep_some(point: Point) -> bool:
 
 def build_image(recording: Recording, test: Test, point: Point, image: Path) -> None:
     """Create the directory `image`. Raises OSError and StoreError."""
+    damaged: list[str] = []
     for node in test.nodes:
         (home := image / "nodes" / node).mkdir(parents=True)
         with recording.open_disk(node, image.parent) as disk:
-            save_node(recording, disk, node, point, home)
+            damaged += save_node(recording, disk, node, point, home)
     lost = ("some" if _may_keep_some(point) else "all") if point.is_power_cut else None
     crash = {
         "nodes": test.nodes,
         "node": point.node,
         "lost": lost or ("mapped" if recording.has_mapped_writes else None),
+        "damaged": sorted({*damaged}),
         "last": point.last,
         "following": point.following,
     }
@@ -75,9 +88,11 @@ def build_image(recording: Recording, test: Test, point: Point, image: Path) -> 
     events = cut_history(history, time_ns, msgspec.to_builtins(crash))
     (image / "history.jsonl").write_bytes(b"".join(map(encode, events)))
     unjudged = explain_unjudged_reads(test, history, time_ns)
-    write_header(
-        image, Header(record=recording.record, adapter_state=recording.adapter_state, unjudged=unjudged)
+    writes = [] if unjudged else list_next_writes(recording.record.workload, history, time_ns)
+    header = Header(
+        record=recording.record, adapter_state=recording.adapter_state, unjudged=unjudged, writes=writes
     )
+    write_header(image, header)
 
 
 def read_header(image: Path) -> Header:

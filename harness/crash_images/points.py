@@ -140,7 +140,7 @@ def iter_points(node: str, records: Iterable[Record], is_power_cut: bool) -> Ite
 
 
 def _to_change(record: Record) -> DiskChange:
-    call, path = _CALLS[record.kind], _clean_path(record.path)
+    call, path = _CALLS[record.kind], clean_path(record.path)
     match record.kind:
         case Kind.WRITE:
             return DiskChange(call, path, offset=record.number, size=len(record.data))
@@ -148,12 +148,12 @@ def _to_change(record: Record) -> DiskChange:
             return DiskChange(call, path, size=record.number)
         case Kind.RENAME:
             call = "replace" if record.number else call  # only this one destroys earlier state
-            return DiskChange(call, path, to=_clean_path(os.fsdecode(record.data)))
+            return DiskChange(call, path, to=clean_path(os.fsdecode(record.data)))
     return DiskChange(call, path)
 
 
 @lru_cache(maxsize=1024)
-def _clean_path(path: str) -> str:
+def clean_path(path: str) -> str:
     return os.fsencode(path.removeprefix("./")).decode(errors="replace")
 
 

@@ -177,6 +177,10 @@ class RunRecorder:
         for begin_ns, end_ns in reversed(self._gaps):
             if begin_ns < recording.end_ns < end_ns:
                 recording.end_ns = max(begin_ns, self._zero_ns)
+        if not any(
+            one.kind.kills or one.kind.operator_action for one in list_fault_operations(checked.history)
+        ):
+            recording.notes.append("Crash images of a restart; --nemesis=kill,crash-images records some.")
         if paths := sorted({path for home in self._homes.values() for path in home.unrecorded}):
             recording.notes.append(
                 f"Crash images of large or growing files outside `data`: {', '.join(paths[:5])}."

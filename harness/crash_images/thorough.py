@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from splitbrain.harness.crash_images.adapter_state import restore_adapter
 from splitbrain.harness.crash_images.history import (
     consists_of_probes,
     has_read_earlier_data,
-    list_reads_of_recent_keys,
+    list_reads_of_earlier_keys,
 )
 from splitbrain.harness.crash_images.image import Header, copy_tree
 from splitbrain.harness.errors import describe_exception
@@ -132,8 +133,11 @@ def build_run(image: Path, header: Header, transfer: _Transfer = copy_tree) -> R
     events = decode_lines((image / "history.jsonl").read_bytes())
     marks = [FaultChartStyle(x.name, frozenset(x.start), frozenset(x.stop), x.colour) for x in record.marks]
     crash = FaultChartStyle("crash", _Restart.fs - {_STOP}, frozenset({_STOP}), CRASH_IMAGES.colour)
-    reads = list_reads_of_recent_keys(test, events)
-    test = replace(test, resumption=Resumption(events, reads, lambda nodes: transfer(image / "nodes", nodes)))
+    reads = list_reads_of_earlier_keys(test, events)
+    writes = [Operation(*one, process=0) for one in header.writes]
+    test = replace(
+        test, resumption=Resumption(events, lambda nodes: transfer(image / "nodes", nodes), writes)
+    )
     nemesis = _Restart(test, header.adapter_state, may_probe=not consists_of_probes(test, events))
     test = replace(
         test,
@@ -142,6 +146,7 @@ def build_run(image: Path, header: Header, transfer: _Transfer = copy_tree) -> R
         ),
         script=Script(None, None, final=True),
         cluster_observer=nemesis,
+        choose_extra_reads=lambda _: reads,
     )
     return Run(record, test, assembly.create_configured_world(record))
 
@@ -165,6 +170,8 @@ def check_cluster(
     results.untested = [f"The data after the crash, because {why}."] * bool(
         why and results.outcome in store.KEPT
     )
+    if results.outcome in store.KEPT and not (header.writes or header.unjudged):
+        results.untested.append("A write after the recovery.")
     if any(problem.kind == "interrupted" for problem in results.problems):
         raise KeyboardInterrupt
     crashes = [problem for problem in results.problems if problem.kind == "crash"]
@@ -197,9 +204,9 @@ def check_real_restart(record: store.TestRecord, directory: Path) -> Results:
     record = msgspec.structs.replace(
         record, nemesis=format_plan(plan), moment="", plan_file=None, time_limit=record.time_limit + 2
     )
-    run = write_record(
-        Run(record, assembly.build_test(record), assembly.create_configured_world(record)), directory
-    )
+    test = assembly.build_test(record)
+    test = replace(test, choose_extra_reads=partial(list_reads_of_earlier_keys, test))
+    run = write_record(Run(record, test, assembly.create_configured_world(record)), directory)
     return run_and_check(run, directory, _SharedMachine()).results
 
 

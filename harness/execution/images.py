@@ -27,6 +27,7 @@ from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, DEFAULT_SECONDS
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.runner import CheckedRun
 from splitbrain.harness.store import (
     ProblemRecord,
@@ -184,7 +185,11 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> None:
     results.tested.append(summary)
     if results.outcome in store.FAILED:
         return
-    results.untested.append("Writes after the recovery from a crash image.")
+    if unread := len(counts.keys() - tally.thorough.keys()):
+        results.untested.append(
+            f"Silent losses at {unread:,} of {len(counts):,} places, where the cluster was not started; "
+            "a longer crash-images[duration=...] or another run in this store goes on with them."
+        )
     if tally.allowed:
         count = tally.outcomes["allowed"]
         results.tested.append(
@@ -196,11 +201,13 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> None:
         results.untested.append(f"{len(tally.undecided)} crash images have no verdict: {tally.undecided[0]}.")
     if signs := search.list_unchecked_signs():
         results.untested.append(
-            f"The cluster on images with {len(signs)} unusual signs, such as “{signs[0]}”; "
+            f"The cluster on images with {pluralize(len(signs), 'unusual sign')}, such as “{signs[0]}”; "
             "crash-images[duration=5min] gives them more time."
         )
     if tally.known:
-        results.untested.append(f"Crash images with a known failure: {'; '.join(sorted(tally.known))}.")
+        results.untested.append(
+            f"Crash images with a known failure, which may hide others: {'; '.join(sorted(tally.known))}."
+        )
 
 
 def _add_logged_errors(results: Results, tally: Tally, directory: Path) -> None:

@@ -56,8 +56,8 @@ async def run_final_phase(test: Test, cluster: Cluster, driver: PhaseDriver) -> 
     """Perform the workload's final operations, such as final reads, on every running node."""
     driver.begin_phase("final")
     running = {node for node in test.options.client_nodes if cluster.is_process_running(node)}
-    if test.resumption is not None and test.resumption.reads:
-        reads = gen.each_thread(gen.concat(*(gen.until_ok(gen.repeat(one)) for one in test.resumption.reads)))
+    if test.choose_extra_reads and (extra := test.choose_extra_reads(driver.recorder.read_history().ops)):
+        reads = gen.each_thread(gen.concat(*(gen.until_ok(gen.repeat(one)) for one in extra)))
         one_for_each_node = gen.on_threads(range(len(test.options.client_nodes)).__contains__, reads)
         await _run_final_operations(test, driver, _limit_rate(test, one_for_each_node))
     await _run_final_operations(test, driver, build_final_operations(test, running))

@@ -22,6 +22,7 @@ from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
+from splitbrain.harness.run.write_probe import WriteProbe
 from splitbrain.harness.store.signatures import DIVERGED
 from splitbrain.harness.systems import Replicated
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
@@ -182,6 +183,9 @@ class PhaseRunner:
             await final_phase.run_final_phase(test, self.cluster, self.driver)
             if isinstance(test.system, Replicated) and not problems.is_fatal():
                 await self.driver.run_generator(gen.nemesis(Operation(COMPARE)))
+        if test.resumption is not None and test.resumption.writes:
+            probe = WriteProbe(test, self.cluster, self.driver, test.resumption.writes)
+            await probe.run(self._restarts, self.crowding)
         self._restarts.report()
         if test.nemesis.rotations and not problems.is_fatal():
             rotations.report_unfinished_rotations(test, self.injector.build_history(), problems)

@@ -18,6 +18,7 @@ _LOSSES = {
     "some": "a random part of the unsynced changes was lost",
     "mapped": "only unsynced writes through mmap were lost",
 }
+_FILES_SHOWN = 3
 _NOUNS = {"create": "creation", "link": "linking", "remove": "removal"}
 
 
@@ -50,6 +51,8 @@ class CrashImageRecord(FaultRecord, frozen=True, kw_only=True):
     """The node between whose changes the crash was placed."""
     lost: str | None = None
     """What a power cut took, as a key of `_LOSSES`. None for a kill."""
+    damaged: tuple[str, ...] | None = None
+    """The files that lost unsynced data on any node."""
     last: DiskChange | None = None
     following: DiskChange | None = None
     """The next change in the same directory, or else on the node."""
@@ -64,7 +67,11 @@ class CrashImageRecord(FaultRecord, frozen=True, kw_only=True):
         if self.last and self.following:
             where = f" on {self.node}" * (len(nodes) > 1)
             text += f" after {self.last}{where} and before {self.following}"
-        return f"{text}, and restarted" + (f"; {_LOSSES[self.lost]}" if self.lost in _LOSSES else "")
+        text += ", and restarted" + (f"; {_LOSSES[self.lost]}" if self.lost in _LOSSES else "")
+        if self.damaged:
+            text += f", including data of {', '.join(map(quote_path, self.damaged[:_FILES_SHOWN]))}"
+            text += f" and {len(self.damaged) - _FILES_SHOWN} more" * (len(self.damaged) > _FILES_SHOWN)
+        return text
 
 
 def _choose_crash(record: CrashImageRecord) -> FaultKind:

@@ -153,10 +153,12 @@ class RebuiltDisk:
             self._descriptors[file] = os.open(path, _NEW_FILE & ~os.O_EXCL, 0o600)
         return self._descriptors[file]
 
-    def save(self, directory: Path, power_cut: Random | None = None, *, may_keep_some: bool = True) -> None:
+    def save(
+        self, directory: Path, power_cut: Random | None = None, *, may_keep_some: bool = True
+    ) -> list[str]:
         """Create `directory` with the state after a kill, or after a power cut with these random choices.
 
-        Without `may_keep_some`, the power cut loses every unsynced change.
+        Without `may_keep_some`, the power cut loses every unsynced change. Return the files that lost data.
         """
         redo: list[list[_Edit]] = []
         if power_cut is not None:
@@ -166,12 +168,13 @@ class RebuiltDisk:
                 names.add(partial(lambda undo: redo.append(_edit_entries(undo)), operation.undo))
             names.lose_unsynced_changes(power_cut, may_keep_some)
         try:
-            self._save_tree(str(directory), power_cut, may_keep_some)
+            return self._save_tree(str(directory), power_cut, may_keep_some)
         finally:
             for edits in reversed(redo):
                 _edit_entries(edits)
 
-    def _save_tree(self, root: str, power_cut: Random | None, may_keep_some: bool) -> None:
+    def _save_tree(self, root: str, power_cut: Random | None, may_keep_some: bool) -> list[str]:
+        damaged = []
         saved: dict[_File, str] = {}
         queue = [(root, self._root)]
         for path, file in queue:
@@ -184,12 +187,15 @@ class RebuiltDisk:
             elif stat.S_ISLNK(file.mode):
                 os.symlink(file.target, path)
             elif stat.S_ISREG(file.mode):
-                self._save_file(path, file, power_cut, may_keep_some)
+                if self._save_file(path, file, power_cut, may_keep_some):
+                    damaged.append(path.removeprefix(f"{root}/"))
             else:
                 os.mknod(path, file.mode & ~0o7000)
             saved[file] = path
+        return damaged
 
-    def _save_file(self, path: str, file: _File, power_cut: Random | None, may_keep_some: bool) -> None:
+    def _save_file(self, path: str, file: _File, power_cut: Random | None, may_keep_some: bool) -> bool:
+        """Return whether the power cut has changed the file."""
         copy = os.open(path, _NEW_FILE, 0o600)
         try:
             if file.scratch_name:
@@ -197,9 +203,10 @@ class RebuiltDisk:
                 os.ftruncate(copy, os.fstat(original).st_size)
                 for offset, data in iter_extents(original):
                     _write_all(copy, data, offset)
-            if power_cut is not None and file.content:
-                file.content.copy().lose_unsynced_changes(copy, power_cut, may_keep_some)
             os.fchmod(copy, file.mode & 0o777)
+            if power_cut is None or not file.content:
+                return False
+            return any(file.content.copy().lose_unsynced_changes(copy, power_cut, may_keep_some))
         finally:
             os.close(copy)
 

@@ -9,6 +9,7 @@ ahead      is atomic, but refuses a state that is older than a count beside this
 mapped     is atomic, and also counts its writes in a mapped file
 careless   is atomic, but starts without data, and with a warning, if either of two markers is left
 hanging    is atomic, but never serves if such a marker is left
+exclusive  is atomic, but cannot write if the new file is left
 
 Clients need a token that the server stores, and the file has its own absolute path.
 """
@@ -28,7 +29,7 @@ MARKERS = "compaction", "backup"
 def save():
     STATE["saves"] = STATE.get("saves", 0) + 1
     target = FILE if MODE in ("in-place", "forgetful") else FILE.with_suffix(".new")
-    with target.open("wb", buffering=0) as file:
+    with target.open("xb" if MODE == "exclusive" else "wb", buffering=0) as file:
         file.write(json.dumps(STATE).encode())
         if MODE != "unsynced":
             os.fsync(file.fileno())
@@ -60,7 +61,7 @@ def load():
         return {"path": str(FILE)}
     assert state["path"] == str(FILE)
     for name in (one for one in MARKERS if FILE.with_name(one).exists()):
-        logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
+        logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s", datefmt="%F %T")
         logging.warning("the %s was interrupted", name)
         if MODE == "hanging":
             threading.Event().wait()

@@ -63,6 +63,13 @@ def test_a_power_cut_takes_only_what_is_unsynced(tmp_path, records, time_ns, aft
     assert (tmp_path / "kill/state").read_text() == after_kill
 
 
+def test_a_power_cut_names_the_files_that_lost_data(tmp_path):
+    with closing(RebuiltDisk([*UNSYNCED, REPLACEMENT[-1]], tmp_path)) as disk:
+        disk.advance(50)
+        assert disk.save(tmp_path / "cut", Random(0), may_keep_some=False) == ["state"]
+        assert disk.save(tmp_path / "kill") == []
+
+
 def test_a_copy_keeps_links_holes_and_modes(tmp_path):
     (source := tmp_path / "source").mkdir(0o700)
     with (source / "sparse").open("wb") as file:

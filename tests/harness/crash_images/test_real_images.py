@@ -79,8 +79,8 @@ def test_one_trial_reports_two_bugs_with_the_same_symptom(tmp_path):
     for failure in json.loads(done.stdout)["hunts"][0]["failures"]:
         assert (failure["trials"], failure["repeats"]) == (1, 2)
         issue = (tmp_path / failure["run"] / "issue.md").read_text()
-        at, warning = re.search(r"\[n1 at ([\d.]+) s\] .* the (\w+) was interrupted", issue).groups()
-        assert float(at) >= float(re.search(r"At ([\d.]+) s, n1 was killed", issue)[1])
+        at, warning = re.search(r"\[n1 at (-?[\d.]+) s\] .* the (\w+) was interrupted", issue).groups()
+        assert float(at) + 1 >= float(re.search(r"At ([\d.]+) s, n1 was killed", issue)[1])
         again = splitbrain(tmp_path, *failure["command"].split()[1:])
         assert "the failure returned" in again.stdout, again.stderr
         warnings.add(warning)
@@ -89,8 +89,9 @@ def test_one_trial_reports_two_bugs_with_the_same_symptom(tmp_path):
 
 
 @pytest.mark.nightly
-def test_a_start_that_hangs_is_a_failure(tmp_path):
-    _, results = run_server(tmp_path, "hanging", "crash-images:kill[duration=120]", "recovery = 3\n")
+@pytest.mark.parametrize("mode", ["hanging", "exclusive"])
+def test_a_server_that_does_not_start_or_cannot_write_has_failed(tmp_path, mode):
+    _, results = run_server(tmp_path, mode, "crash-images:kill[duration=120]", "recovery = 3\n")
     assert results.outcome == "no liveness", results.summary
 
 

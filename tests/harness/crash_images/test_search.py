@@ -9,7 +9,11 @@ import pytest
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.crash_images import adapter_state
-from splitbrain.harness.crash_images.history import consists_of_probes, list_reads_of_recent_keys
+from splitbrain.harness.crash_images.history import (
+    consists_of_probes,
+    list_next_writes,
+    list_reads_of_earlier_keys,
+)
 from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.thorough import excuse_short_history
@@ -86,10 +90,24 @@ def test_an_image_before_the_first_success_of_an_operation_has_its_checkers_verd
 
 def test_a_key_that_was_only_written_is_read_after_the_crash():
     events = [Op(0, 0, "invoke", 0, "read", key="r0"), Op(1, 1, "invoke", 1, "write", key="r1", value=1)]
-    reads = list_reads_of_recent_keys(
+    reads = list_reads_of_earlier_keys(
         SimpleNamespace(workload=find_workload("register"), promise=None), events
     )
     assert [(one.f, one.key) for one in reads] == [("read", "r1"), ("read", "r0")]
+
+
+def test_the_oldest_key_and_some_in_between_are_read_too():
+    events = [Op(key, key, "invoke", 0, "read", key=key) for key in range(100)]
+    test = SimpleNamespace(workload=find_workload("register"), promise=None)
+    keys = [one.key for one in list_reads_of_earlier_keys(test, events)]
+    assert keys == [*range(99, 79, -1), *range(0, 80, 11)]
+
+
+def test_the_writes_after_a_recovery_are_new_and_have_succeeded_before():
+    events = [(kind, value) for value in range(5) for kind in ("invoke", "fail" if value == 2 else "ok")]
+    history = History([Op(at, at, kind, 0, "add", value=value) for at, (kind, value) in enumerate(events)])
+    assert list_next_writes("set", history, 0) == [("add", value, None) for value in (1, 3, 4)]
+    assert list_next_writes("set", history, 2) == list_next_writes("own:Model", history, 0) == []
 
 
 def test_no_hidden_probe_may_take_a_duplicate_id():
