@@ -113,8 +113,10 @@ def list_next_writes(workload: str, history: History, time_ns: int) -> list[Writ
             # A write of None is a delete, which may have nothing to do.
             if any(step[0] != "r" for step in event.value) if event.f == "txn" else event.value is not None:
                 begun[event.process] = event
-        elif (call := begun.pop(event.process, None)) and event.type == "ok" and len(writes) < _WRITES_MAX:
+        elif (call := begun.pop(event.process, None)) and event.type == "ok":
             writes.append((call.f, call.value, call.key))
+            if len(writes) == _WRITES_MAX:
+                break
     return writes if len(writes) >= _WRITES_MIN else []
 
 

@@ -105,7 +105,10 @@ class ImageSearch:
                 if not group.running:
                     if not triage.list_unconfirmed():
                         return
-                    (triage.examine_waiting if triage.waiting else triage.examine_failed_control)()
+                    if triage.waiting:
+                        triage.examine_waiting()
+                    else:
+                        triage.examine_failed_control()
                 expect(ORDINARY_SECONDS, "in the crash images")  # the jobs have their own watchdogs
                 for ended in group.wait(1.0):
                     self._learn(ended)

@@ -152,7 +152,7 @@ class Triage:
     # --- What to check next
 
     def examine_waiting(self) -> None:
-        """Examine the waiting failures that differ. One that resembles an examined one waits for its fate."""
+        """Examine the waiting failures that differ. A duplicate waits until its original is decided."""
         # An image with more symptoms shows more of its bug.
         ranked = sorted(self.waiting, key=lambda one: -len(list_failure_signatures(one.results)))
         for failure in ranked if self._are_images_sound else ():
@@ -231,8 +231,11 @@ class Triage:
             self._signs.passes.update(seen.logged)
         elif seen.symptoms and check.role == "first":
             self._signs.failures.update(seen.logged)
-        if (failure := check.failure) is None:
-            (self._learn_control if check.role == "control" else self._learn_first)(check.point, seen)
+        failure = check.failure
+        if check.role == "control":
+            self._learn_control(check.point, seen)
+        elif failure is None:
+            self._learn_first(check.point, seen)
         elif check.role == "neighbor":
             self._learn_neighbor(failure, check.point, seen)
         elif check.role == "real restart":

@@ -39,8 +39,9 @@ def examine(failing, signs_by_time, known=(), first=None, restart=""):
     triage.known.update(known)
 
     def perform(check):
-        words = restart if check.role == "real restart" else next(runs.get(check.point.time_ns, repeat("")))
-        results = check_history_and_decide_outcome(History([]), (), [PROBLEMS[one] for one in words.split()])
+        names = restart if check.role == "real restart" else next(runs.get(check.point.time_ns, repeat("")))
+        problems = [PROBLEMS[name] for name in names.split()]
+        results = check_history_and_decide_outcome(History([]), (), problems)
         results.verdicts = [Verdict(checker="own", valid="valid", summary="")]
         results.outcome, _ = decide_outcome(results.verdicts, results.problems, safety_only=False)
         triage.learn(check, Observation(Path(), results, signs.by_point[check.point]))
