@@ -73,10 +73,13 @@ def list_failures(
     return sorted(failures, key=lambda one: bool(one.follows))
 
 
-def put_cause_first(failures: Sequence[FailureRecord], symptom: str) -> list[FailureRecord]:
-    """Return the failures with this symptom as the first cause."""
+def put_cause_first(
+    failures: Sequence[FailureRecord], symptom: str, known_causes: Collection[str]
+) -> list[FailureRecord]:
+    """Make this symptom the first cause. The others follow from it, unless they are known causes."""
     first = [replace(one, follows="") for one in failures if one.symptom == symptom]
-    return first + [one for one in failures if one.symptom != symptom]
+    others = (one for one in failures if one.symptom != symptom)
+    return first + [one if one.symptom in known_causes else replace(one, follows=symptom) for one in others]
 
 
 def find_faulted_call(history: History, results: Results, symptom: str, calls: Sequence[Call]) -> Call | None:

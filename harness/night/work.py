@@ -496,7 +496,9 @@ class EntryRunner:
                 results.failures = causes.list_failures(history, results, nodes, known.known_causes, made)
             if (image := trial.find_image_statistics(results)) and image.symptom:
                 if image.sign:  # its neighbor has shown that no other symptom explains it
-                    results.failures = causes.put_cause_first(results.failures, image.symptom)
+                    results.failures = causes.put_cause_first(
+                        results.failures, image.symptom, known.known_causes
+                    )
                 return True
         else:
             evidence = causes.describe_missing_verdict(results)

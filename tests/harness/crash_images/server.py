@@ -7,7 +7,7 @@ unsynced   is atomic without the syncs, and starts without data on a damaged fil
 elsewhere  is atomic, but cannot start without a further file in the node's /dev/shm
 ahead      is atomic, but refuses a state that is older than a count beside this script
 mapped     is atomic, and also counts its writes in a mapped file
-careless   is atomic, but starts without data, and with a warning, if either of two markers is left
+careless   is atomic, but starts with wrong values and a warning if either of two markers is left
 hanging    is atomic, but never serves if such a marker is left
 exclusive  is atomic, but cannot write if the new file is left
 
@@ -65,7 +65,7 @@ def load():
         logging.warning("the %s was interrupted", name)
         if MODE == "hanging":
             threading.Event().wait()
-        return {"path": str(FILE)}
+        return state | {key: "999" for key in state if key.startswith("/keys/")}
     if MODE == "ahead" and state["saves"] < Path(__file__).with_name(state["token"]).stat().st_size:
         sys.exit("the state is too old")
     return state

@@ -12,8 +12,10 @@ from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.crash_images.triage import Check, Observation, Tally, Triage
 from splitbrain.harness.history import History
+from splitbrain.harness.night.causes import put_cause_first
 from splitbrain.harness.run.checking import check_history_and_decide_outcome, decide_outcome
 from splitbrain.harness.store import ProblemRecord
+from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.verdict import Verdict
 
 KEY, SUM, USUAL = "warning:no key", "warning:bad sum", "warning:no peers"
@@ -112,6 +114,12 @@ def test_the_failure_of_any_restart_is_reported_only_if_there_is_no_other():
     failing = dict.fromkeys(range(1, 101), "stale")
     assert examine(failing, {}, first=[50], restart="stale") == [("Staleness", "")]
     assert examine(failing | {50: "stale lost"}, {}, first=[50], restart="stale") == [("Loss", "")]
+
+
+def test_the_other_new_symptoms_of_an_image_follow_the_confirmed_one():
+    failures = [FailureRecord(symptom=name, evidence="") for name in ("Stale", "Known", "Lost")]
+    ordered = put_cause_first(failures, "Lost", ["Known"])
+    assert [(one.symptom, one.follows) for one in ordered] == [("Lost", ""), ("Stale", "Lost"), ("Known", "")]
 
 
 def test_a_sign_has_no_secret(tmp_path):
