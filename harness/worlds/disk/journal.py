@@ -51,6 +51,18 @@ class Kind(IntEnum):
     CHMOD = 8
     SYNC = 9
     """`number` is the time at which the sync began."""
+    EXCHANGE = 10
+    """`path` and the path in `data` swap their files, in one step."""
+    PUNCH = 11
+    """A range reads as zeros, and the size stays. `number` is its offset, and `data` its length in digits."""
+    TMPFILE = 12
+    """A regular file is created without a name, which a LINK may give it. `number` is the mode."""
+    SETXATTR = 13
+    """`data` is an extended attribute's name, a NUL byte and the value."""
+    REMOVEXATTR = 14
+    """`data` is an extended attribute's name."""
+    SYNCFS = 15
+    """Every file and directory is synced. `number` is the time at which that began."""
 
 
 class Record(NamedTuple):
