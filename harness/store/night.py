@@ -40,6 +40,7 @@ from splitbrain.harness.store.failure_kinds import format_title, get_row
 from splitbrain.harness.store.former_names import map_successors, translate_name
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.repeats import FaultSet
+from splitbrain.harness.store.standings import KeptRecord, Standing, count_outcome, is_open
 from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -68,9 +69,10 @@ FAILED_BEFORE, FAILED_FOR_REAL = "failed-before", "failed-for-real"
 
 State = Literal["planned", "running", "done", "skipped", "interrupted"]
 
-Role = Literal["trial", "control", "failed start", "image"]
+Role = Literal["trial", "control", "failed start", "image", "cross-check", "superseded"]
 """What a hunt's run is to its trial: the trial itself or a rerun, the repetition of a failure without faults,
-a set-up that failed and was tried again, or a further crash image that has failed."""
+a set-up that failed and was tried again, or a further crash image that has failed. A cross-check repeats an
+open failure without its known faults. If it is red, it becomes the trial, and the first run is superseded."""
 
 RERUNS = 3
 """How often a failed trial is rerun with all its faults, unless the failure repeats sooner."""
@@ -190,6 +192,29 @@ class RunRecord(msgspec.Struct, kw_only=True):
     role: Role = "trial"
     faults: FaultSet | None = None
     """For a trial's rerun, which of the trial's faults it has."""
+    standings: list[Standing] = []
+    """The run's `Results.standings`."""
+    withstood: list[str] = []
+    """If the run has passed, the names of the kept failures whose workload and faults it had."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the run has failed, and only with open failures."""
+        return is_open(self.standings)
+
+    @property
+    def counted_outcome(self) -> Outcome | None:
+        """The outcome for exit codes, in which an open failure is `allowed`."""
+        return count_outcome(self.outcome, self.standings)
+
+    @property
+    def is_red(self) -> bool:
+        """Whether the run has a failure that is new or back again."""
+        return self.counted_outcome in store.FAILED
+
+    @property
+    def open_keys(self) -> set[str]:
+        return {standing.key for standing in self.standings if standing.status == "open"}
 
 
 class EntryRecord(msgspec.Struct, kw_only=True):
@@ -288,9 +313,11 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     def failures(self) -> list[Outcome]:
         """The outcomes of the entry's runs that did not pass.
 
-        A run is left out if its result is the one that the adapter declares as expected for this test.
+        A run is left out if its result is the one that the adapter declares as expected for this test, or an
+        open failure. So is a cross-check without a verdict, which the open failure's standing reports.
         """
-        unexpected = (run.outcome for run in self.runs if not run.expected)
+        counted = (run for run in self.runs if run.role != "cross-check" or run.is_red)
+        unexpected = (run.counted_outcome for run in counted if not run.expected)
         return [outcome for outcome in unexpected if outcome is not None and outcome not in store.KEPT]
 
     @property
@@ -388,6 +415,8 @@ class NightRecord(msgspec.Struct, kw_only=True):
     """The entries in their planned order."""
     hunt: HuntRecord | None = None
     """Set if the entries are drawn and not planned."""
+    kept: list[KeptRecord] = []
+    """The kept failures of its systems, as they were when it began or was last resumed."""
 
     def hide_secrets(self) -> NightRecord:
         """Return a copy for display. The record itself keeps its options, which `--resume` needs."""

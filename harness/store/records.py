@@ -13,6 +13,7 @@ from splitbrain.harness.old_messages import derive_problem_fields
 from splitbrain.harness.store import formats
 from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.spec import Spec
+from splitbrain.harness.store.standings import Standing, count_outcome, is_open
 from splitbrain.harness.systems import MembershipBounds, Promise
 from splitbrain.harness.systems.options import Options, Roles
 from splitbrain.harness.verdict import Excuse, Verdict
@@ -213,3 +214,20 @@ class Results(msgspec.Struct, kw_only=True):
     """The exits and logged errors that a restart policy or `[logs] ignore` covers, each with its excuse."""
     failures: list[FailureRecord] = []
     """For a hunt's run, its symptoms with the causes first, or else why it has no verdict."""
+    standings: list[Standing] = []
+    """What the project's kept failures said about each red key."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the run has failed, and only with open failures."""
+        return is_open(self.standings)
+
+    @property
+    def counted_outcome(self) -> Outcome:
+        """The outcome for exit codes, in which an open failure is `allowed`."""
+        return count_outcome(self.outcome, self.standings)
+
+    @property
+    def is_red(self) -> bool:
+        """Whether the run has a failure that is new or back again."""
+        return self.counted_outcome in FAILED

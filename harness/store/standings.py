@@ -1,0 +1,86 @@
+"""What the project's kept failures said about a run's failures, as the store records it.
+
+A run keeps its outcome. Its *standings* say whether that outcome is news. A run has one for each of its red
+keys, or none at all if its system has no kept failures.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal, TypeVar
+
+import msgspec
+
+Status = Literal["new", "open", "back again"]
+CrossCheck = Literal["not needed", "not run", "no verdict", "passed", "failed"]
+"""The result of a *cross-check*: the rerun of an open failure without the faults that it is known to need."""
+
+_Outcome = TypeVar("_Outcome")
+
+
+class Standing(msgspec.Struct, frozen=True, kw_only=True):
+    """The decision on one red key of a run."""
+
+    key: str
+    status: Status = "new"
+    name: str = ""
+    """The kept failure that matches, unless the key is new."""
+    reason: str = ""
+    faults: tuple[str, ...] = ()
+    """The labels of the faults that took effect before the failure was seen."""
+    other_faults: tuple[str, ...] = ()
+    """The labels of the run's faults that no matching entry needs. They call for a cross-check."""
+    cross_check: CrossCheck = "not needed"
+    cross_check_run: str = ""
+    """The cross-check's directory, relative to the store."""
+    obstacle: str = ""
+    """Why the cross-check was not run, or had no verdict."""
+    doubt: str = ""
+    """What would have cost the run its verdict even without this failure, such as an error in a checker."""
+
+    @property
+    def is_unchecked(self) -> bool:
+        """Whether the run's other faults may have caused the failure."""
+        return self.cross_check in ("not run", "no verdict")
+
+    def describe_cross_check(self) -> str:
+        """Return a sentence on the cross-check, or "" if none was needed."""
+        rerun = f"A rerun with only the other faults ({', '.join(self.other_faults)})"
+        return {
+            "not needed": "",
+            "not run": f"{rerun} did not take place, so a new failure may be hidden: {self.obstacle}",
+            "no verdict": f"{rerun} had no verdict, so a new failure may be hidden: {self.obstacle}",
+            "passed": f"{rerun} showed nothing new.",
+            "failed": f"{rerun} failed too.",
+        }[self.cross_check]
+
+
+class KeptRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """A kept failure as a night or a hunt has read it."""
+
+    name: str
+    system: str
+    """The `--system` of the runs to which it applies, as they spell it."""
+    status: Literal["open", "fixed"]
+    reason: str = ""
+    keys: tuple[str, ...]
+    needs: tuple[tuple[str, ...], ...]
+    """The alternative sets of faults. An empty set means that the failure needs no fault."""
+    repeats: tuple[int, int] | None = None
+    """The recorded failures and runs."""
+    workload: str = ""
+    """The workload under which it was kept, if that is known."""
+
+
+def is_open(standings: Sequence[Standing]) -> bool:
+    """Return whether a run has failed, and only with open failures."""
+    return bool(standings) and all(standing.status == "open" for standing in standings)
+
+
+def count_outcome(
+    outcome: _Outcome, standings: Sequence[Standing]
+) -> _Outcome | Literal["allowed", "unknown"]:
+    """Return the outcome with which a run counts in exit codes and test results."""
+    if not is_open(standings):
+        return outcome
+    return "unknown" if any(standing.doubt for standing in standings) else "allowed"
