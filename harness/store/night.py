@@ -104,6 +104,8 @@ class ImageStatistics(msgspec.Struct, kw_only=True):
     """Why the images have no verdict."""
     symptom: str = ""
     """The failure of the image that has replaced the run, if one has."""
+    place: str = ""
+    """The `Point.place` of that image."""
     sign: str = ""
     """The logged warning that tells that failure from others with its symptom, if any."""
     reruns: int = 0
