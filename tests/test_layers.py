@@ -28,7 +28,7 @@ LAYERS = {
         /nemesis /workloads
         registry.py test.py
         /checkers
-        judge
+        judge kept
         store
         systems
         faults
