@@ -116,7 +116,7 @@ def name_effect(kind: FaultKind) -> str:
 
 
 def _ends_processes(kind: FaultKind) -> bool:
-    is_plain = kind.name in KINDS and not (kind.operator_action or kind.damages_disk)
+    is_plain = kind.name in KINDS and not (kind.operator_action or kind.safety_only)
     return is_plain and (kind.kills or kind.restarts != "never")
 
 
