@@ -31,6 +31,7 @@ from splitbrain.harness.store.redaction import HIDDEN
 from splitbrain.harness.store.repeats import SEED, ControlResult, Repeats
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -56,6 +57,32 @@ class FailureGroup:
     """The trials' workload, if another workload has a group with the same name."""
     sign: str = ""
     """The sign of the trials' crash images, if an earlier group has the same name."""
+    variants: Sequence[FailureGroup] = ()
+    """The other groups that are the same problem (`harness.index.problems`)."""
+
+    @property
+    def standing(self) -> Standing:
+        """What the kept failures said about the failure in the example trial."""
+        standings = (standing for run in self.example.trial_runs[:1] for standing in run.standings)
+        return next((found for found in standings if found.key == self.name), Standing(key=self.name))
+
+    @property
+    def keys(self) -> list[str]:
+        """All keys under which the problem has shown, beginning with `name`."""
+        groups = self, *self.variants
+        further = [key for group in groups for key in (*group.consequences, *group.others)]
+        return [*dict.fromkeys([group.name for group in groups] + further)]
+
+    @property
+    def all_trials(self) -> list[EntryRecord]:
+        """The trials of this group and of its variants."""
+        return [*{id(trial): trial for group in (self, *self.variants) for trial in group.trials}.values()]
+
+    def list_runs(self) -> list[RunRecord]:
+        """Return the trials' first runs, reruns and controls that show any of the `keys`."""
+        keys = {*self.keys}
+        runs = (run for trial in self.all_trials for run in trial.runs if run.role in ("trial", "control"))
+        return [run for run in runs if run.trial and not keys.isdisjoint(run.trial.symptoms)]
 
     @property
     def title(self) -> str:
@@ -69,10 +96,8 @@ class FailureGroup:
 
     @property
     def trial_count(self) -> int:
-        """The number of `trials`, where all crash images of one trial count once."""
-        return len({one.seed for one in self.trials if one.failed_image}) + sum(
-            not one.failed_image for one in self.trials
-        )
+        """The number of `all_trials`, where all crash images of one trial count once."""
+        return len({trial.seed if trial.failed_image else id(trial) for trial in self.all_trials})
 
     @property
     def evidence(self) -> str:
@@ -181,6 +206,7 @@ class FailureGroup:
         tries = Counter(run.script for run in self.example.trial_runs[1:])
         best = max(repeats, key=lambda run: hits[run.script] / (tries[run.script] + 1), default=None)
         best = count_repeats(self.example, self.name)[1] or best
+        best = best or next(iter(self.example.trial_runs), None)  # a cross-check is a script itself
         is_simulated = get_world_traits(self.example.world).is_simulated
         name = "scenario.json" if is_simulated else FAULT_SCRIPT
         if best is None or not best.script or not (file := root / str(best.folder) / name).exists():
@@ -189,7 +215,8 @@ class FailureGroup:
             return shlex.join(["splitbrain", "replay", *flags, shorten_path(file)])
         if any(trial.causes[1:] for _, trial in [*_iter_runs([self.example])][:1]):
             flags = [*flags, f"--symptom={self.name}"]  # the script may name another cause of its trial
-        minutes = math.ceil(_EXPECTED_FAILURES * self.reruns / len(repeats) * (best.seconds or 1) / 60)
+        runs_per_failure = self.reruns / len(repeats) if repeats else self.reruns + 1
+        minutes = math.ceil(_EXPECTED_FAILURES * runs_per_failure * (best.seconds or 1) / 60)
         return shlex.join(["splitbrain", "replay", *flags, f"--budget={minutes}min", shorten_path(file)])
 
     def format_best_command(self, root: Path, flags: Sequence[str] = ()) -> str:
@@ -208,8 +235,10 @@ class FailureGroup:
     @property
     def description(self) -> str:
         """Sentences on how many trials failed, when the first did, and with which faults it repeated."""
-        first = min(one.judged_seconds for one in self.trials)
+        first = min(one.judged_seconds for one in self.all_trials)
         found = f"In {pluralize(self.trial_count, 'trial')}, first after {format_duration(first)}."
+        if self.standing.status == "open":
+            return found
         sets, entry = self.fault_sets, self.example
         if entry.state == "interrupted" and entry.reason_code not in (OUT_OF_TIME, STOPPED):
             found += f" Its reruns broke off: {entry.reason}."
@@ -225,7 +254,7 @@ class FailureGroup:
         repeats = (
             f"It repeated in {self.repeats + partial} of {pluralize(self.reruns, 'rerun')}."
             if self.reruns
-            else "It was not rerun: its `again` command does that."
+            else "It was not rerun."
         )
         if partial:
             repeats += f" In {partial} of them, only its other symptoms showed."
@@ -295,9 +324,10 @@ def build_failure_groups(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Fa
     )
     for name, workload, sign, some in parts:
         others: defaultdict[str, list[str]] = defaultdict(list)
+        is_open = any(name in run.open_keys for run in some[0].trial_runs[:1])
         for run, trial in _iter_runs(some):
             for symptom in trial.symptoms if run.outcome in FAILED else ():
-                if symptom not in listed:
+                if symptom not in listed and (symptom in run.open_keys) == is_open:
                     others[symptom].append(str(run.folder))
         example = max(
             some,

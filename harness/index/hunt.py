@@ -18,6 +18,7 @@ from splitbrain.harness.index.failures import (
 )
 from splitbrain.harness.index.failures import FailureGroup as FailureGroup
 from splitbrain.harness.index.failures import format_duration as format_duration
+from splitbrain.harness.index.problems import list_problems
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
@@ -35,6 +36,7 @@ from splitbrain.harness.store.night import (
 )
 from splitbrain.harness.store.night import read_plan as read_plan
 from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.store.standings import Standing
 
 _FAILURE_LINES = 10
 _NAMES_SHOWN = 4
@@ -51,6 +53,7 @@ class HuntSummary:
     seconds: float
     outcomes: Counter[Outcome]
     failures: Sequence[FailureGroup]
+    """A group for each problem, including the open ones."""
     doubts: Sequence[FailureGroup]
     """Why trials came to no verdict."""
     tried: Mapping[str, Counter[str]]
@@ -103,13 +106,13 @@ class HuntSummary:
 
     @property
     def outcome(self) -> Outcome:
-        """The hunt's overall outcome, which is that of its most severe failure.
+        """The hunt's overall outcome, which is that of its most severe red failure.
 
-        If no trial failed, it is `valid` when most trials passed, and `unknown` otherwise.
+        Without one, it is `valid` when most trials came to a verdict, and `unknown` otherwise.
         """
-        if self.failures:
-            images = (one.outcome for cause in self.failures for one in cause.trials if one.failed_image)
-            return pick_most_severe_outcome(FAILED.intersection([*self.outcomes, *images]))
+        if red := [group for group in self.failures if group.standing.status != "open"]:
+            outcomes = (trial.trial_runs[0].outcome for group in red for trial in group.all_trials)
+            return pick_most_severe_outcome(FAILED.intersection(outcomes))
         return "valid" if 2 * self.conclusive_trial_count > self.outcomes.total() else "unknown"
 
     @property
@@ -183,7 +186,6 @@ def summarize(record: NightRecord) -> HuntSummary:
     hunt = record.hunt
     assert hunt is not None
     outcomes: Counter[Outcome] = Counter()
-    failures: defaultdict[str, list[EntryRecord]] = defaultdict(list)
     doubts: defaultdict[str, list[EntryRecord]] = defaultdict(list)
     tried: dict[str, Counter[str]] = {group: Counter() for group in _GROUPS}
     faults: Counter[str] = Counter()
@@ -196,11 +198,13 @@ def summarize(record: NightRecord) -> HuntSummary:
                 outcomes["unknown"] += 1
                 doubts[entry.reason].append(entry)
             continue
-        outcome, trial = entry.trial_runs[0].outcome or "unknown", _get_first_run_statistics(entry)
+        first, trial = entry.trial_runs[0], _get_first_run_statistics(entry)
+        outcome = first.outcome if first.outcome and first.counted_outcome != "unknown" else "unknown"
         outcomes[outcome] += 1
-        for part in entry.split_by_image() if outcome not in KEPT else ():
-            for cause in _get_first_run_statistics(part).causes:
-                (failures if outcome in FAILED else doubts)[cause].append(part)
+        if outcome not in KEPT | FAILED:
+            reasons = [standing.doubt for standing in first.standings if standing.doubt]
+            for cause in reasons[:1] or trial.causes:
+                doubts[cause].append(entry)
         if outcome != "setup failed":
             for group, name in dict.fromkeys(_list_drawn_parameters(entry)):
                 tried[group][name] += 1
@@ -232,7 +236,7 @@ def summarize(record: NightRecord) -> HuntSummary:
     return HuntSummary(
         record.spent_seconds,
         outcomes,
-        build_failure_groups(failures),
+        list_problems(record),
         build_failure_groups(doubts),
         tried,
         faults,
@@ -329,11 +333,14 @@ def format_run_line(record: NightRecord, trial_index: int, run: RunRecord) -> st
     cause = f": {'; '.join(titles or map(format_title, run.trial.symptoms))}" * (run.outcome not in KEPT)
     if later := sum(bool(one.follows) for one in run.trial.failures):
         cause += f" (and {pluralize(later, 'likely consequence')})"
+    cause += format_standings(run.standings)
     if run.role == "image":
         return f"{name}, another crash image: {entry.workload}: {run.outcome}{cause}"
     if run.role == "control":
         return f"{name}, without faults: {entry.workload}: {run.outcome}{cause}"
-    rerun = [one is run for one in entry.trial_runs].index(True)
+    if run.role == "cross-check":
+        return f"{name}, without the known faults: {entry.workload}: {run.outcome}{cause}"
+    rerun = 0 if run.role == "superseded" else [one is run for one in entry.trial_runs].index(True)
     name += f", rerun {rerun}" * bool(rerun)
     if run.script and run.faults is not None and entry.fault_count:
         kinds = f" ({', '.join(run.faults.kinds)})" * bool(run.faults.kinds)
@@ -341,6 +348,14 @@ def format_run_line(record: NightRecord, trial_index: int, run: RunRecord) -> st
         return f"{name}: {entry.workload}, {faults}: {run.outcome}{cause}"
     faults = pluralize(sum(run.trial.faults.values()), "fault")
     return f"{name}: {entry.workload}, {_describe_faults(entry)}, {faults}: {run.outcome}{cause}"
+
+
+def format_standings(standings: Sequence[Standing]) -> str:
+    """Return the end of a run's progress line, such as " (open: lost-after-failover)", or ""."""
+    if not any(standing.name for standing in standings):
+        return ""
+    labels = (f"{standing.status}: {standing.name or standing.key}" for standing in standings)
+    return f" ({'; '.join(dict.fromkeys(labels))})"
 
 
 _GROUPS = ("workload", "node count", "read mode", "plan", "fault", "target", "moment", "setting")
