@@ -9,27 +9,34 @@ Rules
 
 from __future__ import annotations
 
+import shutil
+from collections.abc import Sequence
 from pathlib import Path
 
 from splitbrain.harness.log_errors.record import LoggedError
+from splitbrain.harness.report import pages, run_files
 from splitbrain.harness.report.expectations import describe_load
 from splitbrain.harness.report.formatting import format_seconds, pluralize
+from splitbrain.harness.report.issue_files import DIRECTORY, map_issue_paths
+from splitbrain.harness.report.issue_files import FILE as FILE
 from splitbrain.harness.report.key_log_lines import choose_key_lines
 from splitbrain.harness.report.markdown import Document
 from splitbrain.harness.report.run_files import StoredRun, read_config_files
-from splitbrain.harness.report.story import Analysis, Story
+from splitbrain.harness.report.story import Analysis, Story, analyze
 from splitbrain.harness.store import FAILED, TestRecord, redaction
+from splitbrain.harness.store.failure_kinds import format_title, is_key
 from splitbrain.harness.store.fallback import format_fallback_notices
+from splitbrain.harness.store.former_names import list_matching_keys
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.software_versions import CHECKOUT
 from splitbrain.harness.worlds.catalogue import get_world_traits
-
-FILE = "issue.md"
 
 _LENGTH_MAX = 55_000
 """No further configuration file is added from this length on. GitHub accepts 65,536 characters."""
 _OTHER_FAULTS_MAX = 20
 _ERRORS_MAX = 2
+_ISSUES_MAX = 6
+_VARIANTS_MAX = 20
 _LOG_LINE_MAX = 350
 _PLACES = {
     "netns": "processes on one machine, each node in its own network namespace",
@@ -40,7 +47,44 @@ _PLACES = {
 }
 
 
-def render_issue(analysis: Analysis) -> str | None:
+def write_issue(directory: Path, key: str, variants: Sequence[str] = ()) -> Path | None:
+    """Write the issue about the run's failure `key`, and return its path, or None if the run lacks it.
+
+    `variants` are the other forms of the same problem, as keys or sentences. Raises OSError and StoreError.
+    """
+    run = run_files.load(directory)
+    if run.results is None:
+        return None
+    key = list_matching_keys(run.results, key)[0]
+    if (path := map_issue_paths(run.results, run.repeats).get(key)) is None:
+        return None
+    return _write_file(analyze(run.select_failure(key)), path, [name for name in variants if name != key])
+
+
+def write_issues(analysis: Analysis) -> None:
+    """Replace the run's issues with one for each of its failures. Raises OSError."""
+    run = analysis.run
+    shutil.rmtree(run.directory / DIRECTORY, ignore_errors=True)
+    if _write_file(analysis, Path(FILE)) is None or run.results is None:
+        (run.directory / FILE).unlink(missing_ok=True)  # a new check may have changed the verdict
+        return
+    for key, path in [*map_issue_paths(run.results, run.repeats).items()][1:_ISSUES_MAX]:
+        _write_file(analyze(run.select_failure(key)), path)
+
+
+def _write_file(analysis: Analysis, path: Path, variants: Sequence[str] = ()) -> Path | None:
+    if (text := render_issue(analysis, variants)) is None:
+        return None
+    directory = analysis.run.directory
+    for name in path.parent.parts:
+        directory /= name
+        if directory.is_symlink():  # a run from elsewhere must not choose where the file goes
+            directory.unlink()
+        directory.mkdir(exist_ok=True)
+    return pages.write(directory / path.name, text)
+
+
+def render_issue(analysis: Analysis, variants: Sequence[str] = ()) -> str | None:
     """Return the text, or None if the run has not failed. Raises OSError."""
     run, story = analysis.run, analysis.story
     if story is None or run.test is None or run.results is None or run.results.outcome not in FAILED:
@@ -57,6 +101,7 @@ def render_issue(analysis: Analysis) -> str | None:
     text.add_paragraph(story.expected)
     text.add_heading("What happened")
     _add_proof(text, story)
+    _add_variants(text, story, variants)
     text.add_heading("How often it repeats")
     text.add_paragraph(
         *story.repeats or ["This run was not repeated, so it is unknown which faults it needs."]
@@ -153,8 +198,17 @@ def _add_proof(text: Document, story: Story) -> None:
                 (format_seconds(one.at), one.sender, one.receiver, one.text) for one in main.calls.messages
             ]
             text.add_table(("at", "from", "to", "message"), rows)
-    if story.other_symptoms:
-        text.add_paragraph(f"The run also showed: {'; '.join(story.other_symptoms)}.")
+
+
+def _add_variants(text: Document, story: Story, variants: Sequence[str]) -> None:
+    titles = [*dict.fromkeys(format_title(name) if is_key(name) else name for name in variants)]
+    if titles:
+        text.add_paragraph("These seem to be variants of the same problem:")
+        text.add_list(titles[:_VARIANTS_MAX])
+    if rest := titles[_VARIANTS_MAX:]:
+        text.add_paragraph(f"{len(rest)} more are left out.")
+    if others := [title for title in story.other_symptoms if title not in titles]:
+        text.add_paragraph(f"The run also showed: {'; '.join(others)}.")
 
 
 def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import TypeVar
@@ -77,6 +77,18 @@ class StoredRun:
     @property
     def secrets(self) -> Secrets:
         return self.files.secrets if self.files else Secrets()
+
+    def select_failure(self, key: str) -> StoredRun:
+        """Return the run with `key` as its subject. The reruns of another failure say nothing about it."""
+        if not key or self.results is None:
+            return self
+        if self.repeats is None or key in (
+            self.repeats.symptom,
+            *list_matching_keys(self.results, self.repeats.symptom),
+        ):
+            return replace(self, symptom=key)
+        untried = msgspec.structs.replace(self.repeats, symptom=key, sets=(), smallest=None)
+        return replace(self, symptom=key, repeats=untried if self.repeats.is_image else None)
 
     @property
     def subject(self) -> Results | None:

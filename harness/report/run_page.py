@@ -46,11 +46,7 @@ def write(directory: Path) -> Path:
     analysis = story.analyze(load(directory))
     has_failed = analysis.run.results is not None and analysis.run.results.outcome in FAILED
     page = pages.write(directory / "report.html", _render(analysis, has_issue=has_failed))
-    text = issue.render_issue(analysis)
-    if text is None:
-        (directory / issue.FILE).unlink(missing_ok=True)  # a new check may have changed the verdict
-    else:
-        pages.write(directory / issue.FILE, text)
+    issue.write_issues(analysis)
     return page
 
 

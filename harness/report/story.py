@@ -113,13 +113,15 @@ def analyze(run: StoredRun) -> Analysis:
 
 def read_terminal_lines(directory: Path, lines_max: int = TERMINAL_LINES_MAX, symptom: str = "") -> list[str]:
     """Return the story of the run in `directory` without its headline, or [] if it has none."""
+    story = read_story(directory, symptom)
+    return story.format_lines(lines_max) if story else []
+
+
+def read_story(directory: Path, key: str = "") -> Story | None:
+    """Return the story of the run's failure `key`, by default of its main one, or None if it has none."""
     with suppress(Exception):  # no error may hide the verdict, and writing the report has recorded it
-        run = run_files.load(directory)
-        if symptom and not (run.repeats and run.repeats.symptom == symptom):
-            run = replace(run, symptom=symptom, repeats=None)
-        if story := analyze(run).story:
-            return story.format_lines(lines_max)
-    return []
+        return analyze(run_files.load(directory).select_failure(key)).story
+    return None
 
 
 def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) -> Story:
