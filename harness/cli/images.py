@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import shutil
 import sys
 import time
 from pathlib import Path
@@ -61,7 +60,7 @@ def replay_image(options: argparse.Namespace) -> int:
         directory, results = runs[-1]
         judged = sum(one.outcome in store.KEPT | store.FAILED for _, one in runs)
         if _has_symptom(results, header):
-            shutil.copyfile(source, directory / CRASH_IMAGE)
+            image.copy_image(source, directory / CRASH_IMAGE)
             write_repeats(directory, history, header.symptom, judged, 1)
             print_lines(f"the failure returned: {format_title(header.symptom)}")
         else:

@@ -290,7 +290,8 @@ def _get_generated_test_path(out: Path) -> Path:
 
 def _save_script(script: Scenario, out: Path) -> None:
     scenario.write(script, out)
-    paths.write_atomically(_get_generated_test_path(out), format_script_as_pytest_test(script).encode())
+    test = _get_generated_test_path(out)
+    paths.write_atomically(test, format_script_as_pytest_test(script, test).encode())
 
 
 class _SearchProgressReporter:

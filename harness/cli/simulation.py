@@ -472,7 +472,7 @@ def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
         kept = f"the scenario could not be written: {error}"
     if get_world_traits(small.world).is_simulated:
         timeline = formatting.format_timeline(small, None if interrupted else simulate(small))
-        print_lines(f"{timeline}\n\n{formatting.format_as_pytest_test(small)}")
+        print_lines(f"{timeline}\n\n{formatting.format_as_pytest_test(small, out)}")
     else:
         print_lines(formatting.format_timeline(small))
     print_line(kept)

@@ -16,6 +16,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
 from random import Random
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import msgspec
@@ -31,9 +32,10 @@ from splitbrain.harness.crash_images.history import (
 )
 from splitbrain.harness.crash_images.points import Point, clean_path
 from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.relocation import STAND_IN, relocate_node_files
 from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import encode
-from splitbrain.harness.store import StoreError, TestRecord, formats, run_directory
+from splitbrain.harness.store import StoreError, TestRecord, checkouts, formats, portable, run_directory
 from splitbrain.harness.store.errors import NewerFormat, make_unwritable_error
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds.disk import journal
@@ -117,7 +119,51 @@ def _save_records(records: Iterable[journal.Record], target: Path) -> None:
 
 
 def pack(image: Path, file: Path) -> None:
-    """Write an image's file. Raises OSError."""
+    """Write an image's file, with paths that hold in any checkout. Raises OSError and StoreError."""
+    header = read_header(image)
+    record = portable.make_portable(header.record, file.parent)
+    if record.origin is None:
+        _write_file(image, file)
+        return
+    project = portable.get_project(header.record)
+    plan_file = record.plan_file and Path(record.plan_file).name  # the record has the plan itself
+    stored = msgspec.structs.replace(header, record=msgspec.structs.replace(record, plan_file=plan_file))
+    try:
+        if not checkouts.is_common_directory(project):
+            stored = _relocate(image, stored, str(project), STAND_IN)
+        write_header(image, stored)
+        _write_file(image, file)
+    finally:
+        relocate_node_files(image, STAND_IN, str(project))
+        write_header(image, header)
+
+
+def copy_image(source: Path, destination: Path) -> None:
+    """Copy an image's file, with the way from its new place to the project. Raises OSError and StoreError."""
+    with TemporaryDirectory(prefix=".image-", dir=destination.parent) as scratch:
+        image = Path(scratch, "image").resolve()
+        unpack(source, image)
+        pack(image, destination)
+
+
+def _relocate(image: Path, header: Header, old: str, new: str) -> Header:
+    relocate_node_files(image, old, new)
+    old, new = (msgspec.json.encode(path).decode()[1:-1] for path in (old, new))
+    text = portable.replace_directory(msgspec.json.encode(header).decode(), old, new)
+    return msgspec.json.decode(text, type=Header)
+
+
+def _fit_to_checkout(image: Path, header: Header, file: Path) -> Header:
+    record = portable.resolve(header.record, file.resolve().parent)
+    if record == header.record:
+        return header
+    header = msgspec.structs.replace(header, record=record)
+    header = _relocate(image, header, STAND_IN, str(portable.get_project(record)))
+    write_header(image, header)
+    return header
+
+
+def _write_file(image: Path, file: Path) -> None:
     with gzip.open(file, "wb", compresslevel=6) as stream:
         stream.write(b"%s%d\n" % (_MAGIC, formats.CRASH_IMAGE))
         stream.writelines(journal.encode(*record) for record in journal.take_snapshot(str(image)))
@@ -141,6 +187,7 @@ def unpack(file: Path, image: Path) -> Header:
         header = _decode_header((image / validation.HEADER).read_bytes(), file)
         validation.check_record(header.record, image, file)
         validation.check_history(image)
+        header = _fit_to_checkout(image, header, file)
     except limits.LimitExceeded as error:
         raise StoreError(str(error).replace(f"{image}/", f"{file}: ")) from error
     except (OSError, EOFError, ValueError, zlib.error, journal.BrokenJournal, msgspec.MsgspecError) as error:

@@ -75,14 +75,7 @@ def _apply_system_file(options: RunOptions) -> RunOptions:
     """Add the options that a system file implies, such as `--compose`, unless the user has given them."""
     if (description := read_system_file(options)) is None:
         return options
-    replaced = {name for name in description.options if getattr(options, name)}
-    if options.project or options.containers or options.pods or options.image or options.hosts:
-        replaced |= {*PROJECT_FIELDS, "image", "share"}
-    if options.containers or options.pods:
-        replaced.add("services")
-    return replace(
-        options, **{name: description.options[name] for name in description.options.keys() - replaced}
-    )
+    return replace(options, **description.select_options(vars(options)))
 
 
 def read_system_file(options: RunOptions | Options) -> Description | None:

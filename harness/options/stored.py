@@ -24,7 +24,7 @@ from splitbrain.harness.options import (
     rerun,
     resolve,
 )
-from splitbrain.harness.store import paths
+from splitbrain.harness.store import paths, portable
 from splitbrain.harness.store.commands import has_run_options
 from splitbrain.harness.store.redaction import HIDDEN, redact_assignment
 from splitbrain.harness.store.run_directory import read_runnable_record
@@ -81,11 +81,15 @@ def _read_options(directory: Path, *, is_trusted: bool) -> RunOptions:
     if not is_trusted:
         # Hidden values never reach the system: the user has to replace them.
         known = {name: value for name, value in record.extra.items() if HIDDEN not in value}
-        _check_fields(directory / "test.json", msgspec.structs.asdict(record) | {"extra": known})
+        _check_fields(
+            directory / "test.json", msgspec.structs.asdict(record) | {"extra": known, "origin": None}
+        )
     # Only the name is kept, because the file may have changed or be gone.
     plan_file = assembly.get_plan_name(record.plan_file) if record.plan_file else None
     options = parse_run_options(rerun.spec_to_arguments(record))
-    return replace(options, plan_file=plan_file, fallback=record.fallback)
+    # The system file supplies these again, also if the user names another one.
+    given = options.given.difference(portable.list_implied_fields(record))
+    return replace(options, given=given, plan_file=plan_file, fallback=record.fallback)
 
 
 def check_options_are_allowed(file: Path, options: RunOptions) -> None:

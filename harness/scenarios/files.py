@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from pathlib import Path
 
 import msgspec
@@ -18,7 +19,7 @@ from splitbrain.harness.scenarios.model import (
     Scenario,
 )
 from splitbrain.harness.scenarios.validation import check_trust, validate
-from splitbrain.harness.store import paths
+from splitbrain.harness.store import paths, portable
 from splitbrain.harness.text_files import UnsupportedEncoding, read_text
 
 
@@ -38,7 +39,21 @@ def read(path: Path) -> Scenario:
         line = data.count(b"\n", 0, int(offset[1])) + 1
         raise BrokenScenario(f"{path}:{line}: {str(error).removesuffix(offset[0])}") from error
     validate(scenario, path)
-    return scenario
+    resolved = portable.resolve(scenario, path.resolve().parent)
+    if scenario.script is None:  # only a script can start a project's containers
+        resolved = msgspec.structs.replace(
+            scenario.with_share(resolved.placement.get("share")), **resolved.get_base_fields()
+        )
+    return resolved
+
+
+def locate(scenario: Scenario, file: str | Path) -> Scenario:
+    """Fit the scenario of the generated test `file` to its checkout, and make its modules importable."""
+    resolved = portable.resolve(scenario, Path(file).resolve().parent)
+    sys.path += [
+        path for path in map(str, portable.list_module_directories(resolved)) if path not in sys.path
+    ]
+    return resolved
 
 
 class _VersionHeader(msgspec.Struct):
@@ -58,6 +73,8 @@ def _check_version(path: Path, data: bytes) -> None:
 def encode(scenario: Scenario) -> bytes:
     """Encode the scenario as JSON. Each operation and fault gets its own line, to keep diffs small."""
     fields = scenario.to_builtins()
+    if scenario.origin is None or scenario.origin.is_resolved:
+        del fields["origin"]
     lines = []
     for name, value in fields.items():
         if name in ("startup", "operations", "faults", "departures", "lookups") and value:
@@ -83,8 +100,8 @@ def _encode_script(script: FaultScript) -> str:
 
 
 def write(scenario: Scenario, path: Path) -> None:
-    """Write the scenario to a file atomically. Raises OSError."""
-    paths.write_atomically(path, encode(scenario))
+    """Write the scenario to a file atomically, with paths that hold in any checkout. Raises OSError."""
+    paths.write_atomically(path, encode(portable.make_portable(scenario, path.parent)))
 
 
 def suggest_trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:

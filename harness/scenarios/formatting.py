@@ -5,11 +5,13 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Mapping
+from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.scenarios.fault_script import find_kinds_with_several_faults
 from splitbrain.harness.scenarios.scenario import Fault, Scenario, SimulatedRun
 from splitbrain.harness.scenarios.script import Invocation
+from splitbrain.harness.store.portable import make_portable
 from splitbrain.harness.store.redaction import hide_in_options
 from splitbrain.harness.store.spec import generate_node_names
 from splitbrain.harness.terminal import make_printable
@@ -118,8 +120,10 @@ def _are_all_lists_of_length(values: Any, length: int) -> bool:
     return isinstance(values, list | tuple) and all(_is_list_of_length(one, length) for one in values)
 
 
-def format_as_pytest_test(scenario: Scenario) -> str:
-    """Return the source of a pytest test that fails until the scenario's bug is fixed."""
+def format_as_pytest_test(scenario: Scenario, file: Path | None = None) -> str:
+    """Return the source of a pytest test, for `file`, that fails until the scenario's bug is fixed."""
+    scenario = make_portable(scenario, file.parent if file else Path.cwd())
+    imports, location = format_location(scenario)
     name = to_python_identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
     fields = []
     defaults = Scenario(workload="", time_limit=0.0)
@@ -139,17 +143,29 @@ def format_as_pytest_test(scenario: Scenario) -> str:
         + ("from splitbrain.harness.systems.lookups import LeaderLookup\n" if scenario.lookups else "")
         + (
             "from splitbrain.harness.scenarios.scenario import Fault, PacketOrDiskFault, Scenario, simulate\n"
-            "from splitbrain.harness.scenarios.script import Invocation\n\n\n"
+            f"{imports}from splitbrain.harness.scenarios.script import Invocation\n\n\n"
             f"def test_{name}() -> None:\n"
             f"    # {make_printable(scenario.failure or 'no failure')}\n"
             f"    scenario = Scenario(\n{body}\n    )\n"
-            "    assert simulate(scenario).failure is None\n"
+            f"{location}    assert simulate(scenario).failure is None\n"
         )
+    )
+
+
+def format_location(scenario: Scenario) -> tuple[str, str]:
+    """Return the import and the statement with which a test finds its project, if it needs one."""
+    if scenario.origin is None:
+        return "", ""
+    return (
+        "from splitbrain.harness.scenarios.scenario import Origin, locate\n",
+        "    scenario = locate(scenario, __file__)\n",
     )
 
 
 def format_field_value(scenario: Scenario, field: str, value: Any) -> str:
     """Return a field's value as Python. A test gets committed, so it reads secrets from variables."""
+    if field == "origin":
+        return repr(scenario.origin)
     if (shown := getattr(hide_in_options(scenario), field)) == getattr(scenario, field):
         return repr(value)
 

@@ -48,7 +48,7 @@ VERSION = 8
 `assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Version 7
 added `egress` in `placement`, the `key` of faults and steps, `wait` and `overlaps`. It also covers what 0.3.0
 wrote as version 6: `request` and `terminate` faults, and `names` without `placement`. Version 8 added
-`optional` and `key`, and a key in `script.symptom`. The fields' defaults give an older file its meaning."""
+`optional`, `key`, `origin`, and a key in `script.symptom`. The defaults give an older file its meaning."""
 _FIRST_VERSION_WITH_OPTIONAL = 8
 
 MILLISECOND_NS = 1_000_000

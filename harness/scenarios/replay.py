@@ -10,7 +10,7 @@ from splitbrain.harness import store
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.runner import Run, Supervisor, write_record
 from splitbrain.harness.scenarios.running import has_only_missed_faults, has_recorded_failure
-from splitbrain.harness.scenarios.scenario import Scenario, compute_failure_signature, encode
+from splitbrain.harness.scenarios.scenario import Scenario, compute_failure_signature, write
 from splitbrain.harness.second_try import SecondTry, run_with_second_try
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.signatures import list_keys, list_symptom_keys
@@ -79,7 +79,7 @@ def _replay_in_directory(
 ) -> Results:
     """Run the scenario's test in `directory`, check the history, and return the results."""
     file = directory / "scenario.json"
-    file.write_bytes(encode(scenario))
+    write(scenario, file)
     flags = [f"--world={world_name}", *(["--trust"] if trusted else [])]
     record = msgspec.structs.replace(
         scenario.build_test_record(world_name),
@@ -90,5 +90,5 @@ def _replay_in_directory(
     second_try = SecondTry(lambda record: scenario.build_test(world_name))
     checked = run_with_second_try(run, directory, Supervisor(is_one_of_many=False), second_try)
     if (share := checked.run.record.share) != record.share and world_name == scenario.world:
-        file.write_bytes(encode(scenario.with_share(share)))
+        write(scenario.with_share(share), file)
     return write_results_and_report(directory, checked.results)

@@ -1,6 +1,7 @@
 """The stable names for scenarios, which generated tests import."""
 
 from splitbrain.harness.scenarios.files import encode as encode
+from splitbrain.harness.scenarios.files import locate as locate
 from splitbrain.harness.scenarios.files import read as read
 from splitbrain.harness.scenarios.files import suggest_trust_flag as suggest_trust_flag
 from splitbrain.harness.scenarios.files import write as write
@@ -20,6 +21,7 @@ from splitbrain.harness.scenarios.running import simulate_seed as simulate_seed
 from splitbrain.harness.scenarios.script import Invocation as Invocation
 from splitbrain.harness.scenarios.validation import check_trust as check_trust
 from splitbrain.harness.scenarios.validation import validate as validate
+from splitbrain.harness.store.spec import Origin as Origin
 
 # The names of earlier releases.
 Played = RunResult

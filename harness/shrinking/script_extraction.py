@@ -21,7 +21,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.report.findings import locate_failures
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep, round_seconds
 from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
-from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store import Results, TestRecord, portable
 from splitbrain.harness.store.failures import build_failure, list_problem_failures
 from splitbrain.harness.store.former_names import list_matching_keys
 from splitbrain.harness.store.signatures import ALLOWED_SUFFIX
@@ -43,6 +43,7 @@ def extract_script(
     record: TestRecord, history: History, symptom: str, directory: Path
 ) -> tuple[Scenario, list[RecordedStep]]:
     """Return a script with a run's settings and background, and its other faults. Raises BrokenScenario."""
+    record = portable.resolve(record, directory)
     base = Scenario(
         **record.get_base_fields() | {"moment": ""},
         world=record.world,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from pathlib import Path
 
 import msgspec
 
@@ -23,12 +24,13 @@ from splitbrain.harness.scenarios.fault_script import (
 from splitbrain.harness.scenarios.formatting import (
     format_fault_value,
     format_field_value,
+    format_location,
     format_standard_imports,
     to_python_identifier,
 )
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.shrinking.candidates import get_script
-from splitbrain.harness.store import redaction
+from splitbrain.harness.store import portable, redaction
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.terminal import make_printable
 
@@ -99,8 +101,10 @@ def _format_target(record: FaultRecord) -> str:
     return "; ".join([format_fault_value(others), *flags])
 
 
-def format_script_as_pytest_test(scenario: Scenario) -> str:
-    """Return the source of a pytest test that replays the script, and fails if its failure returns."""
+def format_script_as_pytest_test(scenario: Scenario, file: Path | None = None) -> str:
+    """Return the source of a pytest test, for `file`, that fails if the script's failure returns."""
+    scenario = portable.make_portable(scenario, file.parent if file else Path.cwd())
+    imports, location = format_location(scenario)
     script, defaults = get_script(scenario), Scenario(workload="", time_limit=0.0)
     fields = "".join(
         f"        {name}={format_field_value(scenario, name, value)},\n"
@@ -113,12 +117,12 @@ def format_script_as_pytest_test(scenario: Scenario) -> str:
         f"{format_standard_imports(fields)}from pathlib import Path\n\n"
         "from splitbrain.harness.shrinking.script_runs import repeat_script\n"
         "from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep\n"
-        "from splitbrain.harness.scenarios.scenario import Scenario\n\n\n"
+        f"{imports}from splitbrain.harness.scenarios.scenario import Scenario\n\n\n"
         f"def test_{to_python_identifier(f'{scenario.workload} {script.symptom}')}(tmp_path: Path) -> None:\n"
         f"    scenario = Scenario(\n{fields}"
         f"        script=FaultScript(\n            symptom={script.symptom!r},\n"
         f"{background}{steps}        ),\n    )\n"
-        "    for run in repeat_script(scenario, tmp_path):\n"
+        f"{location}    for run in repeat_script(scenario, tmp_path):\n"
         "        assert run.failure is None, run.directory\n"
     )
 

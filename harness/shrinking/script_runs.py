@@ -20,12 +20,12 @@ from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios.running import has_only_missed_faults
-from splitbrain.harness.scenarios.scenario import Scenario, encode
+from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.second_try import SecondTry, adopt_share
 from splitbrain.harness.shrinking.candidates import get_script, sum_step_delay_seconds
 from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.shrinking.search import REPLAY_SECONDS, TrialResult
-from splitbrain.harness.store import Results
+from splitbrain.harness.store import Results, portable
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.former_names import add_former_names, translate_name
 from splitbrain.harness.store.night import FAULT_SCRIPT
@@ -97,7 +97,7 @@ def save_script(scenario: Scenario, command: ReplayCommand, directory: Path) -> 
     """Write the scenario into its run's directory, and return the run's command. Raises StoreError."""
     file = directory / FAULT_SCRIPT
     try:
-        file.write_bytes(encode(scenario))
+        write(scenario, file)
     except OSError as error:
         raise store.StoreError(f"cannot write {file}: {error.strerror}") from error
     return list(command(file) if callable(command) else command)
@@ -115,6 +115,7 @@ def repeat_script(
 
     A run in which a fault never fired says nothing. If all runs are such, the last is yielded, as `unknown`.
     """
+    scenario = portable.resolve(scenario, Path.cwd())  # a test of an earlier release does not locate it
     deadline = time.monotonic() + _ELAPSED_FACTOR_MAX * seconds
     one_round = sum_step_delay_seconds(get_script(scenario).all_steps)
     shortest = min(scenario.time_limit, max(scenario.time_limit / 2, one_round))

@@ -13,7 +13,7 @@ from typing import TypeVar
 import msgspec
 
 from splitbrain.harness.secrecy import Secrets, process
-from splitbrain.harness.store import file_locks, formats, paths, redaction, secret_index
+from splitbrain.harness.store import file_locks, formats, paths, portable, redaction, secret_index
 from splitbrain.harness.store.errors import StoreError, make_unwritable_error
 from splitbrain.harness.store.former_names import translate_results
 from splitbrain.harness.store.records import (
@@ -88,7 +88,12 @@ def hold_run_lock(directory: Path) -> Iterator[None]:
 def write_test_record(directory: Path, record: TestRecord) -> None:
     """Write the record to the run's test.json, with its secrets hidden. Raises StoreError."""
     secrets = process.get_run_secrets(directory) or Secrets()
-    write(directory / "test.json", redaction.hide_in_record(record, secrets))
+    public = redaction.hide_in_record(record, secrets)
+    # An earlier release's record has the paths of an unknown working directory.
+    if record.origin.is_resolved if record.origin else record.format == formats.TEST:
+        origin = portable.build_record_origin(record, directory)
+        public = msgspec.structs.replace(public, origin=origin)
+    write(directory / "test.json", public)
 
 
 def write_results(directory: Path, results: Results) -> None:
@@ -118,8 +123,8 @@ def read_test_record(directory: Path) -> TestRecord:
 
 
 def read_runnable_record(directory: Path) -> TestRecord:
-    """Read test.json with the hidden options that the run has kept, to repeat the run. Raises StoreError."""
-    return redaction.restore_options(read_test_record(directory), directory)
+    """Read test.json with its hidden options and this checkout's paths, to repeat it. Raises StoreError."""
+    return portable.resolve(redaction.restore_options(read_test_record(directory), directory), directory)
 
 
 def read_results(directory: Path) -> Results:

@@ -9,6 +9,7 @@ To add an option, add its field to `BaseSpec` and its row to the table in `harne
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from typing import Annotated, Any
 
@@ -18,6 +19,23 @@ from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.systems import Options, Reads
 from splitbrain.harness.worlds.skew import SPEED_MAX
+
+
+class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, repr_omit_defaults=True):
+    """The way from a stored description to the user's project (`harness.store.portable`)."""
+
+    project: Annotated[str, msgspec.Meta(max_length=4096, pattern=r"\A[^\x00]*\Z")]
+    """The project's directory: relative to the file, and absolute once the file has been read."""
+    modules: list[str] = []
+    """The directories of the user's modules, relative to the project in a file."""
+    implied: list[str] = []
+    """In test.json, the fields that came from the system file."""
+    paths: dict[str, str] = {}
+    """In test.json, the portable form of the paths and directories in the other fields."""
+
+    @property
+    def is_resolved(self) -> bool:
+        return os.path.isabs(self.project)
 
 
 class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,6 +67,8 @@ class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The program that performs the operations in place of the system's own client."""
     assertions: bool = False
     """Whether the nodes' own assertions are collected and checked."""
+    origin: Origin | None = None
+    """None unless the description comes from a file, and names files of the user's project."""
 
     def get_base_fields(self) -> dict[str, Any]:
         """Return the fields that `BaseSpec` defines as a dict, as in

@@ -97,6 +97,8 @@ def check_run_is_allowed(file: Path, spec: BaseSpec, workload: str, world: str |
     world. The nemesis is not checked here: call `check_nemeses_are_allowed` for that. Raises TrustRequired or
     `registry.UnknownName`.
     """
+    if is_system_file(spec.system):  # first, because its client may show the values of variables
+        check_component_is_allowed(file, "system", spec.system)
     if spec.agent:
         raise TrustRequired(file, "agent", " ".join(spec.agent), "is a command")
     if spec.client:

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from splitbrain.harness import registry
+import msgspec
+
+from splitbrain.harness import limits, registry
+from splitbrain.harness.store import checkouts, portable
+from splitbrain.harness.store.spec import BaseSpec
+from splitbrain.harness.text_files import UnsupportedEncoding, read_text
 from splitbrain.harness.trust.modules import guess_archive_roots
 
 
@@ -21,7 +26,36 @@ def list_search_directories(file: Path) -> list[Path]:
     around = guess_archive_roots(directory)
     # A project keeps its modules next to its store and to a sweep's failures.
     is_in_project = len(around) > 2 or directory.name == "failures"
-    return [*around, around[-1].parent] if is_in_project else around
+    near = [*around, around[-1].parent] if is_in_project else around
+    if path.suffix == ".image":  # its header is not read before it is unpacked
+        near += checkouts.iter_enclosing(directory)
+    return [*dict.fromkeys([*_read_module_directories(path), *near])]
+
+
+class _NamedClasses(BaseSpec, frozen=True, kw_only=True):
+    workload: str = ""
+    world: str = "sim"
+    nemesis: str = ""
+
+
+def _read_module_directories(path: Path) -> list[Path]:
+    """Return the directories in this checkout from which a scenario or a run has imported its classes."""
+    file = path / "test.json" if path.is_dir() else path
+    if file.suffix == ".json" and os.path.isfile(file):
+        # The file's own reader reports what is wrong with it.
+        with suppress(
+            OSError,
+            ValueError,
+            RecursionError,
+            UnsupportedEncoding,
+            limits.LimitExceeded,
+            limits.InvalidSetting,
+            msgspec.MsgspecError,
+        ):
+            named = msgspec.json.decode(read_text(file, limits.SCENARIO_SIZE), type=_NamedClasses)
+            if named.origin and named.origin.modules:
+                return portable.list_module_directories(portable.resolve(named, file.parent))
+    return []
 
 
 def find_module_directory(module: str, file: Path) -> Path | None:

@@ -16,6 +16,9 @@ system          the adapter, an ordinary `System` that maps roles to actions, wi
 SUFFIX = ".toml"
 
 
+SCRIPT_SUFFIXES = (".js", ".mjs", ".cjs", ".ts", ".py", ".rb", ".php", ".sh", ".exs", ".jar", ".java", ".dll")
+
+
 def is_system_file(name: str) -> bool:
     """Return whether a value of `--system` names a file, and not an adapter."""
     return name.lower().endswith(SUFFIX)

@@ -9,24 +9,10 @@ import shutil
 import unicodedata
 from itertools import pairwise
 
+from splitbrain.harness.systems.described import SCRIPT_SUFFIXES
 from splitbrain.harness.systems.described.reading import Reader
 
 COMMAND_PLACEHOLDERS = ("node", "number", "address", "port", "data", "nodes", "addresses", "first", "here")
-
-_SCRIPT_SUFFIXES = (
-    ".js",
-    ".mjs",
-    ".cjs",
-    ".ts",
-    ".py",
-    ".rb",
-    ".php",
-    ".sh",
-    ".exs",
-    ".jar",
-    ".java",
-    ".dll",
-)
 
 _QUOTED = re.compile(r"""\\.|'[^']*'|"(?:[^"\\]|\\.)*["]""", re.DOTALL)
 
@@ -77,7 +63,7 @@ def _locate_program(reader: Reader, word: str, *, is_first: bool) -> str:
     Other files stay relative to the node's directory. The nodes would otherwise share the user's data.
     """
     path = os.path.abspath(os.path.join(reader.directory, word))
-    is_script = not is_first and word.endswith(_SCRIPT_SUFFIXES)
+    is_script = not is_first and word.endswith(SCRIPT_SUFFIXES)
     if os.sep in word:
         is_program = is_first or os.access(path, os.X_OK)
     else:  # an installed program comes first, as in a shell

@@ -37,3 +37,12 @@ class Description(Deployment, Traffic, Guarantees, Administration):
     credentials: Credentials = field(default_factory=Credentials)
     warnings: Sequence[str] = ()
     """The likely mistakes that do not keep the file from running."""
+
+    def select_options(self, chosen: Mapping[str, Any]) -> dict[str, Any]:
+        """Return those of `options` that the user's `chosen` ones do not replace."""
+        replaced = {name for name, value in chosen.items() if value}
+        if replaced & {"compose", "manifests", "containers", "pods", "image", "hosts"}:
+            replaced |= {"compose", "manifests", "image", "share"}
+        if replaced & {"containers", "pods"}:
+            replaced.add("services")
+        return {name: value for name, value in self.options.items() if name not in replaced}

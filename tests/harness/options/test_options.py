@@ -54,7 +54,7 @@ def exit_code(arguments):
 def test_each_field_of_a_spec_has_one_option() -> None:
     fields = [option.field for option in TABLE if option.field]
     fields += ["plan_file", "measures_capacity", "extends_time_limit"]  # their options each set two
-    assert sorted(fields) == sorted(Spec.__struct_fields__)
+    assert sorted([*fields, "origin"]) == sorted(Spec.__struct_fields__)
 
 
 def test_each_option_of_a_simulated_night_has_a_sample_and_is_an_option_of_sweep_and_shrink() -> None:
