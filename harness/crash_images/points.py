@@ -31,6 +31,7 @@ _POINTS_MAX = 50_000
 """Beyond this many, only a place without a point gets one."""
 _PAGE_BYTES, _REQUEST_BYTES = 4096, 1 << 17
 _THEN = ", then "
+_SYNCS = Kind.SYNC, Kind.SYNCFS
 _CALLS = {int(kind): kind.name.lower() for kind in Kind}
 
 
@@ -54,13 +55,13 @@ class _Syncs:
         self._spans = {node: (array("q"), array("q")) for node in recording.record.nodes}
         for node, (begins, ends) in self._spans.items() if POWER.name in recording.crashes else ():
             for record in recording.read_journal(node):
-                if record.kind == Kind.SYNC:
+                if record.kind in _SYNCS:
                     begins.append(record.number)
                     ends.append(record.time_ns)
 
     def refine_place(self, point: Point) -> Point:
         responses = bisect_right(self._responses, point.time_ns)
-        if not (responses and point.following and point.following.call == "sync"):
+        if not (responses and point.following and point.following.call in ("sync", "syncfs")):
             return point
         count = sum(
             (sync := bisect_right(ends, point.time_ns)) < len(ends)
@@ -127,7 +128,7 @@ def iter_points(node: str, records: Iterable[Record], is_power_cut: bool) -> Ite
         if record.kind in (Kind.RESET, Kind.DURABLE):
             yield from (make_point(*one) for one in waiting.values())
             waiting, previous, is_in_snapshot = {}, None, record.kind == Kind.RESET
-        elif not is_in_snapshot and (is_power_cut or record.kind != Kind.SYNC):
+        elif not is_in_snapshot and (is_power_cut or record.kind not in _SYNCS):
             change = _to_change(record)
             if previous is not None:
                 waiting[_get_directory(previous)] = record.time_ns - 1, previous, change
@@ -146,6 +147,8 @@ def _to_change(record: Record) -> DiskChange:
             return DiskChange(call, path, offset=record.number, size=len(record.data))
         case Kind.RESIZE:
             return DiskChange(call, path, size=record.number)
+        case Kind.EXCHANGE:
+            return DiskChange(call, path, to=clean_path(os.fsdecode(record.data)))
         case Kind.RENAME:
             call = "replace" if record.number else call  # only this one destroys earlier state
             return DiskChange(call, path, to=clean_path(os.fsdecode(record.data)))

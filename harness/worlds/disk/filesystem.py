@@ -161,13 +161,16 @@ class FileSystem:
         """
         tally, contents = tally or LossTally(), []
         may_keep_some = random.random() < 0.5
+        horizon = self._names.choose_horizon(
+            (file.content for file in self._files.values()), random, may_keep_some
+        )
         for file in self._files.values():
             if file.content and file.names:
                 with self._open_backing_file(file) as handle:
-                    lost = file.content.lose_unsynced_changes(handle, random, may_keep_some)
+                    lost = file.content.lose_unsynced_changes(handle, random, may_keep_some, horizon)
                 contents.append((file, file.get_visible_path(), lost))
         tally.cuts += 1
-        tally.undone += self._names.lose_unsynced_changes(random, may_keep_some)
+        tally.undone += self._names.lose_unsynced_changes(random, may_keep_some, horizon)
         for file, path, lost in contents:
             if file.names:  # otherwise its removal has survived
                 tally.files[path] += lost.byte_count
@@ -194,8 +197,7 @@ class FileSystem:
         Directory operations on the file, such as its creation or renaming, become durable too.
         """
         file = self._get_file(inode)
-        file.content.sync(written_up_to)
-        self._names.sync(file.last)
+        self._names.sync_file(file.content, written_up_to, file.last)
         self._log(Kind.SYNC, file, round(min(written_up_to, time.monotonic()) * 1e9))
 
     def _log(self, kind: Kind, file: _File, number: int = 0, data: bytes | memoryview = b"") -> None:

@@ -3,14 +3,10 @@
 Rules
 -----
 1. Each change is applied at once, so readers see it. An undo record is kept until the change is durable.
-2. For each file, a prefix of its changes survives a power cut, and the next change may be torn. A torn append
-   is cut short at any byte, because ext4 and XFS write a file's length after its data. A torn overwrite keeps
-   any subset of its 512-byte sectors. Files are independent of each other.
-3. A prefix of the directory operations (create, rename, remove) survives, as on a journalling file system
-   (ext4, XFS). Syncing a file or directory makes them durable up to the last one that affected it.
-4. Half of all power cuts instead lose every unsynced change, because that finds the most bugs.
-5. After `WRITTEN_BACK_SECONDS`, a change is durable without a sync, because the kernel has written it back.
-6. A failed fsync drops the writes that it should have persisted: they stay readable, but no later fsync
+2. `writeback` chooses what survives a power cut, among the states that ext4 or XFS can have.
+3. Half of all power cuts lose all that they can, because that finds the most bugs.
+4. After `WRITTEN_BACK_SECONDS`, a change is durable without a sync, because the kernel has written it back.
+5. A failed fsync drops the writes that it should have persisted: they stay readable, but no later fsync
    persists them. (Rebello et al., Can Applications Recover from fsync Failures?, USENIX ATC 2020.)
 
 Paths are relative to the backing directory, which must be the calling thread's working directory.
@@ -18,34 +14,30 @@ Paths are relative to the backing directory, which must be the calling thread's 
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterable
 from random import Random
 from typing import NamedTuple
 
+from splitbrain.harness.worlds.disk import backing, writeback
+from splitbrain.harness.worlds.disk.writeback import (
+    PAGE_BYTES,
+    FileChange,
+    Horizon,
+    Keep,
+    MetadataLog,
+    Remains,
+    round_up_to_page,
+)
 from splitbrain.harness.worlds.losses import Change
 
-SECTOR_BYTES = 512
-"""The unit that a disk writes atomically."""
+SECTOR_BYTES = writeback.SECTOR_BYTES
 
 WRITTEN_BACK_SECONDS = 30.0
 """The default of Linux's vm.dirty_expire_centisecs, in seconds."""
-
-
-class _WriteUndoRecord(NamedTuple):
-    """The undo record of one write or truncation."""
-
-    at: float
-    offset: int
-    length: int
-    """The number of bytes written, or 0 for a truncation."""
-    before: bytes
-    """The bytes that were overwritten or cut off."""
-    size: int
-    """The file's size before the change."""
 
 
 class LostContent(NamedTuple):
@@ -60,49 +52,78 @@ class LostContent(NamedTuple):
 class UnsyncedWrites:
     """The unsynced changes to the contents of one file."""
 
-    __slots__ = ("_changes", "_dropped", "_now")
+    __slots__ = ("_changes", "_dropped", "_now", "_written_end")
 
     def __init__(self, now: Callable[[], float] = lambda: time.monotonic()) -> None:
         self._now = now
-        self._changes: deque[_WriteUndoRecord] = deque()
-        self._dropped: list[_WriteUndoRecord] = []
-        """The changes that a failed fsync has dropped."""
+        self._changes: deque[FileChange] = deque()
+        self._dropped: list[FileChange] = []
+        """The writes that a failed fsync has dropped."""
+        self._written_end: int | None = None
 
     def copy(self) -> UnsyncedWrites:
         """Return the same changes, for a power cut of a copy of the file."""
         other = UnsyncedWrites(self._now)
         other._changes, other._dropped = self._changes.copy(), self._dropped.copy()
+        other._written_end = self._written_end
         return other
 
     def record_write(self, descriptor: int, offset: int, length: int) -> None:
         """Save the bytes that a write is about to overwrite, so that a power cut can undo the write."""
-        size = os.lseek(descriptor, 0, os.SEEK_END)  # after an fstat, the write would also update the inode
-        before = os.pread(descriptor, length, offset) if offset < size else b""
-        self._add_undo_record(offset, length, before, size)
+        if length > 0:
+            size = os.lseek(descriptor, 0, os.SEEK_END)  # after an fstat, the write would update the inode
+            before = [(offset, os.pread(descriptor, length, offset))] if offset < size else []
+            self._add(range(offset, offset + length), size, max(size, offset + length), before, is_write=True)
 
     def record_resize(self, descriptor: int, length: int) -> None:
         """Save what is needed to undo a change of the file's size to `length`. Call this before resizing."""
-        size = os.fstat(descriptor).st_size
-        start, before = length, b""
-        if length < size:
-            with suppress(OSError):  # only a hole is cut off
-                start = os.lseek(descriptor, length, os.SEEK_DATA)
-                before = os.pread(descriptor, size - start, start)
-        self._add_undo_record(start, 0, before, size)
+        size, page_end = os.fstat(descriptor).st_size, round_up_to_page(length)
+        if length != size:
+            self._record_zeroing(descriptor, length, min(size, page_end))
+            before = _read_data(descriptor, page_end, size)
+            self._add(range(length, size), size, length, before, is_write=False)
 
-    def _add_undo_record(self, offset: int, length: int, old_bytes: bytes, old_size: int) -> None:
+    def record_punch(self, descriptor: int, offset: int, length: int) -> None:
+        """Save the bytes that a hole is about to replace."""
+        size = os.fstat(descriptor).st_size
+        end = min(size, offset + length)
+        pages = range(round_up_to_page(offset), end if end == size else end - end % PAGE_BYTES)
+        self._record_zeroing(descriptor, offset, min(end, pages.start))
+        self._record_zeroing(descriptor, max(pages.start, pages.stop), end)
+        if pages:
+            self._add(pages, size, size, _read_data(descriptor, pages.start, pages.stop), is_write=False)
+
+    def _record_zeroing(self, descriptor: int, start: int, stop: int) -> None:
+        if self._written_end is not None:
+            stop = min(stop, self._written_end)
+        self.record_write(descriptor, start, stop - start)
+
+    def _add(
+        self, span: range, old_size: int, new_size: int, before: list[tuple[int, bytes]], *, is_write: bool
+    ) -> None:
         now = self._now()
         self._write_back_old_changes(now)
-        self._changes.append(_WriteUndoRecord(now, offset, length, old_bytes, old_size))
+        written_end = old_size if self._written_end is None else self._written_end
+        self._changes.append(FileChange(now, span, is_write, old_size, new_size, written_end, before))
+        self._written_end = max(written_end, span.stop) if is_write else min(written_end, new_size)
+
+    def list_changes(self) -> list[FileChange]:
+        """Return the changes that a power cut could take now, the oldest first."""
+        self._write_back_old_changes(self._now())
+        return [*self._changes]
 
     def _write_back_old_changes(self, now: float) -> None:
         while self._changes and now - self._changes[0].at > WRITTEN_BACK_SECONDS:
             self._commit_oldest_change()
 
-    def sync(self, until: float) -> None:
-        """Make all changes up to the time `until` durable."""
+    def sync(self, until: float) -> float:
+        """Make all changes up to the time `until` durable. Return the time of the last one with metadata."""
+        committed = -math.inf
         while self._changes and self._changes[0].at <= until:
+            if self._changes[0].changes_metadata:
+                committed = self._changes[0].at
             self._commit_oldest_change()
+        return committed
 
     def _commit_oldest_change(self) -> None:
         """Make the oldest unsynced change durable.
@@ -110,53 +131,85 @@ class UnsyncedWrites:
         This also drops the undo records of earlier writes to the same bytes whose fsync failed. Otherwise a
         power cut would undo those writes, and thereby overwrite this durable change.
         """
-        change = self._changes.popleft()
-        if not self._dropped:
-            return
-        end = change.offset + max(change.length, len(change.before))
-        self._dropped = [
-            one for one in self._dropped if one.offset >= end or one.offset + one.length <= change.offset
-        ]
+        self._forget_dropped_writes(self._changes.popleft().span)
+
+    def _forget_dropped_writes(self, span: range) -> None:
+        if self._dropped:
+            self._dropped = [
+                write
+                for write in self._dropped
+                if write.span.start >= span.stop or write.span.stop <= span.start
+            ]
 
     def record_failed_fsync(self) -> None:
         """Record that an fsync failed: the unsynced changes stay readable, but a power cut will undo them."""
         self._write_back_old_changes(self._now())
-        self._dropped += self._changes
+        self._dropped += [change for change in self._changes if change.is_write]
         self._changes.clear()
 
     def __bool__(self) -> bool:
         return bool(self._changes or self._dropped)
 
     def lose_unsynced_changes(
-        self, descriptor: int, random: Random, may_keep_some: bool = True
+        self, descriptor: int, random: Random, may_keep_some: bool = True, horizon: Horizon | None = None
     ) -> LostContent:
         """Roll the file back to a state that a power cut could leave.
 
         If `may_keep_some` is true, a random part of the unsynced changes survives. Otherwise all of them are
-        lost.
+        lost. The files of one disk must share their `horizon`.
         """
-        self._write_back_old_changes(self._now())
-        survivors = random.randrange(len(self._changes) + 1) if may_keep_some else 0
+        horizon = horizon or DirectoryJournal().choose_horizon([self], random, may_keep_some)
         lost: list[range] = []
         was_resized = False
-        while len(self._changes) > survivors:
-            change = self._changes.pop()
-            written = os.pread(descriptor, change.length, change.offset)
-            was_resized |= not change.length and os.fstat(descriptor).st_size != change.size
-            os.ftruncate(descriptor, change.size)
-            _write_all_at(descriptor, change.before, change.offset)
-            if may_keep_some and len(self._changes) == survivors and random.random() < 0.5:
-                lost += _apply_torn_write(descriptor, change, written, random)
-            else:
-                lost.append(range(change.offset, change.offset + change.length))
-        self.sync(float("inf"))  # the survivors are durable
+        if changes := self.list_changes():
+            remains = writeback.choose_remains(changes, horizon, random, _to_keep(may_keep_some))
+            roll_back(descriptor, changes, remains, horizon)
+            for change, parts in zip(changes, remains.lost, strict=True):
+                if change.is_write:
+                    cut_off = range(
+                        max(remains.size, change.span.start), min(change.span.stop, changes[-1].new_size)
+                    )
+                    lost += [*parts, cut_off]
+                elif change.at >= horizon.first_lost:
+                    was_resized = True
+                    continue
+                if not parts:
+                    self._forget_dropped_writes(change.span)
+        size = os.fstat(descriptor).st_size
         for change in reversed(self._dropped):
             # Later writes stay, and so does the length that they gave the file.
-            room = max(0, min(change.length, os.fstat(descriptor).st_size - change.offset))
-            _write_all_at(descriptor, change.before.ljust(room, b"\0")[:room], change.offset)
-            lost.append(range(change.offset, change.offset + room))
+            lost.append(range(change.span.start, min(size, change.span.stop)))
+            _restore(descriptor, change, lost[-1])
+        self._changes.clear()
         self._dropped.clear()
+        self._written_end = None
         return LostContent(_measure_union(lost), was_resized)
+
+
+def roll_back(descriptor: int, changes: list[FileChange], remains: Remains, horizon: Horizon) -> None:
+    """Turn a file that has all these changes into their remains."""
+    os.ftruncate(descriptor, remains.size)
+    for change, parts in zip(reversed(changes), reversed(remains.lost), strict=True):
+        for part in parts:
+            _restore(descriptor, change, range(part.start, min(part.stop, remains.size)))
+        if not change.is_write and change.at >= horizon.first_lost:
+            for offset, data in change.before:
+                _write_all_at(descriptor, data[: max(0, remains.size - offset)], offset)
+
+
+def _restore(descriptor: int, write: FileChange, part: range) -> None:
+    start = part.start - write.span.start
+    before = write.before[0][1][start : start + len(part)] if write.before else b""
+    _write_all_at(descriptor, before.ljust(len(part), b"\0"), part.start)
+
+
+def _read_data(descriptor: int, start: int, stop: int) -> list[tuple[int, bytes]]:
+    parts = backing.iter_data_ranges(descriptor, start, stop)
+    return [(part.start, os.pread(descriptor, len(part), part.start)) for part in parts]
+
+
+def _to_keep(may_keep_some: bool) -> Keep:
+    return Keep.SOME if may_keep_some else Keep.NOTHING
 
 
 def _measure_union(ranges: list[range]) -> int:
@@ -165,30 +218,6 @@ def _measure_union(ranges: list[range]) -> int:
         total += max(0, one.stop - max(one.start, end))
         end = max(end, one.stop)
     return total
-
-
-def _apply_torn_write(
-    descriptor: int, change: _WriteUndoRecord, written: bytes, random: Random
-) -> list[range]:
-    """Simulate a torn write, by writing only a random part of the bytes `written` to the file.
-
-    `change` gives the write's offset and the file's previous size. An append keeps a prefix of its bytes. An
-    overwrite keeps a random subset of its sectors. Returns the offsets that were not written.
-    """
-    offsets = range(change.offset, change.offset + len(written))
-    if offsets.stop > change.size:
-        kept = random.randrange(len(written) + 1)
-        _write_all_at(descriptor, written[:kept], change.offset)
-        return [offsets[kept:]]
-    begin, lost = 0, []
-    while begin < len(written):
-        end = begin + SECTOR_BYTES - (change.offset + begin) % SECTOR_BYTES
-        if random.random() < 0.5:
-            _write_all_at(descriptor, written[begin:end], change.offset + begin)
-        else:
-            lost.append(offsets[begin:end])
-        begin = end
-    return lost
 
 
 def _write_all_at(descriptor: int, data: bytes, offset: int) -> None:
@@ -213,6 +242,7 @@ class DirectoryJournal:
 
     def __init__(self) -> None:
         self._steps: deque[_DirectoryUndoRecord] = deque()
+        self._log = MetadataLog()
         self.number = 0
         """The sequence number of the latest operation."""
 
@@ -241,13 +271,31 @@ class DirectoryJournal:
         while self._steps and self._steps[0].number <= until:
             self._commit_oldest_change()
 
-    def lose_unsynced_changes(self, random: Random, may_keep_some: bool = True) -> list[Change]:
+    def sync_file(self, content: UnsyncedWrites, began: float, last: int) -> None:
+        """Make a file durable with its operation `last`, and with all metadata that precedes its own."""
+        self._log.note_sync(began)
+        self._log.commit(content.sync(began))
+        self.sync(last)
+        while self._steps and self._steps[0].at <= self._log.committed:
+            self._commit_oldest_change()
+
+    def choose_horizon(self, files: Iterable[UnsyncedWrites], random: Random, may_keep_some: bool) -> Horizon:
+        """Choose how much of the metadata survives a power cut, given all files of the disk."""
+        now = time.monotonic()
+        self._write_back_old_changes(now)
+        times = [change.at for file in files for change in file.list_changes() if not change.is_write]
+        times += [step.at for step in self._steps]
+        return self._log.choose_horizon(times, now, random, _to_keep(may_keep_some))
+
+    def lose_unsynced_changes(
+        self, random: Random, may_keep_some: bool = True, horizon: Horizon | None = None
+    ) -> list[Change]:
         """Undo unsynced directory operations as a power cut does, and return them in their original order.
 
-        If `may_keep_some` is true, a random number of them is undone. Otherwise all of them are.
+        Without a `horizon`, a random number of them is undone if `may_keep_some`, and otherwise all are.
         """
-        self._write_back_old_changes(time.monotonic())
-        survivors = random.randrange(len(self._steps) + 1) if may_keep_some else 0
+        horizon = horizon or self.choose_horizon([], random, may_keep_some)
+        survivors = sum(step.at < horizon.first_lost for step in self._steps)
         undone = [step.change for step in list(self._steps)[survivors:] if step.change]
         while len(self._steps) > survivors:
             self._steps.pop().undo()
@@ -255,6 +303,7 @@ class DirectoryJournal:
         return undone
 
     def _commit_oldest_change(self) -> None:
-        commit = self._steps.popleft().commit
-        if commit is not None:
-            commit()
+        step = self._steps.popleft()
+        self._log.commit(step.at)
+        if step.commit is not None:
+            step.commit()

@@ -49,7 +49,7 @@ UNSYNCED = [one for one in REPLACEMENT if one.kind != Kind.SYNC]
         (REPLACEMENT, 39, "old", {"old"}),
         (REPLACEMENT, 49, "new", {"old", "new"}),
         (REPLACEMENT, 50, "new", {"new"}),
-        (UNSYNCED, 50, "new", {"old", "", "n", "ne", "new"}),
+        (UNSYNCED, 50, "new", {"old", "", "new"}),
         (UNSYNCED, 31e9, "new", {"new"}),
     ],
 )

@@ -13,12 +13,11 @@ import sys
 import threading
 import time
 from contextlib import suppress
-from itertools import pairwise
 from pathlib import Path
 from random import Random
 
 from splitbrain.harness.worlds.disk.mount import Disk
-from splitbrain.harness.worlds.disk.unsynced import SECTOR_BYTES
+from splitbrain.harness.worlds.disk.writeback import PAGE_BYTES, SECTOR_BYTES
 
 LIVES = 4
 PLACES = [f"{folder}{name}" for folder in ("", "a/", "b/") for name in "xy"]
@@ -29,12 +28,16 @@ STEPS = (
 )
 
 
-def is_between(left: bytes, before: bytes, after: bytes) -> bool:
-    """Whether a write of one to the other may have left that: by bytes, zeros where nothing was written."""
-    if not min(len(before), len(after)) <= len(left) <= max(len(before), len(after)):
+def is_mixture(left: bytes, states: list[bytes]) -> bool:
+    """Return whether the size ends a state or a page, and each sector is as in one of the states."""
+    sizes = [*map(len, states)]
+    if len(left) not in sizes and (len(left) % PAGE_BYTES or not min(sizes) < len(left) < max(sizes)):
         return False
-    choices = [one.ljust(len(left), b"\0")[: len(left)] for one in (before, after)]
-    return left in choices or all(byte in both for byte, *both in zip(left, *choices, strict=True))
+    # A truncation may also have cut an earlier state.
+    cut = [state[:size] for position, state in enumerate(states) for size in sizes[position:]]
+    choices = {state.ljust(len(left), b"\0")[: len(left)] for state in cut}
+    sectors = (slice(at, at + SECTOR_BYTES) for at in range(0, len(left), SECTOR_BYTES))
+    return all(any(left[sector] == state[sector] for state in choices) for sector in sectors)
 
 
 class Life:
@@ -67,7 +70,7 @@ class Life:
         for path, inode in left.items():
             if isinstance(inode, int):
                 content, states = Path(path).read_bytes(), self._contents[inode]
-                assert any(is_between(content, *both) for both in pairwise([*states, states[-1]])), path
+                assert is_mixture(content, states), path
 
     def _named(self, *paths: str) -> None:
         """Syncing any of them makes safe what has just happened."""

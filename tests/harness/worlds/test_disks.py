@@ -23,7 +23,7 @@ from splitbrain.harness.worlds.disk.unsynced import SECTOR_BYTES, DirectoryJourn
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from tests.harness.worlds.lent import Lent
-from tests.harness.worlds.power_cuts import is_between
+from tests.harness.worlds.power_cuts import is_mixture
 from tests.support.privileges import require_fuse
 
 OPERATIONS = Path(__file__).parent / "file_operations.py"
@@ -98,7 +98,7 @@ def write(content: UnsyncedWrites, file: int, data: bytes, offset: int) -> bytes
     return Path("file").read_bytes()
 
 
-def test_of_a_file_changes_up_to_some_point_survive_and_perhaps_a_part_of_the_next(file: int) -> None:
+def test_each_sector_is_as_it_was_at_some_time_since_the_sync(file: int) -> None:
     random = Random(1)
     lost = 0
     for _ in range(100):
@@ -106,9 +106,9 @@ def test_of_a_file_changes_up_to_some_point_survive_and_perhaps_a_part_of_the_ne
         content = UnsyncedWrites()
         states = [b""]
         for number in range(1, 6):
-            data = bytes([number]) * random.randrange(1, 1500)
+            data = bytes([number]) * random.randrange(1, 6000)
             if random.random() < 0.2:
-                content.record_resize(file, size := random.randrange(2000))
+                content.record_resize(file, size := random.randrange(9000))
                 os.ftruncate(file, size)
                 states.append(Path("file").read_bytes())
             else:
@@ -119,12 +119,11 @@ def test_of_a_file_changes_up_to_some_point_survive_and_perhaps_a_part_of_the_ne
         content.lose_unsynced_changes(file, random)
         left = Path("file").read_bytes()
         lost += left != states[-1]
-        pairs = zip(states, [*states[1:], states[-1]], strict=True)
-        assert any(is_between(left, before, after) for before, after in pairs)
+        assert is_mixture(left, states)
     assert lost > 30
 
 
-def test_of_a_log_the_beginning_is_left_and_nothing_else(file: int) -> None:
+def test_appends_within_a_page_are_never_torn(file: int) -> None:
     random = Random(1)
     seen = set()
     for _ in range(50):
@@ -137,7 +136,7 @@ def test_of_a_log_the_beginning_is_left_and_nothing_else(file: int) -> None:
         left = Path("file").read_bytes()
         assert whole.startswith(left)
         seen.add(len(left))
-    assert {0, 100, 200, 300} < seen
+    assert seen == {0, 100, 200, 300}
 
 
 def test_a_torn_write_has_some_sectors_and_others_not(file: int) -> None:
