@@ -562,6 +562,8 @@ class Test:
     """False for a stored run whose release did not collect the evidence for a pass."""
     known_symptoms: frozenset[str] = frozenset()
     """The failures that a hunt has already reported. The run need not wait long to confirm them."""
+    list_open_keys: Callable[[History], frozenset[str]] | None = field(default=None, kw_only=True)
+    """Returns the open failures that the faults so far would explain. These need no long wait either."""
     judges_convergence: bool = True
     """False for a stored run whose release did not tell replicas that differ from lost writes."""
     measures_capacity: bool = False

@@ -111,6 +111,8 @@ class InvariantWorkload(Workload):
             return None
         work = UnfinishedWork.from_history(history := read_history())
         keys = {join_key(KINDS_BY_SOURCE[f"invariant:{kind}"], name) for name, kind in work.kinds.items()}
+        if test.list_open_keys is not None:
+            keys -= test.list_open_keys(history)
         if keys <= test.known_symptoms:
             return None
         steps = [_build_check(invariant, name, "overtime") for name in work.kinds]

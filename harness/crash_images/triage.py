@@ -11,12 +11,16 @@ Rules
    warning in its logs. The sign counts only if the nearest image without it lacks the symptom.
 4. A failed image is run again. A failure that depends on a time bound, or is new only by its sign, counts
    only if it repeats each time. An exit without a stack trace counts if it repeats at all.
+5. An image with only open failures gets no further check, and is the duplicate of no other image.
+6. After the end of a night's budget, one confirmed failure is enough.
 """
 
 from __future__ import annotations
 
+import math
+import time
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal, NamedTuple
@@ -32,6 +36,7 @@ from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import list_deciding_verdicts
 from splitbrain.harness.store.failure_kinds import format_title, get_kind
 from splitbrain.harness.store.signatures import NOT_RECOVERED, list_keys
+from splitbrain.harness.store.standings import Standing
 
 REPEATS = 2
 
@@ -63,6 +68,11 @@ class Failure:
     earlier_tries: int = 0
     is_genuine: bool = False
     """Whether an earlier image or a real restart has shown that the crash is to blame, and not the image."""
+
+    def list_red_keys(self) -> list[str]:
+        """Return the image's keys without those of open failures."""
+        open_keys = {standing.key for standing in self.results.standings if standing.status == "open"}
+        return [key for key in list_keys(self.results) if key not in open_keys]
 
     def is_among(self, names: Collection[str]) -> bool:
         return all(one in names for one in (self.symptom, self.sign) if one)
@@ -137,6 +147,10 @@ class Triage:
         self.waiting: list[Failure] = []
         self.examined: list[Failure] = []
         self.confirmed: list[Failure] = []
+        self.open: list[Failure] = []
+        """The first image of each open failure."""
+        self.list_standings: Callable[[Failure], list[Standing]] = lambda failure: []
+        self.deadline = math.inf
         self._recording, self._signs, self._tally, self._failures_max = recording, signs, tally, failures_max
         self._controls, self._are_images_sound = 0, False
         self._failed_control: Failure | None = None
@@ -146,7 +160,8 @@ class Triage:
     def is_full(self) -> bool:
         # If no restart leaves a cluster that serves, the images can show nothing else.
         is_blind = any(one.symptom in self._background for one in self.confirmed)
-        return is_blind or len(self.confirmed) >= self._failures_max
+        is_late = bool(self.confirmed) and time.monotonic() > self.deadline
+        return is_blind or is_late or len(self.confirmed) >= self._failures_max
 
     def list_unconfirmed(self) -> list[Failure]:
         return [*self.examined, *self.waiting, *filter(None, [self._failed_control])]
@@ -207,7 +222,7 @@ class Triage:
     def _choose_symptom(self, failure: Failure, shared: Collection[str] = ()) -> str:
         """Return the most telling symptom that neither the control nor the neighbor shares, or ""."""
         names, foreign = self._list_names(), self._background.union(shared)
-        own = (one for one in list_keys(failure.results) if one not in foreign)
+        own = (one for one in failure.list_red_keys() if one not in foreign)
         return min(
             own,
             key=lambda one: (bool(failure.sign) and get_kind(one) == NOT_RECOVERED, one in names),
@@ -217,10 +232,23 @@ class Triage:
     def _list_names(self, others: Iterable[Failure] = ()) -> set[str]:
         """Return the symptoms and signs of the known and the confirmed failures, and of these others."""
         failures = *self.confirmed, *others
-        return self.known.union(*([one.sign, *list_keys(one.results)] for one in failures))
+        return self.known.union(*([one.sign, *one.list_red_keys()] for one in failures))
+
+    def _build_failure(self, point: Point, seen: Observation) -> Failure:
+        failure = seen.to_failure(point)
+        failure.results.standings = self.list_standings(failure)
+        failure.symptom = next(iter(failure.list_red_keys()), failure.symptom)
+        return failure
 
     def _note_if_known(self, failure: Failure) -> bool:
         """Return whether a failure shows nothing new, and count it if so."""
+        if failure.results.is_open:
+            failure.symptom, failure.sign = list_keys(failure.results)[0], ""
+            self._tally.known.add(failure.symptom)
+            noted = {standing.name for image in self.open for standing in image.results.standings}
+            if any(standing.name not in noted for standing in failure.results.standings):
+                self.open.append(failure)
+            return True
         if failure.symptom and not failure.is_among(self._list_names()):
             return False
         self._tally.known |= self.known.intersection(list_keys(failure.results))
@@ -267,15 +295,15 @@ class Triage:
         if seen.outcome == "allowed":
             tally.allowed = tally.allowed or seen.summary
         if seen.symptoms:
-            self._name(failure := seen.to_failure(point))
+            self._name(failure := self._build_failure(point, seen))
             if not self._note_if_known(failure):
                 self.waiting.append(failure)
 
     def _learn_control(self, point: Point, seen: Observation) -> None:
         self._controls, self._are_images_sound = self._controls + 1, seen.has_recovered()
         if seen.symptoms:
-            self._failed_control = seen.to_failure(point)
-            if {*seen.symptoms} <= self.known and seen.outcome == "invalid":
+            self._failed_control = self._build_failure(point, seen)
+            if {*self._failed_control.list_red_keys()} <= self.known and seen.outcome == "invalid":
                 self._accept_failed_control(self._failed_control, seen.symptoms)
         elif not self._are_images_sound and self._controls == _CONTROLS_MAX:
             raise NoImages(f"it is unknown whether the cluster recovers from its last state: {seen.summary}")

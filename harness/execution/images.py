@@ -11,6 +11,7 @@ import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -23,7 +24,8 @@ from splitbrain.harness.crash_images.recording import NoImages, RunRecorder
 from splitbrain.harness.crash_images.search import ImageSearch
 from splitbrain.harness.crash_images.triage import Failure, Tally
 from splitbrain.harness.crash_images.turns import PlaceMemory
-from splitbrain.harness.execution.supervisors import TerminalSupervisor
+from splitbrain.harness.execution.supervisors import ImageOrigin, TerminalSupervisor
+from splitbrain.harness.faults.kinds import KILL, POWER
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, DEFAULT_SECONDS
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
@@ -43,6 +45,7 @@ from splitbrain.harness.store.night import ImageStatistics
 from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK, UNCONFIRMED_IMAGE
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.signatures import list_keys, split_by_symptom
+from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.store.unfinished import IMAGE_SCRATCH, build_unfinished_problem, remove_scratch_files
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.verdict import Verdict
@@ -89,6 +92,8 @@ def check_images(
     assert wish is not None
     read_known, on_further = supervisor.read_known_failures, supervisor.on_further_failure
     try:
+        if supervisor.list_standings:
+            results.standings = supervisor.list_standings(checked.run.record, checked.history, results, None)
         if not _deserves_images(results, frozenset(read_known())):
             if results.outcome in store.KEPT and any(one.kind == "interrupted" for one in results.problems):
                 doubt = build_unfinished_problem(has_images=True)
@@ -101,6 +106,8 @@ def check_images(
             search = ImageSearch(
                 recording, Path(scratch), table.earlier, read_known, _FAILURES_MAX if on_further else 1
             )
+            search.triage.list_standings = partial(_list_standings, checked, supervisor)
+            search.triage.deadline = supervisor.deadline
             counts, seconds = search.points.counts, wish.duration or DEFAULT_SECONDS
             say(f"{counts.total():,} points at {len(counts):,} places; checking them for {seconds:g} s")
             pool = create_image_pool(has_fixed_jobs=supervisor.has_fixed_jobs)
@@ -119,6 +126,8 @@ def check_images(
                     failures[0].results = _add_interrupt(failures[0].results)
                 else:
                     failures[0].results.untested.append(f"Further crash images: {error}.")
+            if not failures and results.outcome in store.KEPT:
+                failures += search.triage.open[: _FAILURES_MAX if on_further else 1]
             with defer_ctrl_c():
                 if failures:
                     checked = _store_failures(checked, failures, directory, on_further)
@@ -134,6 +143,14 @@ def check_images(
     finally:
         remove_scratch_files(directory)
     return checked
+
+
+def _list_standings(recorded: CheckedRun, supervisor: TerminalSupervisor, failure: Failure) -> list[Standing]:
+    if supervisor.list_standings is None:
+        return []
+    history = History.read(failure.directory / "run" / "history.jsonl", keep=False)
+    origin = ImageOrigin(recorded.results, POWER.name if failure.point.is_power_cut else KILL.name)
+    return supervisor.list_standings(recorded.run.record, history, failure.results, origin)
 
 
 def _add_obstacle(results: Results, error: Exception, *, is_optional: bool) -> Results:
@@ -156,7 +173,8 @@ def _add_interrupt(results: Results) -> Results:
 
 def _deserves_images(results: Results, known: frozenset[str]) -> bool:
     """Return whether the run has nothing new to report. A frequent bug must not cost a hunt its images."""
-    is_known = known.issuperset(list_keys(results))
+    open_keys = (standing.key for standing in results.standings if standing.status == "open")
+    is_known = known.union(open_keys).issuperset(list_keys(results))
     if results.outcome in store.FAILED and not (results.outcome == "invalid" and is_known):
         return False
     return all(problem.code == "never-succeeded" for problem in results.problems)

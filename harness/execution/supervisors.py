@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import math
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TextIO
+from typing import NamedTuple, TextIO
 
 from splitbrain.harness.execution.inspection import pause_for_cluster_inspection
 from splitbrain.harness.execution.recheck import suggest_trust_flag
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess, hold_compilation_lock_if_needed
+from splitbrain.harness.history import History
 from splitbrain.harness.kernels.dispatch import extend_interpreter_budget
 from splitbrain.harness.run.compilation_progress import show_compilation_progress
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.progress import ProgressDisplay
 from splitbrain.harness.runner import Run, Supervisor, Watchers
 from splitbrain.harness.secrecy import HidingStream
-from splitbrain.harness.store import Results
+from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.test import get_online_checkers
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -29,6 +32,14 @@ _INTERPRETER_SECONDS = 15.0
 _WARM_UP_DELAY_SECONDS = 4.0
 """The time for which the nodes have the cores to themselves while they start. The warm-up's low priority does
 not ensure that, because Linux's autogroups give every session an equal share."""
+
+
+class ImageOrigin(NamedTuple):
+    """Where a crash image comes from."""
+
+    recorded: Results
+    crash: str
+    """The kind of fault that would have left the image."""
 
 
 @dataclass
@@ -45,6 +56,12 @@ class TerminalSupervisor(Supervisor):
     """Returns the symptoms and signs of the failures that the run's hunt has found by now."""
     on_further_failure: Callable[[Path, Results], None] | None = field(default=None, kw_only=True)
     """If set, crash images go on after a failure. It gets each further one's run, and writes its results."""
+    list_standings: Callable[[TestRecord, History, Results, ImageOrigin | None], list[Standing]] | None = (
+        field(default=None, kw_only=True)
+    )
+    """Compares a run with the project's kept failures, so that crash images can go past the open ones."""
+    deadline: float = field(default=math.inf, kw_only=True)
+    """The end of a night's budget, by `time.monotonic`."""
 
     def __post_init__(self) -> None:
         self.terminal = HidingStream.wrap(self.terminal)

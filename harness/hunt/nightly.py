@@ -15,6 +15,7 @@ from splitbrain.harness.hunt import session
 from splitbrain.harness.hunt.obstacles import HuntAborted
 from splitbrain.harness.hunt.space import build_placeholder_trials, build_trial_space
 from splitbrain.harness.index.hunt import summarize
+from splitbrain.harness.night.creation import read_kept_failures
 from splitbrain.harness.night.plan import Plan, PlanError
 from splitbrain.harness.options import WrongOption, parse_run_options
 from splitbrain.harness.registry import UnknownName
@@ -63,6 +64,8 @@ def run_unfinished_hunts(
     resumed night tries it again. Raises StoreError and KeyboardInterrupt.
     """
     outcomes: list[Outcome] = []
+    if writer.is_resumed:
+        _read_kept_failures_again(writer)
     for directory in night.list_hunts(writer.folder):
         with closing(NightRecordWriter(directory)) as hunt:
             record, spent_before = hunt.record, hunt.record.spent_seconds
@@ -79,6 +82,16 @@ def run_unfinished_hunts(
             if record.finished is None:
                 outcomes.append("setup failed")
     return outcomes
+
+
+def _read_kept_failures_again(writer: NightRecordWriter) -> None:
+    """Give the unfinished hunts today's kept failures. Raises PlanError."""
+    for directory in night.list_hunts(writer.folder):
+        with closing(NightRecordWriter(directory)) as hunt:
+            if hunt.record.finished is None and hunt.record.hunt is not None:
+                trials = build_placeholder_trials(hunt.record.hunt.options)
+                hunt.record.kept = read_kept_failures(trial.system for trial in trials)
+                hunt.save()
 
 
 def _has_started_any_trial(record: NightRecord) -> bool:

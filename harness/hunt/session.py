@@ -17,6 +17,7 @@ from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.places import PlaceSearch
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
+from splitbrain.harness.night.creation import read_kept_failures
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.work import create_trial_pool
 from splitbrain.harness.options import stored
@@ -41,6 +42,7 @@ def create_hunt_record(
         versions=store.collect_versions(),
         entries=[],
         hunt=HuntRecord(options=list(space.fixed), seed=seed, trials_max=trials_max, fallback=fallback),
+        kept=read_kept_failures([space.given.system]),
     )
 
 
@@ -57,6 +59,8 @@ def run_hunt(
     """
     record, hunt = writer.record, writer.record.hunt
     assert hunt is not None
+    if record.entries:  # the hunt is being resumed
+        record.kept = read_kept_failures([space.given.system])
     hunt.events = dict(space.events)
     images = ImageShare(space, record)
     _record_choices(record, space, images)

@@ -38,10 +38,12 @@ def list_failures(
     nodes: Sequence[str],
     known_causes: Collection[str] = (),
     calls: Sequence[Call] = (),
+    open_keys: Collection[str] = (),
 ) -> list[FailureRecord]:
     """Return a record for each symptom of a failed run: first the causes, the earliest first.
 
-    The `known_causes` have occurred on their own in other trials, so they are no sign of a divergence.
+    The `known_causes` have occurred on their own in other trials, so they are no sign of a divergence. The
+    `open_keys` come after the other causes, and are neither the causes nor the consequences of those.
     """
     end = int(history.time[-1]) / 1e9 if len(history) else 0.0
     parts = signatures.split_by_symptom(results)
@@ -71,7 +73,9 @@ def list_failures(
     }
     failures.sort(key=lambda one: (get_kind(one.symptom) == NOT_RECOVERED, times[one.symptom]))
     for position, failure in enumerate(failures):
-        earlier = (one for one in failures[:position] if _explains(one, failure, reported, subjects))
+        is_open = failure.symptom in open_keys
+        alike = (other for other in failures[:position] if (other.symptom in open_keys) == is_open)
+        earlier = (one for one in alike if _explains(one, failure, reported, subjects))
         failure.follows = next(
             (
                 one.follows or one.symptom
@@ -79,7 +83,7 @@ def list_failures(
             ),
             "",
         )
-    return sorted(failures, key=lambda one: bool(one.follows))
+    return sorted(failures, key=lambda one: (bool(one.follows), one.symptom in open_keys))
 
 
 def put_cause_first(

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 
 from splitbrain.harness import store
 from splitbrain.harness.night import order, plan
 from splitbrain.harness.options import Options, RunOptions, read_options, resolve
 from splitbrain.harness.store.night import NightRecord, read_recent_nights
+from splitbrain.harness.store.standings import KeptRecord
 
 
 def plan_night(options: RunOptions | Options, path: Path | None) -> NightRecord:
@@ -30,4 +32,15 @@ def create_night_record(made: plan.Plan, options: RunOptions) -> NightRecord:
         budget_seconds=made.budget_seconds if options.budget is None else plan.parse_duration(options.budget),
         versions=store.collect_versions(),
         entries=order.order_entries(made.entries, read_recent_nights(Path(options.store))),
+        kept=read_kept_failures(entry.system for entry in made.entries),
     )
+
+
+def read_kept_failures(systems: Iterable[str]) -> list[KeptRecord]:
+    """Return the value of `NightRecord.kept`. Raises PlanError if an entry is damaged."""
+    from splitbrain.harness.night.gate import read_kept_records
+
+    try:
+        return read_kept_records(systems)
+    except store.StoreError as error:
+        raise plan.PlanError(str(error)) from error

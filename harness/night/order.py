@@ -36,7 +36,7 @@ class _PreviousEntryResult(NamedTuple):
     @property
     def seed(self) -> int:
         """The seed of the run that failed, or else the entry's seed."""
-        failed = (run.seed for run in self.entry.runs if run.outcome not in (None, *KEPT))
+        failed = (run.seed for run in self.entry.runs if run.counted_outcome not in (None, *KEPT))
         return next((seed for seed in failed if seed is not None), self.entry.seed)
 
 

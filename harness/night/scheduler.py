@@ -34,6 +34,7 @@ from typing import TextIO
 from splitbrain.harness import index, store
 from splitbrain.harness.faults.kinds.images import DEFAULT_SECONDS
 from splitbrain.harness.night import plan, stalls
+from splitbrain.harness.night.creation import read_kept_failures
 from splitbrain.harness.night.transfer import SharedTable
 from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import RunOptions, resolve
@@ -95,6 +96,8 @@ class Scheduler:
         self._drawn = drawn
         self._on_change = on_change
         self.record = writer.record
+        if writer.is_resumed and self.record.hunt is None:
+            self.record.kept = read_kept_failures(entry.system for entry in self.record.entries)
         self._writer = writer
         self._root = root
         self._machines = machines
@@ -207,6 +210,7 @@ class Scheduler:
                 # A night's other entries would take a saturated machine for a system's failure.
                 has_fixed_jobs=self.record.hunt is None or getattr(self._machines, "jobs", None) is not None,
                 image_turns=turns and turns.read_changes(self._root),
+                kept=[kept for kept in self.record.kept if kept.system == entry.system],
             )
             try:
                 output.parent.mkdir(exist_ok=True)

@@ -9,12 +9,13 @@ from msgspec.structs import replace
 
 from splitbrain.harness import assembly, store
 from splitbrain.harness.night import plan, trial
+from splitbrain.harness.night.runs import record_outcome
 from splitbrain.harness.options import rerun, resolve
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.simulation.seeds import SweepPlan
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord
 from splitbrain.harness.store.night import EntryRecord, RunRecord, TrialRecord
-from splitbrain.harness.store.signatures import list_keys, shows_known_result
+from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 
@@ -37,14 +38,11 @@ def record_stall(entry: EntryRecord, reason: str, root: Path, *, earlier_runs: i
         run.folder = run.folder or store.create_run_directory(root, record.name).relative_to(root).as_posix()
         store.write_test_record(root / run.folder, record)
     results = read_or_store_results(root / run.folder, reason)
-    run.outcome = results.outcome
-    run.expected = entry.known is not None and shows_known_result(results, entry.known)
+    record_outcome(entry, run, results)
     if is_trial:
         symptoms = list_keys(results)
         run.trial = TrialRecord(symptoms=symptoms, faults={}, aimed=0, events=[], failures=results.failures)
         trial.delete_node_data(root / run.folder)
-    if entry.outcome is None or entry.outcome in store.KEPT:
-        entry.outcome, entry.summary = results.outcome, results.summary
     entry.state = "done"
 
 

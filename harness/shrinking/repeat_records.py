@@ -31,6 +31,7 @@ def identify_fault_set(scenario: Scenario) -> FaultSet:
     as_read = msgspec.json.decode(msgspec.json.encode(scenario), type=Scenario)  # 1 becomes 1.0
     fields = msgspec.to_builtins(as_read)
     del fields["key"], fields["optional"]  # the records of earlier releases have the digest without them
+    fields.pop("origin", None)
     return FaultSet(
         size=len(kinds),
         kinds=tuple(dict.fromkeys(kinds)),

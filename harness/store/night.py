@@ -581,7 +581,7 @@ class NightRecordWriter:
         If `record` is None, continue with the record that is stored there. Raises StoreError if another
         process runs the night, or if the record cannot be read or written.
         """
-        self.folder = folder
+        self.folder, self.is_resumed = folder, record is None
         for directory in (folder, folder / "output"):
             paths.require_safe_directory_entries(directory)
         formats.check_directory_formats(folder)

@@ -70,6 +70,8 @@ class KeptRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The recorded failures and runs."""
     workload: str = ""
     """The workload under which it was kept, if that is known."""
+    is_image: bool = False
+    """Whether it was kept as a crash image, about which an ordinary run says nothing."""
 
 
 def is_open(standings: Sequence[Standing]) -> bool:

@@ -40,12 +40,13 @@ class Scripted(EntryRunner):
     def __init__(self, job, script):
         super().__init__(pickle.loads(pickle.dumps(job)), lambda entry: None)
         self._script, self._news = script, [self.entry]
+        self._runs._run_once = self._run_once
         reading, writing = os.pipe()
         os.close(writing)
         self.stdout = os.fdopen(reading, "rb")
 
-    def _run_once(self, test_record, failed=None):
-        is_scripted = self._script and (self._role != "control" or self._script[0][0] == "control")
+    def _run_once(self, test_record, request):
+        is_scripted = self._script and (request.role != "control" or self._script[0][0] == "control")
         outcome, symptom, *codes = self._script.pop(0) if is_scripted else ("valid", "")
         if outcome == "control":
             assert test_record.nemesis == "none"
@@ -58,7 +59,7 @@ class Scripted(EntryRunner):
             problems=codes,
         )
         self.entry.runs.append(
-            RunRecord(outcome=outcome, trial=trial, folder=f"run/20260101T{next(RUNS):06}", role=self._role)
+            RunRecord(outcome=outcome, trial=trial, folder=f"run/20260101T{next(RUNS):06}", role=request.role)
         )
         if self.entry.outcome is None:
             self.entry.outcome, self.entry.summary = outcome, symptom
@@ -140,12 +141,13 @@ def test_a_new_failure_is_repeated_once_without_faults(script, tmp_path, capfd, 
     assert (last(tmp_path).entries[0].runs[1].folder in failure["command"]) == (control == LOST)
 
 
-def test_the_run_without_faults_is_not_lost_to_the_budget(script, tmp_path, monkeypatch):
+def test_the_run_without_faults_does_not_overrun_the_budget(script, tmp_path, monkeypatch):
     script += [LOST]
     clock = SimpleNamespace(monotonic=lambda: 7200 * (1 - len(script)))
-    monkeypatch.setattr("splitbrain.harness.night.work.time", clock)
+    monkeypatch.setattr("splitbrain.harness.night.runs.time", clock)
     assert main([*HUNT, "--trials=1"]) == 1
-    assert [run.role for run in last(tmp_path).entries[0].runs] == ["trial", "control"]
+    assert [run.role for run in last(tmp_path).entries[0].runs] == ["trial"]
+    assert summarize(last(tmp_path)).failures[0].without_faults == "not run"
 
 
 def test_a_start_up_race_costs_no_trial_or_rerun_and_is_reported(script, tmp_path, capsys):
@@ -408,11 +410,12 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
         }
         added["former_names"] = None
         added["images"] = None
+        run |= {"standings": [], "withstood": []}
         run |= {"role": "trial", "faults": None, "trial": run["trial"] and run["trial"] | added}
     for entry in expected["entries"]:
         entry |= {"fault_count": 0, "unfinished_causes": [], "fallback": ""}
     expected["hunt"] = {"places": None, "fallback": ""} | expected["hunt"]
-    assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected
+    assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected | {"kept": []}
     before = summarize(last(tmp_path))
     assert main(["hunt", "--resume", "--budget=1h", "--trials=1"]) == 1
     after = summarize(last(tmp_path))
@@ -469,12 +472,12 @@ def timed(monkeypatch):
 
     def run_slowly(*arguments):
         run = run_once(*arguments)
-        run.seconds, run.faults = clock.seconds, arguments[0]._rerun_faults
+        run.seconds, run.faults = clock.seconds, arguments[2].faults
         clock.now += clock.seconds
         return run
 
     monkeypatch.setattr(Scripted, "_run_once", run_slowly)
-    monkeypatch.setattr("splitbrain.harness.night.work.time", clock)
+    monkeypatch.setattr("splitbrain.harness.night.runs.time", clock)
     return clock
 
 
@@ -483,7 +486,7 @@ def test_no_rerun_begins_that_would_outlast_the_budget(script, tmp_path, timed, 
     timed.seconds = 25 * 60
     monkeypatch.setattr("splitbrain.harness.night.reruns.BUDGET_SHARE", 10)
     assert main([*HUNT, "--trials=1"]) == 1
-    assert [run.role for run in last(tmp_path).entries[0].runs] == ["trial", "trial", "control"]
+    assert [run.role for run in last(tmp_path).entries[0].runs] == ["trial", "trial"]
 
 
 def test_all_causes_share_a_fifth_of_the_budget(script, tmp_path, timed, capsys):

@@ -18,6 +18,7 @@ import msgspec
 import pytest
 
 from splitbrain.harness import cli, index, store
+from splitbrain.harness.execution import run_in_store
 from splitbrain.harness.night import work
 from splitbrain.harness.night.plan import read as read_plan
 from splitbrain.harness.scenarios.scenario import read, simulate, simulate_seed
@@ -116,12 +117,12 @@ def test_a_rerun_that_passes_does_not_hide_the_failure_of_the_sweep(outcome, tmp
 
 
 def test_a_failed_run_that_ctrl_c_ended_is_not_rerun(tmp_path, monkeypatch):
-    def fail_and_absorb_ctrl_c(*arguments, real=work.run_in_store, **options):
+    def fail_and_absorb_ctrl_c(*arguments, real=run_in_store, **options):
         directory, results = real(*arguments, **options)
         problems = [store.ProblemRecord(kind="interrupted", message="stopped by Ctrl-C")]
         return directory, msgspec.structs.replace(results, outcome="invalid", problems=problems)
 
-    monkeypatch.setattr(work, "run_in_store", fail_and_absorb_ctrl_c)
+    monkeypatch.setattr("splitbrain.harness.night.runs.run_in_store", fail_and_absorb_ctrl_c)
     (entry,) = read_plan(tmp_path / plan(tmp_path, QUICK), [], seed=0).entries
     entry.state = "running"
     work.EntryRunner(

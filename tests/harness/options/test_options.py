@@ -82,7 +82,9 @@ def test_a_night_reruns_the_record_that_it_swept(name, tmp_path, monkeypatch) ->
         raise RuntimeError("the seed fails")
 
     monkeypatch.setattr(seeds, "simulate_seed", fail)
-    monkeypatch.setattr(work, "run_in_store", lambda run, *others: capture(run.record))
+    monkeypatch.setattr(
+        "splitbrain.harness.night.runs.run_in_store", lambda run, *others: capture(run.record)
+    )
     job = work.EntryJob(entry=entry, store=str(tmp_path), seconds=600)
     again = captured(work.EntryRunner(job, lambda entry: None).run)
 

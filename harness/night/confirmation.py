@@ -1,0 +1,73 @@
+"""Confirms a failure: repeats it, tries it without faults, and narrows down the faults that it needs.
+
+Rules
+-----
+1. The reruns search for the fewest faults with which the failure repeats (`harness.night.reruns`).
+2. A control repeats the run without faults, because a mistake in the system's description looks like a bug.
+   It comes first, unless it would leave the reruns no time.
+3. No run begins that is expected to outlast the budget.
+4. The counts go into the repeats.json and the report of the failed run.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Sequence
+
+from splitbrain.harness.index.reruns import has_symptom
+from splitbrain.harness.night import reruns
+from splitbrain.harness.night.runs import EntryRuns, RunRequest
+from splitbrain.harness.scenarios import scenario
+from splitbrain.harness.store import night
+from splitbrain.harness.store.night import RunRecord
+from splitbrain.harness.store.repeats import FaultSet
+
+_LATE_TRIALS = 3
+"""With time left for fewer trials than this, the reruns go before the control."""
+
+
+@dataclasses.dataclass
+class Confirmation:
+    """The further runs of an entry whose first run has failed."""
+
+    runs: EntryRuns
+    read_budget: Callable[[], reruns.RerunBudget]
+
+    def confirm(self, keys: Sequence[str]) -> None:
+        """Confirm the failures with these keys. Raises the exceptions of a run."""
+        entry = self.runs.entry
+        first = entry.trial_runs[0]
+        entry.fault_count = sum(first.trial.faults.values()) if first.trial else 0
+        entry.unfinished_causes = [*keys]
+        steps = [self._run_control, self._narrow]
+        if self.runs.seconds_left < _LATE_TRIALS * (first.seconds or 0.0):
+            steps.reverse()
+        try:
+            for step in steps:
+                if not self.runs.is_stopped and entry.runs[-1].trial is not None:
+                    step()
+        except Exception:
+            entry.unfinished_causes = []  # the entry's reason names the error; time was not lacking
+            raise
+        finally:
+            reruns.write_repeats(entry, keys, self.runs.root)
+
+    def _run_control(self) -> None:
+        entry = self.runs.entry
+        seconds = min(run.seconds or 0.0 for run in entry.trial_runs)
+        has_faults = entry.fault_count or not night.read_plan(entry).is_empty
+        if has_faults and seconds < self.runs.seconds_left:
+            control = self.runs.perform(RunRequest("control"))
+            entry.unfinished_causes = [
+                key for key in entry.unfinished_causes if not has_symptom(control, key)
+            ]
+
+    def _narrow(self) -> None:
+        entry, record = self.runs.entry, self.runs.build_record(RunRequest())
+        search = reruns.FaultSearch(entry, self.runs.root, record, self._rerun, self.read_budget)
+        for cause in [*entry.unfinished_causes]:
+            if search.narrow(cause):
+                entry.unfinished_causes.remove(cause)
+
+    def _rerun(self, script: scenario.Scenario | None, faults: FaultSet) -> RunRecord:
+        return self.runs.perform(RunRequest(script=script, faults=faults))

@@ -1,0 +1,93 @@
+"""What a worker knows about the hunt whose trial it runs."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from contextlib import suppress
+from pathlib import Path
+from typing import Self
+
+import msgspec
+
+from splitbrain.harness import store
+from splitbrain.harness.store import night
+from splitbrain.harness.store.needed_share import SHARING_IN_VAIN, find_needed_share
+from splitbrain.harness.store.night import NightRecord, RunRecord
+
+
+class TrialContext(msgspec.Struct, kw_only=True):
+    """The information about a hunt that a worker needs to run one of its trials."""
+
+    known_causes: list[str]
+    """The causes of the trials that had not passed when this one began, without open failures."""
+    events: dict[str, str]
+    """`HuntRecord.events`."""
+    night: str = ""
+    """The directory of the hunt's record, which has the later failures. Another machine cannot read it."""
+    known_symptoms: list[str] = []
+    """Those causes, and their consequences."""
+    known_signs: list[str] = []
+    """The `ImageStatistics.sign` of each failed crash image."""
+    log_findings: dict[str, int] = {}
+    """How many trials had each error in their logs."""
+    has_started_system: bool = False
+    workload: str = ""
+    """The trial's workload. The `TrialRecord.workload_symptoms` of other workloads are new to it."""
+    budget_seconds: float = math.inf
+    rerun_seconds: float = 0.0
+    """The time that the reruns of other trials have taken."""
+    share: str | None = None
+    """The `--share` of the latest run that has needed a second try."""
+    vain_sharings: int = 0
+    reported_open_keys: list[str] = []
+    """The keys of the open failures that have a run with a report."""
+
+    @classmethod
+    def from_record(
+        cls, record: NightRecord, directory: str, before: str | None = None, *, workload: str = ""
+    ) -> Self:
+        """Collect what a hunt knows, or what it knew before the run in the directory `before`."""
+        runs = record.list_first_runs(before)
+        trials = [run.trial for run in runs if run.trial is not None]
+        workloads = {run.folder: entry.workload for entry in record.entries for run in entry.runs}
+        known_causes, symptoms = set[str](), set[str]()
+        for run in runs:
+            if run.trial is not None:
+                foreign = {*run.trial.workload_symptoms} if workloads[run.folder] != workload else set()
+                foreign |= run.open_keys  # the same key with other faults is no repeat
+                known_causes |= {*run.trial.causes} - foreign
+                symptoms |= {*run.trial.symptoms} - foreign
+        return cls(
+            known_causes=sorted(known_causes),
+            events=record.hunt.events if record.hunt else {},
+            night=directory,
+            known_symptoms=sorted(symptoms),
+            known_signs=sorted({one.images.sign for one in trials if one.images and one.images.sign}),
+            log_findings=dict(Counter(error.name for one in trials for error in one.log_findings)),
+            has_started_system=record.has_started_system(),
+            share=find_needed_share(record),
+            vain_sharings=sum(SHARING_IN_VAIN in one.problems for one in trials),
+            reported_open_keys=sorted({key for run in runs for key in run.open_keys}),
+            workload=workload,
+            budget_seconds=record.budget_seconds,
+            rerun_seconds=sum(
+                entry.rerun_seconds
+                for entry in record.entries
+                if all(run.folder != before for run in entry.trial_runs[:1])
+            ),
+        )
+
+    def read_latest(self, before: str | None = None, *, run: RunRecord | None = None) -> Self:
+        """Return the context with the trials that have ended meanwhile, if the hunt's record can be read."""
+        with suppress(store.StoreError, OSError):
+            if self.night:
+                record = night.read(Path(self.night))
+                if run is not None:  # the scheduler may not have received this run yet
+                    record.rename_crashes(run)
+                return self.from_record(record, self.night, before, workload=self.workload)
+        return self
+
+    def read_known_failures(self) -> list[str]:
+        latest = self.read_latest()
+        return latest.known_symptoms + latest.known_signs

@@ -1,0 +1,136 @@
+"""Reruns an open failure without the faults that it is known to need, to see whether it hides a new one.
+
+Rules
+-----
+1. A cross-check has the run's options, seed and load, and the rest of its plan. So it works in any world, and
+   has the faults that a run which was cut short never reached.
+2. Keys with different needs get a cross-check each. One that shows only open failures is cross-checked too.
+3. A cross-check passes only if the other faults took effect in it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Self
+
+from msgspec.structs import replace
+
+from splitbrain.harness import assembly, store
+from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
+from splitbrain.harness.faults.plan_text import format_plan
+from splitbrain.harness.faults.timeline import list_effective_faults
+from splitbrain.harness.history import History
+from splitbrain.harness.kept.needs import list_labels_before, split_label
+from splitbrain.harness.night.fault_removal import remove_faults
+from splitbrain.harness.night.gate import Gate
+from splitbrain.harness.options.rerun import build_rerun_command
+from splitbrain.harness.second_try import adopt_share
+from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store.chosen_load import adopt_chosen_load
+from splitbrain.harness.store.spec import Spec
+from splitbrain.harness.store.standings import CrossCheck
+
+
+class NoRerun(Exception):
+    """A cross-check cannot take place. The message says why."""
+
+
+@dataclass(frozen=True)
+class JudgedRun:
+    """A run whose results have their standings."""
+
+    record: TestRecord
+    """The options that repeat it, with their secrets."""
+    history: History
+    results: Results
+    directory: Path | None = None
+    """None for a seed of a sweep, which is not stored."""
+
+    @classmethod
+    def read(cls, record: TestRecord, directory: Path, results: Results) -> Self:
+        """Return the stored run that was begun with `record`."""
+        record = adopt_share(adopt_chosen_load(record, directory), directory)
+        return cls(record, History.read(directory / "history.jsonl"), results, directory)
+
+
+Rerun = Callable[[TestRecord], JudgedRun]
+"""Performs a cross-check. Raises NoRerun."""
+
+
+def cross_check(run: JudgedRun, gate: Gate, rerun: Rerun) -> JudgedRun | None:
+    """Perform the cross-checks that a run needs, and store their results in its standings.
+
+    Return the rerun that is red, if there is one. Raises StoreError.
+    """
+    results, red = run.results, None
+    due = {
+        gate.list_known_needs(found): found.other_faults for found in results.standings if found.is_unchecked
+    }
+    for needs, others in due.items():
+        result: CrossCheck
+        folder = ""
+        try:
+            if red or results.is_red:
+                raise NoRerun("another failure is red already")
+            again = rerun(_build_record(run, needs, others))
+        except NoRerun as error:
+            result, obstacle = "not run", str(error)
+        else:
+            red = again if again.results.is_red else cross_check(again, gate, rerun)
+            obstacle = "" if red else _find_obstacle(again, others)
+            result = "failed" if red else "no verdict" if obstacle else "passed"
+            if directory := (red or again).directory:
+                folder = f"{directory.parent.name}/{directory.name}"
+        results.standings = [
+            replace(standing, cross_check=result, cross_check_run=folder, obstacle=obstacle)
+            if gate.list_known_needs(standing) == needs
+            else standing
+            for standing in results.standings
+        ]
+        if run.directory is not None:
+            store.write_results(run.directory, results)
+    return red
+
+
+def _find_obstacle(again: JudgedRun, others: Collection[str]) -> str:
+    """Return why a cross-check that is not red proves nothing, or ""."""
+    results = again.results
+    for standing in results.standings:
+        if standing.doubt or standing.is_unchecked:
+            return standing.doubt or standing.obstacle
+    if results.counted_outcome not in store.KEPT:
+        return results.summary.partition("\n")[0]
+    effects = {split_label(label)[0] for label in list_labels_before(again.history, again.record.roles)}
+    missed = [label for label in others if split_label(label)[0] not in effects]
+    return f"{', '.join(missed)} did not take effect" if missed else ""
+
+
+def _build_record(run: JudgedRun, needs: Collection[str], others: Collection[str]) -> TestRecord:
+    """Describe the run without the faults that meet `needs`. Raises NoRerun."""
+    record, plan = run.record, replace(run.record.plan, images=None)
+    if plan.mixture:
+        kinds = dict.fromkeys(fault.kind for fault in list_effective_faults(run.history))
+        plan = replace(plan, mixture="", faults=tuple(PlannedFault(kind, is_optional=True) for kind in kinds))
+    rest = remove_faults(plan, needs, record, others)
+    if rest.is_empty or rest == record.plan:
+        raise NoRerun("no plan can separate them from the known faults")
+    try:
+        record = _copy_with_plan(record, rest)
+        assembly.build_test(record)
+    except NemesisError as error:
+        raise NoRerun(f"they cannot run alone ({error})") from error
+    return record
+
+
+def _copy_with_plan(record: TestRecord, plan: FaultPlan) -> TestRecord:
+    moment = record.moment if plan.moment else ""
+    record = replace(record, nemesis=format_plan(plan), moment=moment, plan_file=None)
+    spec = Spec(**{name: getattr(record, name) for name in Spec.__struct_fields__})
+    return replace(
+        record,
+        name=assembly.new_test_record(spec).name,
+        started=store.format_current_time(),
+        command=build_rerun_command(spec),
+    )
