@@ -11,6 +11,7 @@ thorough    starts the whole cluster on one image, as a run that continues the h
 jobs        the two checks as jobs of the pool
 signs       what the quick checks have seen
 triage      confirms the failures, and tells them apart
+reduction   finds the losses that a failed power cut needs
 search      spends the budget on the checks
 turns       remembers the checked places between runs
 """

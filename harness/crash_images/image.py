@@ -15,7 +15,6 @@ import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
-from random import Random
 from tempfile import TemporaryDirectory
 from typing import Any
 
@@ -30,8 +29,9 @@ from splitbrain.harness.crash_images.history import (
     explain_unjudged_reads,
     list_next_writes,
 )
-from splitbrain.harness.crash_images.points import Point, clean_path
+from splitbrain.harness.crash_images.points import NodeLoss, Point, clean_path
 from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.reduction import list_causes
 from splitbrain.harness.crash_images.relocation import STAND_IN, relocate_node_files
 from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import encode
@@ -39,7 +39,8 @@ from splitbrain.harness.store import StoreError, TestRecord, checkouts, formats,
 from splitbrain.harness.store.errors import NewerFormat, make_unwritable_error
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds.disk import journal
-from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
+from splitbrain.harness.worlds.disk.rebuild import Damage, RebuiltDisk
+from splitbrain.harness.worlds.disk.writeback import Keep
 
 _MAGIC = b"splitbrain crash image "
 
@@ -61,26 +62,32 @@ def save_node(recording: Recording, disk: RebuiltDisk, node: str, point: Point, 
 
     Both checks get the same files.
     """
+    return _save_node(recording, disk, node, point, home).files
+
+
+def _save_node(recording: Recording, disk: RebuiltDisk, node: str, point: Point, home: Path) -> Damage:
     disk.advance(point.time_ns)
-    random = Random(f"{point.time_ns}/{node}") if point.is_power_cut else None
-    damaged = disk.save(home / "data", random, may_keep_some=_may_keep_some(point))
+    if point.is_power_cut:
+        files, losses = disk.save_power_cut(home / "data", point.choose_power_cut(node))
+    else:
+        files, losses = disk.save(home / "data"), []
     recording.save_home(node, point.time_ns, home)
-    return [*map(clean_path, damaged)]
+    return Damage([*map(clean_path, files)], losses)
 
 
-def _may_keep_some(point: Point) -> bool:
-    return Random(point.time_ns).random() < 0.5
-
-
-def build_image(recording: Recording, test: Test, point: Point, image: Path) -> None:
-    """Create the directory `image`. Raises OSError and StoreError."""
+def build_image(recording: Recording, test: Test, point: Point, image: Path) -> list[NodeLoss]:
+    """Create the directory `image`, and return what its power cut took. Raises OSError and StoreError."""
     damaged: list[str] = []
+    losses: list[NodeLoss] = []
     for node in test.nodes:
         (home := image / "nodes" / node).mkdir(parents=True)
         with recording.open_disk(node, image.parent) as disk:
-            damaged += save_node(recording, disk, node, point, home)
-    lost = ("some" if _may_keep_some(point) else "all") if point.is_power_cut else None
-    crash = {
+            damage = _save_node(recording, disk, node, point, home)
+        damaged += damage.files
+        losses += [NodeLoss(node, loss) for loss in damage.losses]
+    has_lost_all = point.keep is Keep.NOTHING and point.losses is None
+    lost = ("all" if has_lost_all else "some") if point.is_power_cut else None
+    crash: dict[str, object] = {
         "nodes": test.nodes,
         "node": point.node,
         "lost": lost or ("mapped" if recording.has_mapped_writes else None),
@@ -88,6 +95,10 @@ def build_image(recording: Recording, test: Test, point: Point, image: Path) -> 
         "last": point.last,
         "following": point.following,
     }
+    if point.losses is not None:
+        crash["needed"] = [cause.to_record() for cause in list_causes(losses)]
+    if any(loss.is_posix_only for _, loss in losses):
+        crash["is_posix_only"] = True
     history, time_ns = History.read(recording.directory / "history.jsonl"), point.time_ns - recording.zero_ns
     events = cut_history(history, time_ns, msgspec.to_builtins(crash))
     (image / "history.jsonl").write_bytes(b"".join(map(encode, events)))
@@ -97,6 +108,7 @@ def build_image(recording: Recording, test: Test, point: Point, image: Path) -> 
         record=recording.record, adapter_state=recording.adapter_state, unjudged=unjudged, writes=writes
     )
     write_header(image, header)
+    return losses
 
 
 def read_header(image: Path) -> Header:

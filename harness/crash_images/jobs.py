@@ -76,7 +76,7 @@ class QuickJob(ImageJob, kw_only=True):
 
 
 class ThoroughJob(ImageJob, kw_only=True):
-    """Its updates are the run's `Results`, and the signs in its logs.
+    """Its updates are the run's `Results`, the signs in its logs, and the image's losses.
 
     It leaves the directory `run`, and `image` if that has failed.
     """
@@ -88,7 +88,7 @@ class ThoroughJob(ImageJob, kw_only=True):
         built, run = self.directory / "image", self.directory / "run"
         recording = self.read_recording()
         test = assembly.build_test(recording.record)
-        image.build_image(recording, test, self.point, built)
+        losses = image.build_image(recording, test, self.point, built)
         run.mkdir()
         # Few images fail, so building those again is cheaper than copying all.
         results = thorough.check_cluster(
@@ -96,8 +96,8 @@ class ThoroughJob(ImageJob, kw_only=True):
         )
         if results.outcome in store.FAILED and not (built / "nodes").exists():
             image.build_image(recording, test, self.point, built)
-        send_update(results)
-        send_update(quick.read_logged_signs(test, run))
+        for update in (results, quick.read_logged_signs(test, run), losses):
+            send_update(update)
 
 
 class RealRestartJob(ImageJob, kw_only=True):

@@ -3,7 +3,8 @@
 A *point* is the last instant before a node's next change, when its clients have been told the most. Its
 *place* is the change before it and the next one in the same directory, without the numbers in their names.
 Most points share a few places, and most bugs are at the others. A point also has a place of its own if
-a response to a client has overtaken the syncs of most nodes.
+a response to a client has overtaken the syncs of most nodes. After an unsynced write that does not continue
+the file's previous one, such as a commit record, a second point has the disk persist them out of order.
 """
 
 from __future__ import annotations
@@ -15,15 +16,18 @@ from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
+from itertools import chain, starmap
 from random import Random
 from typing import NamedTuple
 
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.faults.kinds import POWER
-from splitbrain.harness.faults.kinds.images import DiskChange
+from splitbrain.harness.faults.kinds.images import DiskChange, LostChange
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.store.places import PLACES_MAX
+from splitbrain.harness.worlds.disk.cuts import Loss, PowerCut
 from splitbrain.harness.worlds.disk.journal import Kind, Record
+from splitbrain.harness.worlds.disk.writeback import Keep
 
 POINTS_PER_PLACE = 400
 """The size of the random sample that is kept of each place's points."""
@@ -35,6 +39,22 @@ _SYNCS = Kind.SYNC, Kind.SYNCFS
 _CALLS = {int(kind): kind.name.lower() for kind in Kind}
 
 
+class NodeLoss(NamedTuple):
+    """One loss of an image."""
+
+    node: str
+    loss: Loss
+
+    def to_record(self) -> LostChange:
+        loss, path = self.loss, clean_path(self.loss.path)
+        offset, size = (0, loss.span.start) if loss.kind == Kind.RESIZE else (loss.span.start, len(loss.span))
+        change = DiskChange(_CALLS[loss.kind], path, clean_path(loss.to), offset, size)
+        if loss.survivor is None:
+            return LostChange(self.node, change)
+        survivor = DiskChange("write", path, offset=loss.survivor.start, size=len(loss.survivor))
+        return LostChange(self.node, change, survivor)
+
+
 class Point(NamedTuple):
     """One crash of the whole cluster, chosen for what `node` was doing."""
 
@@ -44,6 +64,21 @@ class Point(NamedTuple):
     place: str = ""
     last: DiskChange | None = None
     following: DiskChange | None = None
+    is_reordered: bool = False
+    is_posix: bool = False
+    """`PowerCut.is_posix`."""
+    losses: tuple[NodeLoss, ...] | None = None
+    """The losses to which a failed image has been reduced. The power cut spares all others."""
+
+    @property
+    def keep(self) -> Keep:
+        if self.is_reordered:
+            return Keep.NEWEST
+        return Keep.SOME if Random(self.time_ns).random() < 0.5 else Keep.NOTHING
+
+    def choose_power_cut(self, node: str) -> PowerCut:
+        only = None if self.losses is None else {loss.key for owner, loss in self.losses if owner == node}
+        return PowerCut(f"{self.time_ns}/{node}", self.keep, self.is_posix, only)
 
 
 class _Syncs:
@@ -61,7 +96,9 @@ class _Syncs:
 
     def refine_place(self, point: Point) -> Point:
         responses = bisect_right(self._responses, point.time_ns)
-        if not (responses and point.following and point.following.call in ("sync", "syncfs")):
+        if point.is_reordered or not (
+            responses and point.following and point.following.call in ("sync", "syncfs")
+        ):
             return point
         count = sum(
             (sync := bisect_right(ends, point.time_ns)) < len(ends)
@@ -116,28 +153,48 @@ class Points:
 
 def iter_points(node: str, records: Iterable[Record], is_power_cut: bool) -> Iterator[Point]:
     """Yield the point after each change but the last. A sync is a change only for a power cut."""
-    waiting: dict[str, tuple[int, DiskChange, DiskChange]] = {}
-    """For each directory, the latest point in it with its change, and the next change anywhere."""
+    jumps = _Jumps()
+    waiting: dict[str, tuple[int, bool, DiskChange, DiskChange]] = {}
+    """For each directory, its latest point, whether that follows a jump, its change, and the next one."""
 
-    def make_point(time_ns: int, last: DiskChange, following: DiskChange) -> Point:
+    def make_points(
+        time_ns: int, has_jumped: bool, last: DiskChange, following: DiskChange
+    ) -> Iterator[Point]:
         place = f"{'power' if is_power_cut else 'kill'}:{_generalize(last)}{_THEN}{_generalize(following)}"
-        return Point(node, time_ns, is_power_cut, place, last, following)
+        yield Point(node, time_ns, is_power_cut, place, last, following)
+        if is_power_cut and has_jumped:
+            yield Point(node, time_ns, True, f"{place}, out of order", last, following, is_reordered=True)
 
-    previous, is_in_snapshot = None, False
+    previous, is_in_snapshot, has_jumped = None, False, False
     for record in records:
         if record.kind in (Kind.RESET, Kind.DURABLE):
-            yield from (make_point(*one) for one in waiting.values())
-            waiting, previous, is_in_snapshot = {}, None, record.kind == Kind.RESET
+            yield from chain.from_iterable(starmap(make_points, waiting.values()))
+            waiting, previous, is_in_snapshot, jumps = {}, None, record.kind == Kind.RESET, _Jumps()
         elif not is_in_snapshot and (is_power_cut or record.kind not in _SYNCS):
             change = _to_change(record)
             if previous is not None:
-                waiting[_get_directory(previous)] = record.time_ns - 1, previous, change
-            if (point := waiting.pop(_get_directory(change), None)) and not _is_one_call(point[1], change):
-                yield make_point(point[0], point[1], change)
+                waiting[_get_directory(previous)] = record.time_ns - 1, has_jumped, previous, change
+            if (point := waiting.pop(_get_directory(change), None)) and not _is_one_call(point[2], change):
+                yield from make_points(*point[:3], change)
             if len(waiting) > PLACES_MAX:
-                yield make_point(*waiting.pop(next(iter(waiting))))
-            previous = change
-    yield from (make_point(*one) for one in waiting.values())
+                yield from make_points(*waiting.pop(next(iter(waiting))))
+            previous, has_jumped = change, jumps.follow(record)
+    yield from chain.from_iterable(starmap(make_points, waiting.values()))
+
+
+class _Jumps:
+    """The end of each file's last write, as long as that is unsynced."""
+
+    def __init__(self) -> None:
+        self._ends: dict[int, int] = {}
+
+    def follow(self, record: Record) -> bool:
+        """Return whether the record is a write that begins on another page than that end."""
+        end = self._ends.pop(record.file, record.number)
+        if record.kind != Kind.WRITE:
+            return False
+        self._ends[record.file] = record.number + len(record.data)
+        return end // _PAGE_BYTES != record.number // _PAGE_BYTES
 
 
 def _to_change(record: Record) -> DiskChange:

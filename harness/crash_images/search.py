@@ -10,6 +10,8 @@ Rules
 4. No check begins after the budget, except for a sign of an exit that has had none, and for the triage.
 5. Quick checks get half of the slots. A thrifty search ends after `_LEAST_SHARE` of its budget, once each
    place has had a quick check, and each unusual sign a thorough one, in this run or an earlier one.
+6. Some of the power cuts in turn also undo what only ext4 and XFS would keep, until one of them fails. Unless
+   that failure would be red, it waits for the end of the budget.
 """
 
 from __future__ import annotations
@@ -43,6 +45,9 @@ from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import JobGroup, JobResult, WorkerPool
 
+_FINDING = "posix:"
+"""With a symptom, this is the label under which the store counts a portability finding."""
+_POSIX_EVERY = 3
 _LOGGED_MAX = 3
 _WAITING_MAX = 12
 """How many failed images may wait for the end of the budget. Each keeps its files."""
@@ -80,6 +85,7 @@ class ImageSearch:
         self._earlier: Mapping[str, int] = earlier.thorough
         self._quick = self.points.list_in_turns(earlier.quick)
         self._turns = deque(self.points.list_in_turns(earlier.thorough))
+        self._power_turns = 0
         self._started: set[Point] = set()
         self._checks: dict[Path, Check] = {}
         """The running checks of the cluster, by their jobs' directories."""
@@ -96,6 +102,10 @@ class ImageSearch:
         self._latest_end, self._slots_min = printed + seconds, pool.least
         self._stuck_max = min(_STUCK_MAX, pool.most - pool.least)
         earliest_end = printed + seconds * (_LEAST_SHARE if is_thrifty else 1)
+        if is_thrifty:
+            triage.known_findings = {
+                label.removeprefix(_FINDING) for label in self._earlier if label.startswith(_FINDING)
+            }
         with closing(JobGroup[ImageJob](pool)) as group:
             while not triage.is_full():
                 self._deadline = self._latest_end if self._has_more_to_learn() else earliest_end
@@ -150,7 +160,8 @@ class ImageSearch:
             group.start(job, job.directory.with_suffix(".txt"))
 
     def _is_paused(self) -> bool:
-        return bool(self.triage.examined) or len(self.triage.waiting) >= self._waiting_max
+        waiting = sum(map(self.triage.would_be_red, self.triage.waiting))
+        return bool(self.triage.examined) or waiting >= self._waiting_max
 
     def _has_more_to_learn(self) -> bool:
         has_new_sign = any(not self._earlier.get(sign) for sign in self.list_unchecked_signs())
@@ -181,8 +192,16 @@ class ImageSearch:
             return self._check_suspect(signs[0])
         while self._turns:
             if (point := self._turns.popleft()) not in self._started:
-                return self._make_job(Check("first", point))
+                return self._make_job(Check("first", self._choose_file_system(point)))
         return None
+
+    def _choose_file_system(self, point: Point) -> Point:
+        triage = self.triage
+        has_finding = triage.portability_findings or not all(map(triage.would_be_red, triage.waiting))
+        if has_finding or point.is_reordered or not point.is_power_cut:
+            return point
+        self._power_turns += 1
+        return point._replace(is_posix=self._power_turns % _POSIX_EVERY == 1)
 
     def _list_due_signs(self) -> list[str]:
         ranks = {}
@@ -205,7 +224,7 @@ class ImageSearch:
         if check.role == "real restart":
             return RealRestartJob(recording_file=self._file, directory=directory)
         if check.role == "first":
-            self._started.add(check.point)
+            self._started.add(check.point._replace(is_posix=False))
         # A hunt's other trials do not pause. Their load would excuse every hang, after minutes of waiting.
         is_slow = self._control_seconds > _FAST_CONTROL_SECONDS
         return ThoroughJob(
@@ -245,13 +264,20 @@ class ImageSearch:
             else:
                 self._quick[:0] = left
         else:
-            check, seen = self._checks.pop(job.directory), Observation(job.directory, *updates)
+            check, seen = self._checks.pop(job.directory), Observation(job.directory, *updates[:2])
+            seen = seen._replace(
+                losses=updates[2] if updates[2:] else (), seconds=time.monotonic() - ended.began
+            )
             if check.role == "control":
-                self._control_seconds = time.monotonic() - ended.began
-            if check.role != "real restart":
+                self._control_seconds = seen.seconds
+            if check.role != "real restart" and not any(loss.is_posix_only for _, loss in seen.losses):
                 self._keep_logged_errors(check.point, seen)
             self.triage.learn(check, seen._replace(error=str(error)))
-        needed = {one.directory for one in (*self.triage.list_unconfirmed(), *self.triage.confirmed)}
+        triage = self.triage
+        for finding in triage.portability_findings[:1]:
+            self.tally.thorough[_FINDING + finding.symptom] = 1
+        failures = *triage.list_unconfirmed(), *triage.confirmed, *triage.open, *triage.portability_findings
+        needed = {failure.directory for failure in failures}
         for directory in {*self._kept_directories, job.directory} - needed:
             shutil.rmtree(directory, ignore_errors=True)
         self._kept_directories = needed

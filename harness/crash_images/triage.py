@@ -13,6 +13,9 @@ Rules
    only if it repeats each time. An exit without a stack trace counts if it repeats at all.
 5. An image with only open failures gets no further check, and is the duplicate of no other image.
 6. After the end of a night's budget, one confirmed failure is enough.
+7. A failed power cut is reduced to the losses that it needs, and the repeats run the reduced image.
+8. If only POSIX permits a failed image, the *ordinary* image of its point is checked, and takes its place if
+   it fails too. Otherwise it must fail in each repeat. A portability finding hides no other failure.
 """
 
 from __future__ import annotations
@@ -20,17 +23,19 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal, NamedTuple
 
 from splitbrain.harness import store
 from splitbrain.harness.crash_images import thorough
-from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.crash_images.points import NodeLoss, Point
 from splitbrain.harness.crash_images.recording import NoImages, Recording
+from splitbrain.harness.crash_images.reduction import Reduction
 from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.judge.doubts import has_missed_time_bound
+from splitbrain.harness.judge.images import is_portability_required
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import list_deciding_verdicts
@@ -68,6 +73,12 @@ class Failure:
     earlier_tries: int = 0
     is_genuine: bool = False
     """Whether an earlier image or a real restart has shown that the crash is to blame, and not the image."""
+    reduction: Reduction = field(default_factory=Reduction)
+    has_ordinary_pass: bool = False
+
+    @property
+    def is_posix_only(self) -> bool:
+        return any(loss.is_posix_only for _, loss in self.reduction.losses)
 
     def list_red_keys(self) -> list[str]:
         """Return the image's keys without those of open failures."""
@@ -81,7 +92,9 @@ class Failure:
 class Check(NamedTuple):
     """One start of the cluster, and the failure that it examines, if any."""
 
-    role: Literal["first", "control", "neighbor", "earlier", "repeat", "real restart"]
+    role: Literal[
+        "first", "control", "ordinary", "neighbor", "earlier", "reduction", "repeat", "real restart"
+    ]
     point: Point
     failure: Failure | None = None
 
@@ -94,6 +107,8 @@ class Observation(NamedTuple):
     logged: frozenset[str] = frozenset()
     error: str = ""
     """Why it has no results."""
+    losses: Sequence[NodeLoss] = ()
+    seconds: float = 0.0
 
     @property
     def symptoms(self) -> list[str]:
@@ -113,7 +128,14 @@ class Observation(NamedTuple):
 
     def to_failure(self, point: Point) -> Failure:
         assert self.results is not None
-        return Failure(point, self.directory, self.results, self.logged, self.symptoms[0])
+        return Failure(
+            point,
+            self.directory,
+            self.results,
+            self.logged,
+            self.symptoms[0],
+            reduction=Reduction(self.losses),
+        )
 
 
 @dataclass
@@ -149,6 +171,9 @@ class Triage:
         self.confirmed: list[Failure] = []
         self.open: list[Failure] = []
         """The first image of each open failure."""
+        self.portability_findings: list[Failure] = []
+        self.known_findings: Collection[str] = ()
+        """The symptoms of the portability findings that need no second report."""
         self.list_standings: Callable[[Failure], list[Standing]] = lambda failure: []
         self.deadline = math.inf
         self._recording, self._signs, self._tally, self._failures_max = recording, signs, tally, failures_max
@@ -163,6 +188,9 @@ class Triage:
         is_late = bool(self.confirmed) and time.monotonic() > self.deadline
         return is_blind or is_late or len(self.confirmed) >= self._failures_max
 
+    def would_be_red(self, failure: Failure) -> bool:
+        return not failure.is_posix_only or is_portability_required(self._recording.record.plan)
+
     def list_unconfirmed(self) -> list[Failure]:
         return [*self.examined, *self.waiting, *filter(None, [self._failed_control])]
 
@@ -171,7 +199,7 @@ class Triage:
     def examine_waiting(self) -> None:
         """Examine the waiting failures that differ. A duplicate waits until its original is decided."""
         # An image with more symptoms shows more of its bug.
-        ranked = sorted(self.waiting, key=lambda one: -len(list_keys(one.results)))
+        ranked = sorted(self.waiting, key=lambda one: (one.is_posix_only, -len(list_keys(one.results))))
         for failure in ranked if self._are_images_sound else ():
             self._name(failure)
             has_room = len(self.examined) + len(self.confirmed) < self._failures_max
@@ -197,6 +225,8 @@ class Triage:
 
     def _choose_check_of(self, failure: Failure, running: Collection[Check]) -> Check | None:
         roles = [one.role for one in running if one.failure is failure]
+        if failure.is_posix_only and not failure.has_ordinary_pass:
+            return None if roles else Check("ordinary", failure.point._replace(is_posix=False), failure)
         if failure.neighbor:
             return None if roles else Check("neighbor", failure.neighbor, failure)
         if not (failure.is_genuine or "earlier" in roles or "real restart" in roles):
@@ -206,13 +236,21 @@ class Triage:
             time_ns = zero_ns + round((point.time_ns - zero_ns) * _EARLIER_SHARES[failure.earlier_tries])
             earlier = Point(point.node, time_ns if self._recording.can_rebuild(time_ns) else zero_ns)
             return Check("earlier", earlier, failure)
-        is_due = failure.ended + roles.count("repeat") < REPEATS
-        return Check("repeat", failure.point, failure) if is_due else None
+        if "reduction" in roles:
+            return None
+        if time.monotonic() < self.deadline and (losses := failure.reduction.propose()) is not None:
+            return Check("reduction", failure.point._replace(losses=losses), failure)
+        point = failure.point
+        if point.is_power_cut:
+            point = point._replace(losses=failure.reduction.losses)
+        return Check("repeat", point, failure) if failure.ended + roles.count("repeat") < REPEATS else None
 
     # --- Which failures differ
 
     def _name(self, failure: Failure) -> None:
         sign = self._signs.choose_cause(failure.logged, self._list_names(self.examined))
+        if failure.is_posix_only:  # no quick check has seen such an image
+            sign = ""
         failure.neighbor, tried = None, failure.tried_neighbors
         if sign and failure.results.outcome != "crashed" and len(tried) < _NEIGHBORS_MAX:  # exits have names
             failure.neighbor = self._signs.find_neighbor(failure.point, failure.logged - {sign}, tried)
@@ -268,6 +306,11 @@ class Triage:
             self._learn_control(check.point, seen)
         elif failure is None:
             self._learn_first(check.point, seen)
+        elif check.role == "ordinary":
+            self._learn_ordinary(failure, check.point, seen)
+        elif check.role == "reduction":
+            has_failed = self._adopt_run(failure, check.point, seen)
+            failure.reduction.learn(seen.losses, seen.seconds, has_failed=has_failed)
         elif check.role == "neighbor":
             self._learn_neighbor(failure, check.point, seen)
         elif check.role == "real restart":
@@ -281,6 +324,8 @@ class Triage:
             failure.ended += 1
             failure.runs += seen.has_recovered() or bool(seen.symptoms)
             failure.failures += failure.symptom in seen.symptoms
+            if check.point != failure.point:
+                self._adopt_run(failure, check.point, seen)
         if failure and failure.is_genuine and failure.ended == REPEATS:
             self._conclude(failure)
 
@@ -307,6 +352,25 @@ class Triage:
                 self._accept_failed_control(self._failed_control, seen.symptoms)
         elif not self._are_images_sound and self._controls == _CONTROLS_MAX:
             raise NoImages(f"it is unknown whether the cluster recovers from its last state: {seen.summary}")
+
+    def _adopt_run(self, failure: Failure, point: Point, seen: Observation) -> bool:
+        """Make a reduced image the failure's own if it shows that failure, and return whether it does."""
+        if failure.symptom not in seen.symptoms or (failure.sign and failure.sign not in seen.logged):
+            return False
+        failure.point, failure.directory = point, seen.directory
+        failure.results = self._build_failure(point, seen).results
+        return True
+
+    def _learn_ordinary(self, failure: Failure, point: Point, seen: Observation) -> None:
+        self._learn_first(point, seen)
+        is_reported = failure.symptom in self.known_findings and not self.would_be_red(failure)
+        failure.has_ordinary_pass = seen.outcome in store.KEPT
+        if is_reported or seen.symptoms:
+            self.examined.remove(failure)
+        elif not failure.has_ordinary_pass:
+            self._drop(
+                failure, f"it is unknown whether “{format_title(failure.symptom)}” can occur on ext4 or XFS"
+            )
 
     def _learn_neighbor(self, failure: Failure, point: Point, seen: Observation) -> None:
         if not self._list_names(self.examined + self.waiting).issuperset(seen.symptoms):
@@ -359,9 +423,14 @@ class Triage:
 
     def _conclude(self, failure: Failure) -> None:
         has_old_symptom = bool(failure.sign) and failure.symptom in self._list_names()
-        if failure.failures >= (REPEATS if has_old_symptom else _count_needed_repeats(failure.results)):
+        needs_all = has_old_symptom or failure.is_posix_only
+        if failure.failures >= (REPEATS if needs_all else _count_needed_repeats(failure.results)):
             self.examined.remove(failure)
-            self.confirmed.append(failure)
+            if self.would_be_red(failure):
+                self.confirmed.append(failure)
+            else:
+                self.portability_findings.append(failure)
+                self.known_findings = {*self.known_findings, failure.symptom}
         else:
             title = format_title(failure.symptom)
             why = f"“{title}” may be due to load: it repeated in {failure.failures} of {REPEATS}"
@@ -370,7 +439,8 @@ class Triage:
     def _drop(self, failure: Failure, why: str) -> None:
         self.examined.remove(failure)
         self._background.discard(failure.symptom)  # a control that does not repeat excuses no later image
-        alike = [one for one in self.waiting if (one.symptom, one.sign) == (failure.symptom, failure.sign)]
+        name = failure.symptom, failure.sign, failure.is_posix_only
+        alike = [other for other in self.waiting if (other.symptom, other.sign, other.is_posix_only) == name]
         self.waiting = [one for one in self.waiting if one not in alike]
         for one in (failure, *alike):
             self._tally.outcomes[one.results.outcome] -= 1

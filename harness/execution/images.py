@@ -2,6 +2,7 @@
 
 A failed image takes the place of the recorded run, whose history it shares up to the crash. So reports,
 nights and hunts see an ordinary failed run. In a hunt, each further failure becomes a run beside it.
+A portability finding is a run in the subdirectory `portability`.
 """
 
 from __future__ import annotations
@@ -29,8 +30,10 @@ from splitbrain.harness.faults.kinds import KILL, POWER
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, DEFAULT_SECONDS
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.judge.images import note_portability_finding
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.runner import CheckedRun
 from splitbrain.harness.store import (
     ProblemRecord,
@@ -133,6 +136,8 @@ def check_images(
                     checked = _store_failures(checked, failures, directory, on_further)
                 else:
                     _add_logged_errors(results, search.tally, directory)
+                for finding in search.triage.portability_findings[:1]:
+                    checked = replace(checked, results=_store_finding(checked.results, finding, directory))
                 checked.results.untested += recording.notes
                 table.add(search)
                 checked = replace(checked, results=_add_summary(checked.results, search, table.earlier))
@@ -187,7 +192,11 @@ def _make_verdict(summary: str, statistics: ImageStatistics) -> Verdict:
 
 def _count_repeats(failure: Failure) -> ImageStatistics:
     return ImageStatistics(
-        symptom=failure.symptom, sign=failure.sign, reruns=failure.runs, repeats=failure.failures
+        symptom=failure.symptom,
+        sign=failure.sign,
+        place=failure.point.place,
+        reruns=failure.runs,
+        repeats=failure.failures,
     )
 
 
@@ -305,6 +314,15 @@ def _store_failures(
         if one.name not in names
     ]
     return replace(checked, history=history, results=first.results)
+
+
+def _store_finding(results: Results, finding: Failure, directory: Path) -> Results:
+    """Store a portability finding with its own report and issue, and add it to the run's results."""
+    (own := directory / "portability").mkdir()
+    _pack_image(finding, directory, own / CRASH_IMAGE)
+    _move_run(finding, directory, own)
+    write_results_and_report(own, finding.results)
+    return note_portability_finding(results, format_title(finding.symptom), own / "issue.md")
 
 
 def _store_further_failure(failure: Failure, recorded: Path, first: Path) -> Path:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from splitbrain.harness.faults.kinds import KILL, POWER, get_fault_kind
+from splitbrain.harness.faults.kinds.images import POSIX
 from splitbrain.harness.faults.plan import (
     ARMING_KINDS,
     RELATIVE_ROLES,
@@ -28,9 +29,11 @@ def check_faults(faults: Sequence[PlannedFault]) -> None:
 
 def check_images(position: int, fault: PlannedFault) -> PlannedFault:
     """Return a request for crash images. Raises InvalidFault if it has what only a live fault can have."""
-    if unknown := sorted({*fault.words} - {KILL.name, POWER.name}):
-        why = f"{fault.kind} has no {unknown[0]!r}; it hits all nodes, and its variants are kill and power"
+    if unknown := sorted({*fault.words} - {KILL.name, POWER.name, POSIX}):
+        why = f"{fault.kind} has no {unknown[0]!r}; it hits all nodes; its variants are kill, power and posix"
         raise InvalidFault(position, "target" if fault.victims else "variant", why)
+    if {*fault.words} == {KILL.name, POSIX}:
+        raise InvalidFault(position, "variant", f"{POSIX} applies to power cuts; remove {KILL.name}")
     if fault.trigger != Trigger() or fault.links or fault.name or fault.every or fault.times:
         raise InvalidFault(position, "kind", f"{fault.kind} takes only `variant`, `duration` and `optional`")
     return fault

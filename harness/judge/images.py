@@ -7,12 +7,18 @@ Rules
 2. An exit ends the run before its final reads, without which a checker can take a lag for a loss. Only the
    exit counts then.
 3. On some images, only an exit shows a bug. Any other failure there is in doubt.
+4. A failure that needs a state which neither ext4 nor XFS can have is a *portability finding*. The recorded
+   run reports it and keeps its outcome, unless its plan asks for POSIX's states.
 """
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from msgspec.structs import replace
 
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, POSIX
+from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.causes import doubt
 from splitbrain.harness.judge.judgement import amend_results, decide
@@ -50,6 +56,20 @@ def judge_image(
         if not (has_writes or unjudged):
             untested.append("A write after the recovery.")
     return replace(results, untested=untested)
+
+
+def is_portability_required(plan: FaultPlan) -> bool:
+    """Return whether a failure is red although only POSIX permits its state."""
+    return plan.images is not None and POSIX in plan.images.words
+
+
+def note_portability_finding(results: Results, title: str, issue: Path) -> Results:
+    """Return the recorded run's results with a failure that rule 4 does not count."""
+    return amend_results(
+        results,
+        note=f"Portability finding: “{title}”, in a state that POSIX permits, but neither ext4 nor XFS "
+        f"({issue}). It counts with --nemesis={CRASH_IMAGES.name}:{POSIX}.",
+    )
 
 
 def has_unreliable_reads(results: Results, unjudged: str) -> bool:

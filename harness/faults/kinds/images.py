@@ -7,11 +7,14 @@ from dataclasses import replace
 import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultKind
-from splitbrain.harness.faults.kinds.narration import Narration, quote_path
+from splitbrain.harness.faults.kinds.narration import Narration, join_words, quote_path
 from splitbrain.harness.faults.kinds.record import FaultRecord
 
 DEFAULT_SECONDS = 45.0
 """For how long a run's images are checked."""
+
+POSIX = "posix"
+"""The variant that makes a failure red although only POSIX permits its state, and neither ext4 nor XFS."""
 
 _LOSSES = {
     "all": "every unsynced change was lost",
@@ -19,7 +22,16 @@ _LOSSES = {
     "mapped": "only unsynced writes through mmap were lost",
 }
 _FILES_SHOWN = 3
-_NOUNS = {"create": "creation", "link": "linking", "remove": "removal"}
+_NOUNS = {
+    "create": "creation",
+    "link": "linking",
+    "remove": "removal",
+    "tmpfile": "creation",
+    "punch": "partial zeroing",
+    "setxattr": "change of an attribute",
+    "removexattr": "removal of an attribute",
+}
+_DIRECTORY_CALLS = "create", "link", "remove", "rename", "exchange"
 
 
 class DiskChange(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
@@ -41,9 +53,37 @@ class DiskChange(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
                 return f"the resizing of {quote_path(self.path)} to {self.size:,} bytes"
             case "rename":
                 return f"the rename of {quote_path(self.path)} to {quote_path(self.to)}"
+            case "exchange":
+                return f"the exchange of {quote_path(self.path)} and {quote_path(self.to)}"
+            case "syncfs":
+                return "the sync of the file system"
             case "replace":
                 return f"the rename of {quote_path(self.path)} over {quote_path(self.to)}"
         return f"the {_NOUNS.get(self.call, self.call)} of {quote_path(self.path)}"
+
+
+class LostChange(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A change that a power cut has taken. Later changes of its kind may be lost with it."""
+
+    node: str
+    change: DiskChange
+    survivor: DiskChange | None = None
+    """A later write to the same file that has reached the disk."""
+
+    def describe(self, *, names_node: bool) -> str:
+        """Return a phrase for the change, and for the sync that would have saved it."""
+        change, path = self.change, quote_path(self.change.path)
+        if self.survivor:
+            later = f"the later write at offset {self.survivor.offset:,}, which survived"
+            missing = f"no sync of {path} separates it from {later}"
+        elif change.call in _DIRECTORY_CALLS:
+            directory = (change.to or change.path).rpartition("/")[0]
+            name = f"directory {quote_path(directory)}" if directory else "data directory"
+            missing = f"no sync of the {name} had followed"
+        else:
+            missing = f"no sync of {path} had followed"
+        what = f"data beginning with {change}" if change.call == "write" else str(change)
+        return f"{what} ({self.node}: {missing})" if names_node else f"{what} ({missing})"
 
 
 class CrashImageRecord(FaultRecord, frozen=True, kw_only=True):
@@ -56,6 +96,10 @@ class CrashImageRecord(FaultRecord, frozen=True, kw_only=True):
     last: DiskChange | None = None
     following: DiskChange | None = None
     """The next change in the same directory, or else on the node."""
+    needed: tuple[LostChange, ...] | None = None
+    """The losses to which a failed image was reduced."""
+    is_posix_only: bool | None = None
+    """Whether neither ext4 nor XFS can have this state."""
 
     def narrate(self, narration: Narration) -> str:
         nodes = self.aimed_nodes
@@ -67,10 +111,21 @@ class CrashImageRecord(FaultRecord, frozen=True, kw_only=True):
         if self.last and self.following:
             where = f" on {self.node}" * (len(nodes) > 1)
             text += f" after {self.last}{where} and before {self.following}"
+        if self.needed is not None:
+            return f"{text}, and restarted; {self._describe_needed_losses(self.needed)}"
         text += ", and restarted" + (f"; {_LOSSES[self.lost]}" if self.lost in _LOSSES else "")
         if self.damaged:
             text += f", including data of {', '.join(map(quote_path, self.damaged[:_FILES_SHOWN]))}"
             text += f" and {len(self.damaged) - _FILES_SHOWN} more" * (len(self.damaged) > _FILES_SHOWN)
+        return text
+
+    def _describe_needed_losses(self, needed: tuple[LostChange, ...]) -> str:
+        if not needed:
+            return "the failure also occurs if all recorded changes survive"
+        phrases = [lost.describe(names_node=len(self.aimed_nodes) > 1) for lost in needed[:_FILES_SHOWN]]
+        text = f"it is enough to lose {join_words(phrases, len(needed), 'change')}"
+        if self.is_posix_only:
+            text += ". POSIX permits this state, but on ext4 and XFS the sync of another file prevents it"
         return text
 
 

@@ -22,10 +22,10 @@ PATIENCE_SECONDS = 10.0
 
 POWER_CUTS = 12
 """How many power cuts a check makes to see that each keeps the synced data."""
-RANDOM_OUTCOME_ATTEMPTS = 60
+RANDOM_OUTCOME_ATTEMPTS = 100
 """How often a check repeats a fault, at most, while it waits for one of the fault's random outcomes.
 
-A power cut keeps a single unsynced byte 5 times in 16. Sixty attempts miss that less than once in 10**9 runs.
+A power cut keeps a single unsynced byte once in five times. The attempts miss that once in 10**9 runs.
 """
 DATAGRAMS = 20
 

@@ -195,7 +195,7 @@ def test_images_join_any_plan_and_leave_its_timing_alone(text):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("crash-images:leader", "its variants are kill and power"),
+        ("crash-images:leader", "its variants are kill, power and posix"),
         ("crash-images[every=3]", "takes only"),
         ("crash-images:kill,crash-images:power", "named twice"),
         ("crash-images", "needs --world=netns and /dev/fuse"),
