@@ -8,7 +8,7 @@ import textwrap
 COMMAND_GROUPS = {
     "set up": ("init", "doctor", "hosts", "completion"),
     "run a system under faults": ("test", "hunt", "sweep", "night", "survey", "bugs"),
-    "examine a history or a failure": ("check", "shrink", "replay", "export"),
+    "examine a history or a failure": ("check", "shrink", "replay", "keep", "export"),
     "manage stored results": ("serve", "compare", "index", "clean"),
 }
 """Every subcommand, under its heading."""

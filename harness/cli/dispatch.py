@@ -27,10 +27,23 @@ from splitbrain.harness.kernels.startup import tune_process_for_checking
 from splitbrain.harness.limits import InvalidSetting, override_limits
 from splitbrain.harness.terminal import make_printable
 
+_BISECT_ABORT = 128
+
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line, and return the exit code."""
-    return stop_when_output_closes(lambda: _dispatch(arguments))
+    words = sys.argv[1:] if arguments is None else arguments
+    dispatch = _dispatch_for_bisection if "--bisect" in words else _dispatch
+    return stop_when_output_closes(lambda: dispatch(arguments))
+
+
+def _dispatch_for_bisection(arguments: Sequence[str] | None) -> int:
+    """Make an error end `git bisect run`, which would take its usual exit code for a bad commit."""
+    try:
+        code = _dispatch(arguments)
+    except SystemExit as error:  # from the parser
+        code = USAGE_ERROR if error.code else 0
+    return _BISECT_ABORT if code in (USAGE_ERROR, BROKEN_INPUT, INTERNAL_ERROR) else code
 
 
 def _dispatch(arguments: Sequence[str] | None) -> int:
@@ -117,7 +130,18 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
         check.add_check_command(commands)
         return parser
     from splitbrain.harness import options as run_options
-    from splitbrain.harness.cli import clean, doctor, hosts, hunt, index, night, simulation, starters, survey
+    from splitbrain.harness.cli import (
+        clean,
+        doctor,
+        hosts,
+        hunt,
+        index,
+        keep,
+        night,
+        simulation,
+        starters,
+        survey,
+    )
 
     starters.add_init_command(commands)
     doctor.add_doctor_command(commands)
@@ -139,6 +163,7 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
     check.add_check_command(commands)
 
     simulation.add_simulation_commands(commands)
+    keep.add_keep_command(commands)
 
     bugs = commands.add_parser(
         "bugs",

@@ -102,10 +102,13 @@ def add_simulation_commands(commands: Any) -> None:
         help="run a scenario again, and write its report",
         description="Repeat the operations and faults of a scenario, and store the run with its report. Only "
         "the simulator repeats a run exactly. A fault script from `splitbrain shrink` is repeated until its "
-        "failure returns, for up to a minute.",
+        "failure returns, for up to a minute. A kept failure is repeated until its fix is proved.",
     )
     replay.add_argument(
-        "scenario", type=Path, metavar="SCENARIO", help="a scenario's JSON file, or a crash.image"
+        "scenario",
+        type=Path,
+        metavar="SCENARIO",
+        help="a scenario's JSON file, a crash.image, or kept-failures/NAME",
     )
     replay.add_argument(
         "--world", help="where to run it: sim, or a real world such as netns (default: where it was recorded)"
@@ -126,6 +129,11 @@ def add_simulation_commands(commands: Any) -> None:
         help="change a recorded setting; NAME= removes it",
     )
     replay.add_argument("--symptom", metavar="NAME", help="wait for this failure instead of the script's own")
+    replay.add_argument(
+        "--bisect",
+        action="store_true",
+        help="judge a kept failure for `git bisect run`: exit with 0 (gone), 1 (returned) or 125 (unknown)",
+    )
     add_limit_option(replay.add_argument)
     add_trust_option(replay, partial(_run_with_scenario_import_path, _run_replay), _TRUST)
 
@@ -331,7 +339,7 @@ def _report_coverage(tally: SweepTotals, directory: Path) -> bool:
 
 def _run_replay(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
-    from splitbrain.harness.cli import images, scripts
+    from splitbrain.harness.cli import images, proofs, scripts
     from splitbrain.harness.crash_images.image import is_image_file
     from splitbrain.harness.report.responses import format_response_lines
     from splitbrain.harness.report.story import TERMINAL_LINES_MAX, read_terminal_lines
@@ -341,6 +349,8 @@ def _run_replay(options: argparse.Namespace) -> int:
     from splitbrain.harness.scenarios.scenario import check_trust, read
     from splitbrain.harness.store import FAILED
 
+    if options.bisect or proofs.is_kept_failure(options.scenario):
+        return proofs.replay_kept_failure(options)
     try:
         if is_image_file(options.scenario):
             return images.replay_image(options)

@@ -28,7 +28,7 @@ SCRIPT = "script.json"
 Needs = tuple[tuple[str, ...], ...]
 """Alternatives, each with the labels of faults that are all needed. `((),)` needs no fault."""
 
-_RUNS_MAX = 10_000
+RUNS_MAX = 10_000
 _ROUTE_KEYS = ("keys", "needs", "repeats", "file")
 _TOP_KEYS = ("format", "status", "reason", "system", *_ROUTE_KEYS, "routes")
 _EXAMPLES = {
@@ -247,7 +247,7 @@ def _read_route(table: _Table, directory: Path, default_file: str) -> Route:
         if not is_key(key):
             table.fail("keys", f"{key!r} is no key of a failure")
     repeats = table.get("repeats", list, [0, 0])
-    if [*map(type, repeats)] != [int, int] or not 0 <= repeats[0] <= repeats[1] <= _RUNS_MAX:
+    if [*map(type, repeats)] != [int, int] or not 0 <= repeats[0] <= repeats[1] <= RUNS_MAX:
         table.fail("repeats", f"{repeats} is no count of failures and runs")
     name = table.get_text("file") if "file" in table.content else default_file
     if len(Path(name).parts) > 1 or name in ("..", ".", "/"):

@@ -2,6 +2,7 @@
 
 A session uses the plugin if a test has its fixture or marker, or if the command line has one of its options
 and nothing else defines that option. Other sessions get no option, no fixture and no output from splitbrain.
+The entries of `kept-failures/` are collected without the plugin (`splitbrain.harness.suite.kept`).
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import argparse
 import re
 from collections.abc import Generator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,6 +19,7 @@ import pytest
 from splitbrain._compat.finder import stop_assertion_rewriting
 
 _FIXTURE = "splitbrain_promise"
+_KEPT_DIRECTORY, _KEPT_FILE = "kept-failures", "failure.toml"  # importing them would load the harness
 _MARKER = "splitbrain"
 MARKER_HELP = f"{_MARKER}(**options): the options of a scripted test's `cluster`, such as system='etcd'"
 
@@ -67,6 +70,27 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         plugin = load(manager)
     if plugin:
         plugin.pytest_generate_tests(metafunc)  # pytest listed this hook's implementations before the load
+
+
+def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Collector | None:
+    if file_path.name != _KEPT_FILE or file_path.parent.parent.name != _KEPT_DIRECTORY:
+        return None
+    from splitbrain.harness.suite.kept import KeptFile
+
+    return KeptFile.from_parent(parent, path=file_path)
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    reports = [
+        report
+        for outcome in ("passed", "failed", "xfailed")
+        for report in terminalreporter.stats.get(outcome, ())
+        if isinstance(report, pytest.TestReport) and report.location[0].endswith(_KEPT_FILE)
+    ]
+    if reports:
+        from splitbrain.harness.suite.kept import write_summary
+
+        write_summary(terminalreporter, reports)
 
 
 @contextmanager

@@ -1,0 +1,198 @@
+"""The steps and the messages of `splitbrain keep`."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import shlex
+import time
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from splitbrain.harness import store
+from splitbrain.harness.cli._output import (
+    BROKEN_INPUT,
+    INTERRUPTED,
+    CommandError,
+    describe_error,
+    print_error,
+    print_line,
+)
+from splitbrain.harness.history import BrokenHistory
+from splitbrain.harness.keeping import writing
+from splitbrain.harness.keeping.candidates import NoScript, build_candidates
+from splitbrain.harness.keeping.experiments import Experiment, check_trust
+from splitbrain.harness.keeping.images import ImageExperiment
+from splitbrain.harness.keeping.pool import ExperimentPool
+from splitbrain.harness.keeping.problem import Problem, read_problem
+from splitbrain.harness.keeping.search import RerunsCannotStart, RouteSearch
+from splitbrain.harness.kept import DIRECTORY, FILE
+from splitbrain.harness.kept.entries import RUNS_MAX, KeptFailure, Route, load_entries
+from splitbrain.harness.kept.matching import match_failure
+from splitbrain.harness.kept.needs import format_needs
+from splitbrain.harness.kept.proof import count_required_runs
+from splitbrain.harness.limits import LimitExceeded
+from splitbrain.harness.options import WrongOption
+from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.secrecy import note_secrets
+from splitbrain.harness.shrinking.repeat_records import is_in_store
+from splitbrain.harness.shrinking.script_runs import compute_default_parallelism
+from splitbrain.harness.store import portable, redaction
+from splitbrain.harness.store.failure_kinds import format_title
+from splitbrain.harness.trust import search_path
+
+_SECONDS_PER_RUN = 10
+_RUNS_MIN = 5
+_LONG_PROOF_RUNS = 30
+
+
+def keep_run(options: argparse.Namespace) -> int:
+    """Implement `splitbrain keep`, and return the exit code."""
+    if options.into is None and not (options.reason or "").strip():
+        raise WrongOption('say why the failure is accepted, as in --reason="See our ticket 412."')
+    if options.name is not None and not re.fullmatch(r"\w[\w.-]{0,79}", options.name):
+        raise WrongOption(f"--name={options.name}: use up to 80 letters, digits and hyphens")
+    try:
+        with search_path.allow_imports_near_file(options.source, is_trusted=options.trust):
+            _keep(options, read_problem(options.source, options.key))
+    except (OSError, BrokenHistory, LimitExceeded) as error:
+        raise CommandError(describe_error(error), BROKEN_INPUT) from error
+    except RerunsCannotStart as error:
+        message = f"nothing was kept, because no rerun could start: {error}"
+        raise CommandError(message, store.EXIT_CODES["setup failed"]) from error
+    return 0
+
+
+def _keep(options: argparse.Namespace, problem: Problem) -> None:
+    system = problem.record.system
+    note_secrets(redaction.list_option_secrets(problem.record))
+    entries = load_entries(system)
+    target = None if options.into is None else _find_target(options.into, entries, system)
+    parent = writing.choose_directory(system, problem.directory)
+    if options.name is None and target is None and (known := _find_covering_entry(problem, entries)):
+        print_line(f"already kept: {os.path.relpath(known.directory)}")
+        _add_to_document(options, known, known.routes[0], "nothing")
+        return
+    _check_destination(target.directory if target else parent, options.name)
+    alike = [entry for entry in entries if entry.is_open and problem.key in entry.keys and target is None]
+    for entry in alike:
+        print_error(
+            f"note: {entry.name} has the same key after {format_needs(entry.needs)}. If this is another "
+            f"route to that problem, use --into={shlex.quote(entry.name)} in place of a new entry."
+        )
+    # The reruns may also show problems that are kept already.
+    problem.foreign_keys |= {key for entry in entries if entry != target for key in entry.keys}
+    experiment, repeats = _rerun(options, problem)
+    route = Route(tuple(problem.keys), problem.list_needs(), repeats)
+    if target is None:
+        directory = parent / (options.name or writing.choose_name(parent, route))
+        entry = writing.write_entry(directory, options.reason, system, route, experiment)
+    else:
+        entry = writing.add_route(target.directory, options.reason or "", route, experiment)
+    _add_to_document(options, entry, entry.routes[-1], "route" if target else "entry")
+    _print_result(entry, entry.routes[-1])
+
+
+def _find_target(name: str, entries: list[KeptFailure], system: str) -> KeptFailure:
+    for entry in entries:
+        if name == entry.name or Path(name).resolve() in (entry.directory, entry.directory / FILE):
+            return entry
+    names = ", ".join(entry.name for entry in entries)
+    remedy = f"it has {names}" if names else "use --reason to write the first"
+    raise WrongOption(f"--into={name}: {system} has no such kept failure; {remedy}")
+
+
+def _find_covering_entry(problem: Problem, entries: list[KeptFailure]) -> KeptFailure | None:
+    """Return the open entry to which the problem would add nothing. Raises WrongOption for a fixed one."""
+    system = problem.record.system
+    matches = [
+        match_failure(entries, system, key, needs) for key in problem.keys for needs in problem.list_needs()
+    ]
+    if (entry := matches[0].entry) is not None and not entry.is_open:
+        raise WrongOption(
+            f'{entry.name} is back again: set status = "open" in {os.path.relpath(entry.directory / FILE)}, '
+            "or use --name if this is another problem"
+        )
+    return entry if all(match.standing == "open" and not match.unexplained for match in matches) else None
+
+
+def _check_destination(directory: Path, name: str | None) -> None:
+    """Fail before the slow reruns."""
+    if name is not None and os.path.lexists(directory / name):
+        raise WrongOption(f"--name={name}: it exists; choose another name, or add to it with --into={name}")
+    existing = directory if os.path.lexists(directory) else directory.parent
+    if not (existing.is_dir() and os.access(existing, os.W_OK)):
+        raise WrongOption(f"{existing}: it is no directory that you can write; run this in your project")
+
+
+def _rerun(options: argparse.Namespace, problem: Problem) -> tuple[Experiment | None, tuple[int, int]]:
+    try:
+        candidates = build_candidates(problem)
+    except NoScript as error:
+        print_error(f"warning: the entry gets no script, because {error}.")
+        return None, (0, 0)
+    if not options.trust:
+        for experiment in filter(None, [*candidates.whole, candidates.build(frozenset(candidates.suspects))]):
+            check_trust(experiment, problem.directory)
+    _warn_about_contents(candidates.whole[0])
+    began, jobs = time.monotonic(), options.jobs or compute_default_parallelism()
+    runs = min(options.runs or max(_RUNS_MIN, round(options.budget / _SECONDS_PER_RUN)), RUNS_MAX)
+    search = RouteSearch(
+        problem, candidates, lambda line: print_error(f"{time.monotonic() - began:5.0f} s  {line}")
+    )
+    print_error(f"Rerunning for about {options.budget:g} s, {jobs} at a time: {format_title(problem.key)}")
+    # The nodes get the file system that they had, and `store/latest` stays the run that is being kept.
+    root = problem.directory.parents[1] if is_in_store(problem.directory) else None
+    root = root if root and os.access(root, os.W_OK) else None
+    try:
+        with (
+            TemporaryDirectory(prefix=".keep-", dir=root, ignore_cleanup_errors=True) as scratch,
+            closing(ExperimentPool(Path(scratch), jobs, is_known=True)) as pool,
+        ):
+            search.run(pool, options.budget, runs)
+    except KeyboardInterrupt:
+        raise CommandError("stopped by Ctrl-C; nothing was kept", INTERRUPTED) from None
+    return search.experiment, search.repeats
+
+
+def _warn_about_contents(experiment: Experiment) -> None:
+    if isinstance(experiment, ImageExperiment):
+        print_error(
+            f"warning: a crash image ({experiment.file.stat().st_size / 1000:,.0f} kB) holds the nodes' "
+            "files, with any passwords, keys and other secrets in them. Do not commit it if the run had "
+            "real ones. Ctrl-C keeps nothing."
+        )
+    for path in portable.list_outside_paths(experiment.spec):
+        print_error(f"warning: {path} is outside the project, so other machines need it at the same place.")
+
+
+def _add_to_document(options: argparse.Namespace, entry: KeptFailure, route: Route, added: str) -> None:
+    fields = ("name", "directory", "status", "reason", "keys", "needs")
+    options.document["kept"] = {
+        **{name: getattr(entry, name) for name in fields},
+        "added": added,
+        "file": route.file,
+        "repeats": route.repeats,
+        "required_runs": count_required_runs(*route.repeats),
+    }
+
+
+def _print_result(entry: KeptFailure, route: Route) -> None:
+    required, (failures, runs) = count_required_runs(*route.repeats), route.repeats
+    print_line(f"kept: {os.path.relpath(entry.directory)}")
+    print_line(f"  keys:    {', '.join(entry.keys)}")
+    print_line(f"  needs:   {format_needs(entry.needs)}")
+    proof = f"{pluralize(required, 'passing run')} will" if required else "no number of passing runs can"
+    print_line(f"  repeats: {failures} of {pluralize(runs, 'rerun')}, so {proof} prove a fix")
+    if route.file and (required is None or required > _LONG_PROOF_RUNS):
+        print_line(
+            "For a better proof, delete it, and keep it with a larger --budget or after `splitbrain shrink`."
+        )
+    if not all(entry.needs):
+        print_line("It needs no fault, so it hides every other failure with these keys.")
+    if entry.is_open:
+        print_line(f'Commit it. After a fix, set status = "fixed" in {FILE}, and run `pytest {DIRECTORY}/`.')
+    else:
+        print_line(f'The entry is fixed, so this failure stays red until you set status = "open" in {FILE}.')

@@ -1,0 +1,149 @@
+"""Tries the place of a kept crash image in a new run.
+
+The image's own bytes were written by the old program. They would go on failing after a fix of the code that
+writes, and say nothing about what today's program leaves behind. So each try records a new run, and starts
+the cluster on a few of its images. A fix often removes the exact place, as by adding a sync or a rename.
+The other places at the same files then stand for it.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from random import Random
+from tempfile import TemporaryDirectory
+
+import msgspec
+
+from splitbrain.harness import assembly, store
+from splitbrain.harness.crash_images import image, thorough
+from splitbrain.harness.crash_images.points import Point, Points
+from splitbrain.harness.crash_images.recording import NoImages, Recording, RunRecorder
+from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
+from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange
+from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.history import History
+from splitbrain.harness.night.trial import delete_node_data
+from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.runner import Run, run_and_check, write_record
+from splitbrain.harness.store import Results, TestRecord, formats
+from splitbrain.harness.store.run_directory import CRASH_IMAGE
+from splitbrain.harness.store.signatures import list_keys
+
+_POINTS_AT_PLACE = 3
+_POINTS_NEARBY = 8
+
+
+@dataclass(frozen=True)
+class ImageExperiment:
+    """A new recording with the options `spec`, and its images at the place of `crash`."""
+
+    spec: TestRecord
+    crash: CrashImageRecord
+    file: Path
+    file_name = CRASH_IMAGE
+
+    @staticmethod
+    def read(file: Path) -> ImageExperiment:
+        """Read an image's file. Raises StoreError."""
+        with TemporaryDirectory() as scratch:
+            header = image.unpack(file, unpacked := Path(scratch, "image"))
+            faults = list_injected_faults(History.read(unpacked / "history.jsonl"))
+        crashes = [fault.record for fault in faults if isinstance(fault.record, CrashImageRecord)]
+        if not crashes:
+            raise store.StoreError(f"{file}: its history has no crash; copy it again")
+        return ImageExperiment(header.record, crashes[-1], file)
+
+    def write(self, file: Path, repeats: tuple[int, int]) -> None:
+        """Write the old image, with the faults that the new recordings get."""
+        with TemporaryDirectory() as scratch:
+            header = image.unpack(self.file, unpacked := Path(scratch, "image"))
+            image.write_header(unpacked, msgspec.structs.replace(header, record=self.spec))
+            image.pack(unpacked, file)
+
+    def run(self, root: Path, *, is_known: bool) -> tuple[Path, Results]:
+        """Return the first run that does not pass, or else the last. Raises NoImages, MissingDependency."""
+        record = msgspec.structs.replace(
+            self.spec,
+            started=store.format_current_time(),
+            history_format=formats.HISTORY,
+            measures_capacity=False,
+        )
+        test, world = assembly.build_test(record), assembly.create_configured_world(record)
+        if (missing := find_missing_run_dependency(test, world)) is not None:
+            raise MissingDependency(missing)
+        recorder, directory = RunRecorder(test), store.create_run_directory(root, record.name).resolve()
+        run = write_record(Run(record, test, world), directory)
+        checked = run_and_check(replace(run, test=replace(test, cluster_observer=recorder)), directory)
+        has_problem = any(problem.code != "never-succeeded" for problem in checked.results.problems)
+        if checked.results.outcome in store.FAILED or (
+            has_problem and checked.results.outcome not in store.KEPT
+        ):
+            return directory, write_results_and_report(directory, checked.results)
+        try:
+            recording = recorder.build_recording(checked, directory)
+            for point in self._choose_points(recording):
+                last, results = _check_point(recording, point, root)
+                if results.outcome not in store.KEPT:
+                    break
+            return last, results
+        finally:
+            shutil.rmtree(directory, ignore_errors=True)
+
+    def _choose_points(self, recording: Recording) -> list[Point]:
+        if self.crash.last is None:  # a plain restart failed
+            return [Point(recording.record.nodes[0], recording.end_ns)]
+        if points := choose_points(self.crash, Points(recording, Random()).list_in_turns({})):
+            return points
+        raise NoImages(f"a new run had no such crash near {self.crash.last}")
+
+
+def choose_points(crash: CrashImageRecord, points: Sequence[Point]) -> list[Point]:
+    """Return the first points at a crash's place, or else one for each place at its files."""
+    is_power_cut = crash.lost not in (None, "mapped")
+    alike = [point for point in points if point.is_power_cut == is_power_cut]
+    if same := [point for point in alike if _describe_place(point) == _describe_place(crash)]:
+        return same[:_POINTS_AT_PLACE]
+    files = _list_files(crash)
+    nearby = [point for point in alike if files & _list_files(point)]
+    return nearby[: min(max(len({point.place for point in nearby}), _POINTS_AT_PLACE), _POINTS_NEARBY)]
+
+
+def _list_changes(place: Point | CrashImageRecord) -> list[DiskChange]:
+    return [change for change in (place.last, place.following) if change is not None]
+
+
+def _describe_place(place: Point | CrashImageRecord) -> list[tuple[str, str]]:
+    return [(change.call, _strip_numbers(change.to or change.path)) for change in _list_changes(place)]
+
+
+def _list_files(place: Point | CrashImageRecord) -> set[str]:
+    return {
+        _strip_numbers(path) for change in _list_changes(place) for path in (change.path, change.to) if path
+    }
+
+
+def _strip_numbers(path: str) -> str:
+    return re.sub(r"[^./]*\d[^./]*", "#", path)
+
+
+def _check_point(recording: Recording, point: Point, root: Path) -> tuple[Path, Results]:
+    directory = store.create_run_directory(root, recording.record.name).resolve()
+    with TemporaryDirectory(dir=recording.directory) as scratch:
+        built = Path(scratch, "image")
+        image.build_image(recording, assembly.build_test(recording.record), point, built)
+        header = image.read_header(built)
+        command = ["splitbrain", "replay", "--trust", str(directory / CRASH_IMAGE)]
+        record = msgspec.structs.replace(header.record, command=command)
+        results = thorough.check_cluster(built, msgspec.structs.replace(header, record=record), directory)
+        if results.outcome in store.FAILED:
+            image.write_header(built, msgspec.structs.replace(header, symptom=list_keys(results)[0]))
+            image.pack(built, directory / CRASH_IMAGE)
+    delete_node_data(directory)
+    if results.outcome not in store.KEPT:
+        return directory, write_results_and_report(directory, results)
+    store.write_results(directory, results)
+    return directory, results

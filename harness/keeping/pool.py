@@ -1,0 +1,130 @@
+"""Runs experiments in parallel, and reports what each run has shown."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+from splitbrain.harness import assembly, registry, store
+from splitbrain.harness.crash_images.recording import NoImages
+from splitbrain.harness.errors import describe_exception
+from splitbrain.harness.execution import MissingDependency
+from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.history import History
+from splitbrain.harness.keeping.experiments import Experiment
+from splitbrain.harness.kept.needs import list_fault_labels
+from splitbrain.harness.night.trial import delete_node_data
+from splitbrain.harness.secrecy import hide_recent_secrets
+from splitbrain.harness.store import Results, paths
+from splitbrain.harness.store.records import Outcome
+from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.workers.local import LocalPool
+from splitbrain.harness.workers.pool import Job, JobGroup
+
+Labels = frozenset[str]
+
+_JOBS_PER_PROCESS = 100
+
+
+@dataclass(frozen=True)
+class Observation:
+    """What one run has shown."""
+
+    outcome: Outcome
+    summary: str
+    labels: Mapping[str, Labels] = field(default_factory=dict)
+    """For the key of each red failure, the faults that came before it."""
+    directory: Path | None = None
+    is_complete: bool = False
+    """Whether all its faults fired and all checkers decided, so that it rules out the keys that it lacks."""
+
+    @staticmethod
+    def of_run(directory: Path, results: Results) -> Observation:
+        """Raises StoreError, BrokenHistory and OSError."""
+        if results.outcome not in store.FAILED:
+            return Observation(results.outcome, results.summary, {}, directory, results.outcome in store.KEPT)
+        history = History.read(paths.require_safe_path(directory / "history.jsonl"))
+        roles = store.read_test_record(directory).roles
+        labels = {key: list_fault_labels(history, results, key, roles) for key in list_keys(results)}
+        is_complete = not results.problems and all(verdict.valid != "unknown" for verdict in results.verdicts)
+        return Observation(results.outcome, results.summary, labels, directory, is_complete)
+
+    @property
+    def has_verdict(self) -> bool:
+        return self.outcome in store.KEPT | store.FAILED
+
+    def describe(self) -> str:
+        if self.outcome in store.KEPT:
+            return self.outcome
+        return f"{self.outcome}: " + (", ".join(self.labels) or self.summary.strip().partition("\n")[0])
+
+
+class Ended(NamedTuple):
+    number: int
+    """What `ExperimentPool.start` has returned."""
+    seen: Observation
+    seconds: float
+
+
+class ExperimentPool:
+    """Worker processes that run experiments into the store `root`."""
+
+    def __init__(self, root: Path, jobs: int, *, is_known: bool) -> None:
+        self._root, self._is_known, self._started = root.resolve(), is_known, 0
+        self.slots = jobs
+        self._group = JobGroup[_ExperimentJob](LocalPool(jobs, jobs_per_process=_JOBS_PER_PROCESS))
+
+    @property
+    def running(self) -> int:
+        return len(self._group.running)
+
+    @property
+    def has_room(self) -> bool:
+        return self.running < self.slots
+
+    def start(self, experiment: Experiment) -> int:
+        """Start a run, and return its number. Raises `registry.UnknownName`."""
+        registry.create_system(experiment.spec.system)  # these two find the directories of the user's modules
+        assembly.find_workload(experiment.spec.workload)
+        self._started += 1
+        modules = registry.list_used_search_directories()
+        self._group.start(_ExperimentJob(self._started, experiment, self._root, self._is_known, modules))
+        return self._started
+
+    def wait(self, seconds: float | None = None) -> list[Ended]:
+        ended = []
+        for result in self._group.wait(seconds):
+            seen = result.updates[0] if result.updates else Observation("unknown", str(result.death))
+            if seen.outcome == "setup failed":  # the machine may be too small for so many clusters
+                self.slots = max(1, self.slots - 1)
+            ended.append(Ended(result.job.number, seen, time.monotonic() - result.began))
+        return ended
+
+    def close(self) -> None:
+        """Abandon the runs, and wait until their clusters are shut down."""
+        self._group.close()
+
+
+class _ExperimentJob(Job[Observation]):
+    number: int
+    experiment: Experiment
+    root: Path
+    is_known: bool
+    module_directories: Sequence[Path]
+
+    def run(self, send_update: Callable[[Observation], None]) -> None:
+        try:
+            with registry.extend_module_search_path(self.module_directories):
+                directory, results = self.experiment.run(self.root, is_known=self.is_known)
+            delete_node_data(directory)
+            seen = Observation.of_run(directory, results)
+        except NoImages as error:
+            seen = Observation("unknown", str(error))
+        except (MissingDependency, NemesisError, store.StoreError) as error:
+            seen = Observation("setup failed", hide_recent_secrets(str(error)))
+        except Exception as error:
+            seen = Observation("setup failed", hide_recent_secrets(describe_exception(error)))
+        send_update(seen)

@@ -1,0 +1,104 @@
+"""What the search and the proof make of given results."""
+
+from itertools import chain, repeat
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange
+from splitbrain.harness.keeping.candidates import Candidates
+from splitbrain.harness.keeping.images import choose_points
+from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Observation
+from splitbrain.harness.keeping.problem import Problem
+from splitbrain.harness.keeping.proving import ProofOptions, repeat_until_proved
+from splitbrain.harness.keeping.search import RerunsCannotStart, RouteSearch
+from splitbrain.harness.kept.entries import parse_entry
+
+PASSED = Observation("valid", "", is_complete=True)
+MISSED = Observation("unknown", "a fault never fired")
+BROKEN = Observation("setup failed", "no such program")
+
+
+def fail(*keys, labels=("kill",)):
+    return Observation("invalid", "", dict.fromkeys(keys, frozenset(labels)), is_complete=True)
+
+
+class PlannedPool(ExperimentPool):
+    def __init__(self, observe):
+        self.slots, self.started, self._observe, self._pending = 3, [], observe, []
+
+    @property
+    def running(self):
+        return len(self._pending)
+
+    def start(self, experiment):
+        self.started.append(experiment)
+        self._pending.append(Ended(len(self.started), self._observe(experiment), 1.0))
+        return len(self.started)
+
+    def wait(self, seconds=None):
+        return [self._pending.pop(0)]
+
+
+def search(observe, suspects=("clock", "kill", "pause"), budget=1e9):
+    problem = Problem(Path(), None, ["lost-write"], frozenset(suspects), {"crash:other"})
+    found = RouteSearch(problem, Candidates([problem.labels], False, [*suspects], frozenset), print)
+    found.run(PlannedPool(observe), budget, 6)
+    return problem, found.repeats
+
+
+@pytest.mark.parametrize("needed", [(), ("pause",), ("kill", "pause")])
+def test_the_search_finds_the_needed_faults_and_further_keys(needed):
+    keys = "lost-write", "stale-read", "crash:other"
+    problem, repeats = search(lambda labels: fail(*keys, labels=labels) if {*needed} <= labels else PASSED)
+    assert (problem.list_needs(), problem.keys, repeats) == ((needed,), [*keys[:2]], (6, 6))
+
+
+def test_the_rate_has_neither_the_run_that_chose_the_script_nor_those_without_a_verdict():
+    results = chain([fail("lost-write"), MISSED], repeat(PASSED))
+    assert search(lambda labels: next(results) if labels else PASSED, ["kill"])[1] == (0, 5)
+
+
+def test_without_time_one_round_is_measured_and_no_fault_is_ruled_out():
+    problem, repeats = search(lambda _: PASSED, budget=0)
+    assert (problem.list_needs(), repeats) == ((("clock", "kill", "pause"),), (0, 3))
+
+
+def test_a_system_that_never_starts_ends_the_search():
+    with pytest.raises(RerunsCannotStart, match="no such program"):
+        search(lambda _: BROKEN)
+
+
+@pytest.mark.parametrize(
+    ("repeats", "runs", "budget", "result"),
+    [
+        ([5, 5], [PASSED] * 4, 1e9, "gone"),
+        ([5, 5], [PASSED, MISSED] * 4, 1e9, "gone"),
+        ([5, 5], [PASSED] * 3, 1e9, "too few runs"),
+        ([5, 5], [PASSED] * 4, 0, "too few runs"),
+        ([0, 5], [PASSED] * 99, 1e9, "too few runs"),
+        ([5, 5], [], 1e9, "no verdict"),
+        ([5, 5], [PASSED] * 3 + [fail("lost-write")], 1e9, "returned"),
+        ([5, 5], [fail("diverged")], 1e9, "other failure"),
+        ([5, 5], [fail("stale-read")] * 4, 1e9, "gone"),
+        ([5, 5], [fail("stale-read", labels=())], 1e9, "other failure"),
+    ],
+)
+def test_only_enough_runs_whose_faults_fired_are_a_proof(repeats, runs, budget, result):
+    shared = f"reason = 'x'\nsystem = 'etcd'\nneeds = ['kill']\nrepeats = {repeats}\n"
+    entry = parse_entry(f"{shared}status = 'fixed'\nkeys = ['lost-write']", Path("lost"))
+    other = parse_entry(f"{shared}status = 'open'\nkeys = ['stale-read']", Path("stale"))
+    results, options = chain(runs, repeat(MISSED)), ProofOptions(Path(), print, budget=budget)
+    pool = PlannedPool(lambda _: next(results))
+    assert repeat_until_proved(pool, None, entry, entry.routes[0], [entry, other], options).result == result
+
+
+def test_an_image_is_tried_at_its_place_or_else_at_its_files():
+    crash = CrashImageRecord(last=DiskChange("create", "7.meta"), following=DiskChange("write", "7.meta"))
+    same = Point("n1", 1, False, "a", DiskChange("create", "12.meta"), DiskChange("write", "12.meta"))
+    near = Point("n1", 2, False, "b", DiskChange("write", "tmp"), DiskChange("rename", "tmp", "12.meta"))
+    others = [same._replace(is_power_cut=True), near._replace(following=near.last)]
+    assert choose_points(crash, [*others, near, same]) == [same]
+    assert choose_points(crash, [*others, near]) == [near]
+    assert choose_points(crash, others) == []
