@@ -80,6 +80,7 @@ nav:
       - judgement.md
       - reference/results.md
       - reference/failures.md
+      - reference/kept-failures.md
       - reference/explanations.md
       - reference/log-errors.md
       - reference/checkers.md

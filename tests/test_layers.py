@@ -17,6 +17,7 @@ LAYERS = {
         conftest.py test_promises.py
         cli plugin.py
         hunt suite
+        keeping
         night scripted
         index shrinking
         execution simulation
