@@ -23,7 +23,7 @@ from splitbrain.harness.worlds.disk.journal import Kind, Record
 
 HEADER, HISTORY = "image.json", "history.jsonl"
 
-_SNAPSHOT_KINDS = (Kind.CREATE, Kind.LINK, Kind.RESIZE, Kind.WRITE)
+_SNAPSHOT_KINDS = (Kind.CREATE, Kind.LINK, Kind.RESIZE, Kind.WRITE, Kind.SETXATTR)
 _BLOCK_BYTES = 4096
 """The least that a record counts, because an empty file or a write of one byte takes a block."""
 

@@ -8,7 +8,7 @@ Laws
 ----
 1. A fault excuses only what it could have caused (`windows.py`, `outages.py`, `restarts.py`).
 2. An excused failure hides no other (`exemptions.py`, `weakening.py`).
-3. Doubt never makes a pass (`doubts.py`, `responses.py`).
+3. Doubt never makes a pass (`doubts.py`, `refusals.py`, `responses.py`).
 4. Recovered means that the system serves as before (`recovery.py`, `restarts.py`).
 """
 

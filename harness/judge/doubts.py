@@ -132,7 +132,7 @@ def downgrade_unreliable_verdict(verdict: Verdict, problems: Sequence[ProblemRec
     evidence. Any other verdict is returned unchanged.
     """
     excuses = _list_excusing_problem_kinds(verdict)
-    if _may_show_unfinished_work(verdict) and any(one.status == OVERLOADED for one in problems):
+    if may_show_unfinished_work(verdict) and any(one.status == OVERLOADED for one in problems):
         excuses = [*excuses, "crowded", "recovery"]
     if (doubt := _find_doubt(excuses, problems)) is None:
         return verdict
@@ -150,7 +150,7 @@ def _find_doubt(kinds: Sequence[str], problems: Sequence[ProblemRecord]) -> Excu
     return None
 
 
-def _may_show_unfinished_work(verdict: Verdict) -> bool:
+def may_show_unfinished_work(verdict: Verdict) -> bool:
     """Return whether an application's checks found only what its workers could still put right."""
     kinds = {evidence.kind for evidence in verdict.evidence}
     return verdict.valid == "invalid" and verdict.checker == "invariant" and kinds <= {"not-empty", "missing"}

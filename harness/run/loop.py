@@ -53,6 +53,7 @@ from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.run import capacity
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.disk_limits import report_disk_limits
 from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.exit_watch import ExitWatch
 from splitbrain.harness.run.exits import CrashTracker
@@ -306,7 +307,7 @@ class _TestRunner:
                 self._report_probe_restarts(cluster, recorder)
                 self._write_protocol_trace(cluster, recorder)
                 try:
-                    await self._close_cluster(cluster)
+                    await self._close_cluster(cluster, recorder)
                 except SetupError as error:  # the user has to know that something was left behind
                     self.problems.add("setup", str(error))
                 self.collector.update(cluster)  # some worlds fetch the nodes' files as they close
@@ -315,8 +316,10 @@ class _TestRunner:
                 except (StoreError, OSError) as error:
                     self.problems.add("store", str(error))
 
-    async def _close_cluster(self, cluster: Cluster) -> None:
+    async def _close_cluster(self, cluster: Cluster, recorder: Recorder) -> None:
         try:
+            now = None if self.phases is None else recorder.now
+            await report_disk_limits(cluster, self.problems, now, self._reached_speed)
             if self.test.cluster_observer is not None and self.phases is not None:
                 await self.test.cluster_observer.finish(cluster)
         finally:

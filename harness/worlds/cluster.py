@@ -408,6 +408,23 @@ class ClusterWithDiskLosses(Protocol):
         ...
 
 
+@dataclass(frozen=True, slots=True)
+class DiskLimits:
+    """How a node's faulty disk has differed from an ordinary one."""
+
+    refused: Mapping[str, float]
+    """The calls that it does not support, each with the real seconds since its first refusal."""
+    sees_syncs: bool = True
+    """Whether sync(2) and syncfs(2) make data durable."""
+
+
+@runtime_checkable
+class ClusterWithDiskLimits(Protocol):
+    """A cluster whose disks may lack something that programs use."""
+
+    async def read_disk_limits(self, node: str) -> DiskLimits: ...
+
+
 @runtime_checkable
 class SyscallFaultCluster(Protocol):
     """A cluster that can delay or fail a system call on a node's file, or kill the node at that call.

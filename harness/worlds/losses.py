@@ -10,7 +10,10 @@ LISTED_MAX = 5
 """The most files, and the most undone changes, that a summary names. It counts all."""
 PATH_BYTES_MAX = 160
 
-Change = tuple[Literal["create", "remove", "resize", "replace"], str] | tuple[Literal["rename"], str, str]
+Change = (
+    tuple[Literal["create", "remove", "resize", "replace", "setxattr"], str]
+    | tuple[Literal["rename", "exchange"], str, str]
+)
 """A change other than a write, with its paths."""
 
 

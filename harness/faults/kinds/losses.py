@@ -15,7 +15,13 @@ if TYPE_CHECKING:
 LOSSES = "losses"
 
 _NAMED_MAX = 3
-_CHANGES = {"create": "creation", "remove": "removal", "resize": "new size", "replace": "new contents"}
+_CHANGES = {
+    "create": "creation",
+    "remove": "removal",
+    "resize": "new size",
+    "replace": "new contents",
+    "setxattr": "extended attribute",
+}
 
 
 class DiskLoss(msgspec.Struct, frozen=True):
@@ -41,12 +47,17 @@ class DiskLoss(msgspec.Struct, frozen=True):
             size = self.bytes - sum(size for _, size in named)
             files.append(f"{_format_bytes(size)} of {rest} more file{'s' * (rest > 1)}")
         changes = [
-            f"{_CHANGES.get(change, change)} of {' to '.join(map(quote, paths))}"
+            f"{_CHANGES.get(change, change)} of {_join_paths(change, paths)}"
             for change, *paths in filter(None, self.undone[:_NAMED_MAX])
         ]
         written = f"{join_words(files)} that {'was' if self.bytes == 1 else 'were'} not yet synced"
         undone = f"the unsynced {join_words(changes, self.undone_count, 'change')}"
         return ", and ".join([written] * bool(files) + [undone] * bool(changes))
+
+
+def _join_paths(change: str, paths: Sequence[str]) -> str:
+    word = " and " if change == "exchange" else " to "
+    return word.join(map(quote, paths))
 
 
 def _format_bytes(size: int) -> str:

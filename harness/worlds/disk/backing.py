@@ -29,6 +29,28 @@ def try_fallocate(descriptor: int, mode: int, offset: int, length: int) -> bool:
     return True
 
 
+def sync_file_system(descriptor: int) -> None:
+    """Call syncfs(2)."""
+    if _load_libc().syncfs(descriptor):
+        number = ctypes.get_errno()
+        raise OSError(number, f"syncfs: {os.strerror(number)}")
+
+
+def remove(path: str) -> None:
+    """Remove a file or an empty directory."""
+    try:
+        os.unlink(path)
+    except IsADirectoryError:
+        os.rmdir(path)
+
+
+def exchange(path: str, other: str, spare: str) -> None:
+    """Swap two files or directories by way of the unused path `spare`."""
+    os.rename(path, spare)
+    os.rename(other, path)
+    os.rename(spare, other)
+
+
 def iter_data_ranges(descriptor: int, start: int, stop: int) -> Iterator[range]:
     """Yield the parts of a file between two offsets that are no holes, in chunks that fit in memory."""
     while start < stop:

@@ -2,25 +2,28 @@
 
 The backing directory is the working directory of the serving thread, and all paths are relative to it. A file
 whose removal is not yet durable is kept in the sibling directory `REMOVED_DIRECTORY`, so that a power cut can
-restore it.
+restore it. So is an open file without a name, so that every file has a path.
 """
 
 from __future__ import annotations
 
 import errno
-import fcntl
+import itertools
 import os
 import stat
 import struct
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from random import Random
 
-from splitbrain.harness.worlds.disk import fuse
+from splitbrain.harness.worlds.disk import backing, fuse
 from splitbrain.harness.worlds.disk.fuse import Request
+from splitbrain.harness.worlds.disk.inodes import DescriptorCache, Inode
 from splitbrain.harness.worlds.disk.journal import Journal, Kind
-from splitbrain.harness.worlds.disk.unsynced import DirectoryJournal, UnsyncedWrites
+from splitbrain.harness.worlds.disk.refusals import RefusedCalls
+from splitbrain.harness.worlds.disk.unsynced import DirectoryJournal
 from splitbrain.harness.worlds.losses import Change, LossTally
 
 REMOVED_DIRECTORY = "unsynced"
@@ -38,64 +41,13 @@ _WRITE = struct.Struct("<8xQII16x")
 _FROM_PAGE_CACHE = 1
 """FUSE_WRITE_CACHE. Without a write-back cache, only mapped pages are written this way."""
 _WRITTEN = struct.Struct("<II")
-_ALLOCATE = struct.Struct("<8xQQI4x")
-
-
-class _File:
-    """One file or directory of the FUSE file system, with its links, open handle and unsynced writes."""
-
-    __slots__ = (
-        "content",
-        "former_path",
-        "handle",
-        "hidden_links",
-        "inode",
-        "last",
-        "names",
-        "number",
-        "opened",
-    )
-
-    def __init__(self, number: int, inode: int = 0) -> None:
-        self.number = number
-        self.inode = inode
-        """The inode number in the backing directory. The root's is read on demand."""
-        self.names: list[tuple[_File, str]] = []
-        """The file's links, as (directory, name). Empty for the root, and for a file that is durably
-        deleted."""
-        self.hidden_links = 0
-        """How many of `names` are hidden links, which exist only so that a removal can be undone."""
-        self.former_path = ""
-        """The path of the link that was removed last."""
-        self.handle = -1
-        self.opened = 0
-        self.content = UnsyncedWrites()
-        self.last = 0
-        """The number of the last directory operation that affected this file, or an entry of this
-        directory."""
-
-    def get_backing_path(self) -> str:
-        """Return the file's path in the backing directory.
-
-        Raises OSError if the file has been deleted, and exists only because it is still open.
-        """
-        if self.number == fuse.ROOT:
-            return "."
-        if not self.names:
-            raise OSError(errno.ESTALE, "the file was deleted")
-        directory, name = self.names[0]
-        return f"{directory.get_backing_path()}/{name}"
-
-    def get_visible_path(self) -> str:
-        """Return the path by which programs know the file, or knew it before its removal."""
-        is_linked = self.number == fuse.ROOT or len(self.names) > self.hidden_links
-        return self.get_backing_path() if is_linked else self.former_path
-
-    def read_status(self) -> os.stat_result:
-        return os.fstat(self.handle) if self.handle >= 0 else os.lstat(self.get_backing_path())
-
-    def encode_attributes(self) -> bytes:
-        return fuse.encode_attributes(self.read_status(), self.hidden_links)
+_SEEK = struct.Struct("<8xqI")
+_OFFSET = struct.Struct("<Q")
+_XATTR = struct.Struct("<II")
+_IOCTL = struct.Struct("<12xI")
+_NOREPLACE, _EXCHANGE = 1, 2
+_FILE_IOCTLS = {0x6601: "FS_IOC_GETFLAGS", 0x6602: "FS_IOC_SETFLAGS", 0x581F: "FS_IOC_FSGETXATTR"}
+"""The requests that both ext4 and XFS have, by type and number. The kernel begins a change with a GET."""
 
 
 class FileSystem:
@@ -107,10 +59,14 @@ class FileSystem:
     def __init__(self) -> None:
         self.journal: Journal | None = None
         """Gets every change, in a run that records for crash images."""
+        self.refused = RefusedCalls()
+        self.mapped_writes = 0
+        self._descriptors = DescriptorCache()
+        self._hidden_names = itertools.count(1)
         self._names = DirectoryJournal()
-        self._files: dict[int, _File] = {}
+        self._files: dict[int, Inode] = {}
         """The known files, by FUSE node id."""
-        self._known: dict[int, _File] = {}
+        self._known: dict[int, Inode] = {}
         """The known files, by backing inode number."""
         self._numbers = fuse.ROOT
         self._listings: dict[int, list[tuple[str, int, int]]] = {}
@@ -118,7 +74,7 @@ class FileSystem:
         self._invalidate_node_ids()
         self.handlers: fuse.Handlers = {
             fuse.LOOKUP: self._look_up_name,
-            fuse.GETATTR: lambda request: self._get_file(request.inode).encode_attributes(),
+            fuse.GETATTR: self._get_attributes,
             fuse.SETATTR: self._set_attributes,
             fuse.READLINK: lambda request: os.fsencode(
                 os.readlink(self._get_file(request.inode).get_backing_path())
@@ -126,8 +82,8 @@ class FileSystem:
             fuse.SYMLINK: self._make_symlink,
             fuse.MKNOD: self._handle_mknod,
             fuse.MKDIR: self._make_directory,
-            fuse.UNLINK: self._remove_file,
-            fuse.RMDIR: self._remove_directory,
+            fuse.UNLINK: self._remove_entry,
+            fuse.RMDIR: self._remove_entry,
             fuse.RENAME: self._rename,
             fuse.RENAME2: self._rename_with_flags,
             fuse.LINK: self._make_hard_link,
@@ -142,16 +98,22 @@ class FileSystem:
             fuse.FSYNCDIR: self._handle_fsync,
             fuse.CREATE: self._create_and_open_file,
             fuse.FALLOCATE: self._fallocate,
+            fuse.TMPFILE: self._create_unnamed_file,
+            fuse.LSEEK: self._seek,
+            fuse.IOCTL: self._refuse_ioctl,
+            fuse.GETXATTR: self._get_xattr,
+            fuse.LISTXATTR: self._list_xattrs,
+            fuse.SETXATTR: self._set_xattr,
+            fuse.REMOVEXATTR: self._remove_xattr,
         }
 
     # --- Durability
 
     def close(self) -> None:
         """Close all backing files, after the FUSE session has ended."""
-        for file in self._files.values():
-            if file.handle >= 0:
-                os.close(file.handle)
-            file.handle, file.opened = -1, 0
+        for file in [*self._files.values()]:
+            file.opened = 0
+            self._release_if_closed(file)
         self._listings.clear()
 
     def lose_unsynced_changes(self, random: Random, tally: LossTally | None = None) -> None:
@@ -200,7 +162,17 @@ class FileSystem:
         self._names.sync_file(file.content, written_up_to, file.last)
         self._log(Kind.SYNC, file, round(min(written_up_to, time.monotonic()) * 1e9))
 
-    def _log(self, kind: Kind, file: _File, number: int = 0, data: bytes | memoryview = b"") -> None:
+    def sync_all_files(self, written_up_to: float) -> None:
+        """Make all writes up to that time and all directory operations durable, as syncfs does."""
+        for file in [*self._files.values()]:
+            self._names.sync_file(file.content, written_up_to, self._names.number)
+        self._log(Kind.SYNCFS, self._files[fuse.ROOT], round(written_up_to * 1e9))
+
+    def record_failed_syncfs(self) -> None:
+        for inode in self._files:
+            self.record_failed_fsync(inode)
+
+    def _log(self, kind: Kind, file: Inode, number: int = 0, data: bytes | memoryview = b"") -> None:
         if self.journal is not None:
             self.journal.add(kind, file.inode or os.stat(".").st_ino, file.get_visible_path(), number, data)
 
@@ -215,7 +187,7 @@ class FileSystem:
         """
         self._get_file(inode).content.record_failed_fsync()
 
-    def _get_file(self, inode: int) -> _File:
+    def _get_file(self, inode: int) -> Inode:
         try:
             return self._files[inode]
         except KeyError:
@@ -225,12 +197,12 @@ class FileSystem:
         """Invalidate all FUSE node ids except the root's, because the backing directory may change."""
         if self.journal is not None:
             self.journal.needs_snapshot = True
-        self._files = {fuse.ROOT: _File(fuse.ROOT)}
+        self._files = {fuse.ROOT: Inode(fuse.ROOT)}
         self._known.clear()
 
     # --- Names
 
-    def _parse_directory_entry(self, request: Request, name_offset: int = 0) -> tuple[_File, str, str]:
+    def _parse_directory_entry(self, request: Request, name_offset: int = 0) -> tuple[Inode, str, str]:
         """Return the parent directory, name and path of the directory entry that a FUSE request refers to.
 
         `name_offset` is the offset of the name in the request's body.
@@ -239,13 +211,13 @@ class FileSystem:
         name = _decode_name(request.body, name_offset)
         return directory, name, f"{directory.get_backing_path()}/{name}"
 
-    def _find_entry(self, directory: _File, name: str) -> tuple[_File, bytes]:
+    def _find_entry(self, directory: Inode, name: str) -> tuple[Inode, bytes]:
         """Look up `name` in the directory, and return the file and its encoded FUSE entry."""
         status = os.lstat(f"{directory.get_backing_path()}/{name}")
         file = self._known.get(status.st_ino)
         if file is None:
             self._numbers += 1
-            file = self._files[self._numbers] = self._known[status.st_ino] = _File(
+            file = self._files[self._numbers] = self._known[status.st_ino] = Inode(
                 self._numbers, status.st_ino
             )
         if file.names[:1] != [(directory, name)]:
@@ -259,19 +231,17 @@ class FileSystem:
         return self._find_entry(directory, name)[1]
 
     def _register_created_file(
-        self, request: Request, directory: _File, name: str, path: str
-    ) -> tuple[_File, bytes]:
+        self, request: Request, directory: Inode, name: str, path: str
+    ) -> tuple[Inode, bytes]:
         """Register a file or directory that a FUSE request has just created.
 
         This makes the requesting user its owner, and records how a power cut would undo the creation. Returns
         the file, and the encoded response to the request.
         """
-        if (request.uid, request.gid) != (os.geteuid(), os.getegid()):
-            os.lchown(path, request.uid, request.gid)
+        _give_to_caller(path, request)
         mode = os.lstat(path).st_mode
-        remove = os.rmdir if stat.S_ISDIR(mode) else os.unlink
         file, entry = self._find_entry(directory, name)
-        self._record_directory_operation(("create", path), lambda: remove(path), directory, file)
+        self._record_directory_operation(("create", path), lambda: backing.remove(path), directory, file)
         self._log(Kind.CREATE, file, mode, os.readlink(os.fsencode(path)) if stat.S_ISLNK(mode) else b"")
         return file, entry
 
@@ -279,7 +249,7 @@ class FileSystem:
         self,
         change: Change,
         undo: Callable[[], object],
-        *files: _File,
+        *files: Inode,
         commit: Callable[[], object] | None = None,
     ) -> None:
         number = self._names.add(undo, commit, change)
@@ -310,7 +280,7 @@ class FileSystem:
         self._log(Kind.LINK, file)
         return entry
 
-    def _remove_file(self, request: Request) -> bytes:
+    def _remove_entry(self, request: Request) -> bytes:
         directory, name, path = self._parse_directory_entry(request)
         undo, commit = self._unlink_undoably(directory, name, path)
         self._record_directory_operation(("remove", path), undo, directory, commit=commit)
@@ -318,72 +288,65 @@ class FileSystem:
         return b""
 
     def _unlink_undoably(
-        self, directory: _File, name: str, path: str
+        self, directory: Inode, name: str, path: str
     ) -> tuple[Callable[[], object], Callable[[], object]]:
         """Remove a directory entry in a way that can be undone, by moving it to a hidden directory.
 
         Returns two functions. The first restores the entry, and the second deletes it permanently.
         """
         file, _ = self._find_entry(directory, name)
-        inode = os.lstat(path).st_ino
-        with suppress(FileExistsError):
-            os.mkdir(f"../{REMOVED_DIRECTORY}")
-        hidden_path = f"../{REMOVED_DIRECTORY}/{self._names.number + 1}"
+        if stat.S_ISDIR(os.lstat(path).st_mode) and os.listdir(path):
+            raise OSError(errno.ENOTEMPTY, "the directory is not empty")
+        hidden_path = self._choose_hidden_path()
         os.rename(path, hidden_path)
-        hidden_link = (self._files[fuse.ROOT], hidden_path)
         file.names.remove((directory, name))
-        file.names.append(hidden_link)
+        file.names.append((self._files[fuse.ROOT], hidden_path))
         file.hidden_links += 1
         file.former_path = path
+        return partial(os.rename, hidden_path, path), partial(self._drop_hidden_link, file, hidden_path)
 
-        def commit() -> None:
-            os.unlink(hidden_path)
-            file.names.remove(hidden_link)
-            file.hidden_links -= 1
-            if not file.names:
-                del self._known[inode]  # another file may get this number
-                self._forget_file_if_unused(file)
+    def _choose_hidden_path(self) -> str:
+        with suppress(FileExistsError):
+            os.mkdir(f"../{REMOVED_DIRECTORY}")
+        paths = (f"../{REMOVED_DIRECTORY}/{number}" for number in self._hidden_names)
+        return next(path for path in paths if not os.path.lexists(path))
 
-        return lambda: os.rename(hidden_path, path), commit
+    def _drop_hidden_link(self, file: Inode, path: str) -> None:
+        """Delete a hidden link, and forget a file that has no other. An open file keeps its last one."""
+        if file.opened and len(file.names) == 1:
+            file.pin = path
+            return
+        backing.remove(path)
+        file.names.remove((self._files[fuse.ROOT], path))
+        file.hidden_links -= 1
+        if not file.names:
+            del self._known[file.inode], self._files[file.number]  # another file may get this inode number
 
-    def _remove_directory(self, request: Request) -> bytes:
-        directory, _, path = self._parse_directory_entry(request)
-        self._record_directory_operation(("remove", path), self._rmdir_undoably(path), directory)
-        self._log_name(Kind.REMOVE, path)
-        return b""
-
-    def _rmdir_undoably(self, path: str) -> Callable[[], object]:
-        """Remove an empty directory, and return a function that recreates it."""
-        status = os.lstat(path)
-        os.rmdir(path)
-        if (directory := self._known.pop(status.st_ino, None)) is not None:  # another one may get this number
-            directory.names.clear()
-            self._forget_file_if_unused(directory)
-
-        def recreate_directory() -> None:
-            os.mkdir(path)
-            if (status.st_uid, status.st_gid) != (os.geteuid(), os.getegid()):
-                os.chown(path, status.st_uid, status.st_gid)
-            os.chmod(path, stat.S_IMODE(status.st_mode))
-
-        return recreate_directory
-
-    def _rename(self, request: Request, name_offset: int = _RENAME.size) -> bytes:
+    def _rename(self, request: Request, name_offset: int = _RENAME.size, flags: int = 0) -> bytes:
         directory, name, path = self._parse_directory_entry(request, name_offset)
         target = self._get_file(_RENAME.unpack_from(request.body)[0])
         new = _decode_name(request.body, name_offset + len(os.fsencode(name)) + 1)
         there = f"{target.get_backing_path()}/{new}"
         moved, _ = self._find_entry(directory, name)
+        if flags & _EXCHANGE:
+            other, _ = self._find_entry(target, new)
+            exchange = partial(backing.exchange, path, there, self._choose_hidden_path())
+            exchange()
+            moved.move_link((directory, name), (target, new))
+            other.move_link((target, new), (directory, name))
+            self._log_name(Kind.EXCHANGE, path, there)
+            self._record_directory_operation(
+                ("exchange", path, there), exchange, directory, target, moved, other
+            )
+            return b""
+        if flags & _NOREPLACE and os.path.lexists(there):
+            raise OSError(errno.EEXIST, "the new name exists")
         back: Callable[[], object] | None = None
         commit = None
         with suppress(FileNotFoundError):
-            if stat.S_ISDIR(os.lstat(there).st_mode):
-                back = self._rmdir_undoably(there)
-            else:
-                back, commit = self._unlink_undoably(target, new, there)
+            back, commit = self._unlink_undoably(target, new, there)
         os.rename(path, there)
-        moved.names.remove((directory, name))
-        moved.names.insert(0, (target, new))
+        moved.move_link((directory, name), (target, new))
         self._log_name(Kind.RENAME, path, there, int(back is not None))
 
         def undo() -> None:
@@ -397,28 +360,24 @@ class FileSystem:
         return b""
 
     def _rename_with_flags(self, request: Request) -> bytes:
-        if _RENAME2.unpack_from(request.body)[1]:
-            raise OSError(errno.EINVAL, "rename flags are not supported")
-        return self._rename(request, _RENAME2.size)
+        _, flags = _RENAME2.unpack_from(request.body)
+        if flags & ~(_NOREPLACE | _EXCHANGE):
+            raise self.refused.refuse("renameat2(RENAME_WHITEOUT)", errno.EINVAL)
+        return self._rename(request, _RENAME2.size, flags)
 
     # --- Files
 
     @contextmanager
-    def _open_backing_file(self, file: _File) -> Iterator[int]:
+    def _open_backing_file(self, file: Inode) -> Iterator[int]:
         """Open the underlying file in the backing directory, and yield its descriptor.
 
         The descriptor is closed after the block, unless a process has the file open through the FUSE mount.
         """
-        if file.handle < 0:
-            file.handle = os.open(file.get_backing_path(), os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW)
-            with suppress(PermissionError):  # otherwise each read for an undo record updates the inode
-                fcntl.fcntl(file.handle, fcntl.F_SETFL, os.O_NOATIME)
         try:
-            yield file.handle
+            yield self._descriptors.open(file)
         finally:
             if not file.opened:
-                os.close(file.handle)
-                file.handle = -1
+                self._descriptors.close(file)
 
     def _open_file(self, request: Request) -> bytes:
         file = self._get_file(request.inode)
@@ -433,23 +392,43 @@ class FileSystem:
         file, entry = self._register_created_file(request, directory, name, path)
         return entry + self._open_file(request._replace(inode=file.number))
 
+    def _create_unnamed_file(self, request: Request) -> bytes:
+        (mode,) = _CREATE.unpack_from(request.body)
+        path = self._choose_hidden_path()
+        os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode))
+        _give_to_caller(path, request)
+        file, _ = self._find_entry(self._files[fuse.ROOT], path)
+        file.pin, file.hidden_links = path, 1
+        file.former_path = f"{self._get_file(request.inode).get_visible_path()}/(unnamed)"
+        self._log(Kind.TMPFILE, file, stat.S_IFREG | mode)
+        entry = fuse.encode_entry(file.number, os.lstat(path), file.hidden_links)
+        return entry + self._open_file(request._replace(inode=file.number))
+
     def _close_file(self, request: Request) -> bytes:
         file = self._get_file(request.inode)
         file.opened -= 1
-        if not file.opened:
-            os.close(file.handle)
-            file.handle = -1
-            self._forget_file_if_unused(file)
+        self._release_if_closed(file)
         return b""
 
-    def _forget_file_if_unused(self, file: _File) -> None:
-        """Forget the file if it has no links and is not open, since the kernel cannot refer to it again."""
-        if not file.names and not file.opened and file.number != fuse.ROOT:
-            del self._files[file.number]
+    def _release_if_closed(self, file: Inode) -> None:
+        if not file.opened:
+            self._descriptors.close(file)
+            if pin := file.pin:
+                file.pin = ""
+                self._drop_hidden_link(file, pin)
 
     def _read_file(self, request: Request) -> bytes:
         _, offset, size = _READ.unpack_from(request.body)
-        return os.pread(self._get_file(request.inode).handle, size, offset)
+        return os.pread(self._descriptors.open(self._get_file(request.inode)), size, offset)
+
+    def _seek(self, request: Request) -> bytes:
+        handle = self._descriptors.open(self._get_file(request.inode))
+        return _OFFSET.pack(os.lseek(handle, *_SEEK.unpack_from(request.body)))
+
+    def _refuse_ioctl(self, request: Request) -> bytes:
+        if name := _FILE_IOCTLS.get(_IOCTL.unpack_from(request.body)[0] & 0xFFFF):
+            self.refused.add(f"ioctl({name})")
+        raise OSError(errno.ENOTTY, "the disk has no ioctls")
 
     def write(self, request: Request, bytes_max: int | None = None) -> bytes:
         """Handle a WRITE request. `bytes_max` limits the bytes written, to simulate a short write on a full
@@ -457,38 +436,55 @@ class FileSystem:
         offset, size, flags = _WRITE.unpack_from(request.body)
         size = size if bytes_max is None else min(size, bytes_max)
         file = self._get_file(request.inode)
-        file.content.record_write(file.handle, offset, size)
-        written = os.pwrite(file.handle, request.body[_WRITE.size : _WRITE.size + size], offset)
-        if self.journal is not None:
-            self._log(Kind.WRITE, file, offset, request.body[_WRITE.size : _WRITE.size + written])
-            if flags & _FROM_PAGE_CACHE:
+        handle, data = self._descriptors.open(file), request.body[_WRITE.size : _WRITE.size + size]
+        file.content.record_write(handle, offset, size)
+        written = os.pwrite(handle, data, offset)
+        is_mapped = flags & _FROM_PAGE_CACHE
+        self._log(Kind.MAPPED_WRITE if is_mapped else Kind.WRITE, file, offset, data[:written])
+        if is_mapped:
+            self.mapped_writes += 1
+            if self.journal is not None:
                 self.journal.note_mapped_write(file.get_visible_path())
         return _WRITTEN.pack(written, 0)
 
     def _fallocate(self, request: Request) -> bytes:
-        """Handle a FALLOCATE request by extending the file. No space is reserved."""
-        offset, length, mode = _ALLOCATE.unpack_from(request.body)
+        """Handle a FALLOCATE request. Reserved space cannot be read, so the journal has no record of it."""
+        offset, length, mode = fuse.decode_allocation(request)
+        if mode & ~(backing.KEEP_SIZE | backing.PUNCH_HOLE | backing.ZERO_RANGE):
+            raise self.refused.refuse(f"fallocate(mode {mode:#x})")
         file = self._get_file(request.inode)
-        if mode:
-            raise OSError(errno.EOPNOTSUPP, "fallocate modes are not supported")
-        if os.fstat(file.handle).st_size < offset + length:
-            file.content.record_resize(file.handle, offset + length)
-            os.ftruncate(file.handle, offset + length)
-            self._log(Kind.RESIZE, file, offset + length)
+        handle = self._descriptors.open(file)
+        if mode & (backing.PUNCH_HOLE | backing.ZERO_RANGE):
+            file.content.record_punch(handle, offset, length)
+            backing.punch_hole(handle, offset, length)
+            self._log(Kind.PUNCH, file, offset, b"%d" % length)
+        if not mode & backing.PUNCH_HOLE:
+            backing.try_fallocate(handle, backing.KEEP_SIZE, offset, length)
+        if not mode & backing.KEEP_SIZE and os.fstat(handle).st_size < offset + length:
+            self._resize(file, offset + length)
         return b""
+
+    def _resize(self, file: Inode, size: int) -> None:
+        with self._open_backing_file(file) as handle:
+            file.content.record_resize(handle, size)
+            os.ftruncate(handle, size)
+        self._log(Kind.RESIZE, file, size)
 
     def _handle_fsync(self, request: Request) -> bytes:
         self.sync_file(request.inode, time.monotonic())
         return b""
 
+    # --- Attributes
+
+    def _get_attributes(self, request: Request) -> bytes:
+        file = self._get_file(request.inode)
+        return file.encode_attributes(self._descriptors.read_status(file))
+
     def _set_attributes(self, request: Request) -> bytes:
         wanted, size, accessed, changed, a_rest, m_rest, mode, uid, gid = _SETATTR.unpack_from(request.body)
         file = self._get_file(request.inode)
         if wanted & fuse.SET_SIZE:
-            with self._open_backing_file(file) as handle:
-                file.content.record_resize(handle, size)
-                os.ftruncate(handle, size)
-            self._log(Kind.RESIZE, file, size)
+            self._resize(file, size)
         if wanted & (fuse.SET_UID | fuse.SET_GID):
             owner, group = wanted & fuse.SET_UID, wanted & fuse.SET_GID
             os.lchown(file.get_backing_path(), uid if owner else -1, gid if group else -1)
@@ -496,7 +492,7 @@ class FileSystem:
             os.chmod(file.get_backing_path(), stat.S_IMODE(mode))
             self._log(Kind.CHMOD, file, mode)
         if wanted & (fuse.SET_ATIME | fuse.SET_MTIME):
-            status, now = file.read_status(), time.time_ns()
+            status, now = self._descriptors.read_status(file), time.time_ns()
             accessed_ns = now if wanted & fuse.SET_ATIME_NOW else accessed * 10**9 + a_rest
             changed_ns = now if wanted & fuse.SET_MTIME_NOW else changed * 10**9 + m_rest
             times = (
@@ -504,20 +500,71 @@ class FileSystem:
                 changed_ns if wanted & fuse.SET_MTIME else status.st_mtime_ns,
             )
             os.utime(file.get_backing_path(), ns=times, follow_symlinks=False)
-        return file.encode_attributes()
+        return self._get_attributes(request)
+
+    def _get_xattr(self, request: Request) -> bytes:
+        if not (name := _decode_name(request.body, _XATTR.size)).startswith("user."):
+            raise OSError(errno.ENODATA, "there is no such attribute")
+        return fuse.encode_xattr(request, os.getxattr(self._get_file(request.inode).get_backing_path(), name))
+
+    def _list_xattrs(self, request: Request) -> bytes:
+        names = backing.read_attributes(self._get_file(request.inode).get_backing_path())
+        return fuse.encode_xattr(request, b"".join(name + b"\0" for name in names))
+
+    def _set_xattr(self, request: Request) -> bytes:
+        _, flags = _XATTR.unpack_from(request.body)
+        name, _, value = bytes(request.body[_XATTR.size :]).partition(b"\0")
+        if not name.startswith(b"user."):
+            raise self.refused.refuse("setxattr(other than user.*)")
+        file = self._get_file(request.inode)
+        self._change_xattr(file, name, lambda path: os.setxattr(path, name, value, flags))
+        self._log(Kind.SETXATTR, file, 0, name + b"\0" + value)
+        return b""
+
+    def _remove_xattr(self, request: Request) -> bytes:
+        file, name = self._get_file(request.inode), os.fsencode(_decode_name(request.body, 0))
+        if not name.startswith(b"user."):
+            raise OSError(errno.ENODATA, "there is no such attribute")
+        self._change_xattr(file, name, lambda path: os.removexattr(path, name))
+        self._log(Kind.REMOVEXATTR, file, 0, name)
+        return b""
+
+    def _change_xattr(self, file: Inode, name: bytes, change: Callable[[str], None]) -> None:
+        """Apply `change` to the file's path. ext4 and XFS journal it like a directory operation."""
+        path = file.get_backing_path()
+        before = backing.read_attributes(path).get(name)
+        try:
+            change(path)
+        except OSError as error:
+            if error.errno == errno.EOPNOTSUPP:  # the backing file system has no attributes
+                self.refused.add("setxattr")
+            raise
+
+        def undo() -> None:
+            with suppress(FileNotFoundError):  # the file had no name, and has been closed
+                if before is None:
+                    os.removexattr(path, name)
+                else:
+                    os.setxattr(path, name, before)
+
+        self._record_directory_operation(("setxattr", file.get_visible_path()), undo, file)
 
     # --- Directories
 
     def _open_directory(self, request: Request) -> bytes:
-        handle = max(self._listings, default=0) + 1
+        self._get_file(request.inode).opened += 1
+        handle = next(reversed(self._listings), 0) + 1
         self._listings[handle] = []
         return _OPENED.pack(handle, 0, 0)
 
     def _read_directory(self, request: Request) -> bytes:
         handle, start, bytes_max = _READ.unpack_from(request.body)
         if start == 0:
-            with os.scandir(self._get_file(request.inode).get_backing_path()) as entries:
-                self._listings[handle] = [
+            path = self._get_file(request.inode).get_backing_path()
+            parent = os.path.dirname(path) or path  # ".." may lead into the mount, which this thread serves
+            dots = [(".", os.stat(path).st_ino, stat.S_IFDIR), ("..", os.stat(parent).st_ino, stat.S_IFDIR)]
+            with os.scandir(path) as entries:
+                self._listings[handle] = dots + [
                     (entry.name, entry.inode(), entry.stat(follow_symlinks=False).st_mode)
                     for entry in entries
                 ]
@@ -525,7 +572,12 @@ class FileSystem:
 
     def _close_directory(self, request: Request) -> bytes:
         del self._listings[_HANDLE.unpack_from(request.body)[0]]
-        return b""
+        return self._close_file(request)
+
+
+def _give_to_caller(path: str, request: Request) -> None:
+    if (request.uid, request.gid) != (os.geteuid(), os.getegid()):
+        os.lchown(path, request.uid, request.gid)
 
 
 def _decode_name(body: memoryview, start: int) -> str:

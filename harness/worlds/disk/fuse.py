@@ -4,8 +4,8 @@ A mount is a file descriptor, from which requests are read and to which response
 only access to /dev/fuse and its own mount namespace, and nothing has to be installed on the node.
 
 A request has a unique number, an opcode, a body, and a node id. The id identifies a file: 1 is the root, and
-the file system assigns the others. Unsupported requests, such as those for extended attributes, get ENOSYS,
-after which the kernel stops sending them.
+the file system assigns the others. Requests without a handler, such as COPY_FILE_RANGE, get ENOSYS, after
+which the kernel does their work by other means.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ LOOKUP, GETATTR, SETATTR, READLINK, SYMLINK = 1, 3, 4, 5, 6
 MKNOD, MKDIR, UNLINK, RMDIR, RENAME, LINK = 8, 9, 10, 11, 12, 13
 OPEN, READ, WRITE, STATFS, RELEASE, FSYNC = 14, 15, 16, 17, 18, 20
 OPENDIR, READDIR, RELEASEDIR, FSYNCDIR = 27, 28, 29, 30
-CREATE, FALLOCATE, RENAME2 = 35, 43, 45
+SETXATTR, GETXATTR, LISTXATTR, REMOVEXATTR = 21, 22, 23, 24
+CREATE, IOCTL, FALLOCATE, RENAME2, LSEEK, TMPFILE = 35, 39, 43, 45, 46, 51
 _INIT, _INTERRUPT = 26, 36
 _UNANSWERED = (2, 38, 42)
 """Like INTERRUPT, these requests get no response: FORGET, DESTROY and BATCH_FORGET."""
@@ -49,6 +50,8 @@ _WRITE_BYTES_MAX = 1 << 17
 _REQUEST_BYTES_MAX = _WRITE_BYTES_MAX + 4096
 _MINOR = 31
 _BIG_WRITES, _ASYNC_READ, _PARALLEL_DIROPS, _CACHE_LINKS = 1 << 5, 1 << 0, 1 << 18, 1 << 23
+_HANDLE_KILLPRIV_V2 = 1 << 28
+"""Leaves set-user-ID bits to the backing directory. Otherwise a GETXATTR would precede each WRITE."""
 _VALID_SECONDS = 1
 """How long the kernel may cache names and attributes. Other processes may write to the backing directory."""
 
@@ -59,6 +62,8 @@ _INIT_OUT = struct.Struct("<IIIIHHIIHHI28x")
 _ATTRIBUTES = struct.Struct("<QQQQQQIIIIIIIIII")
 _ENTRY = struct.Struct("<QQQQII")
 _OPEN = struct.Struct("<I")
+_ALLOCATE = struct.Struct("<8xQQI4x")
+_XATTR_SIZE = struct.Struct("<I4x")
 _VALIDITY = struct.Struct("<QII")
 _DIRECTORY_ENTRY = struct.Struct("<QQII")
 _STATFS = struct.Struct("<QQQQQIIII24x")
@@ -103,7 +108,7 @@ class DelayedResponse(NamedTuple):
     seconds: float
     """With `math.inf`, the response waits for `Session.release_held_responses`, or until the calling thread
     gets a signal. Otherwise the kernel could not kill that thread."""
-    finish: Callable[[], bytes]
+    finish: Callable[[], bytes | DelayedResponse]
     """The function that completes the request after the delay, and returns the response body."""
 
 
@@ -123,7 +128,7 @@ class Session:
         self._buffer = bytearray(_REQUEST_BYTES_MAX)
         self._later: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
-        self._held: dict[int, Callable[[], bytes]] = {}
+        self._held: dict[int, Callable[[], bytes | DelayedResponse]] = {}
         """The functions that finish the responses without a due time, by the request's id."""
         self.device = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC | os.O_NONBLOCK)
         options = f"fd={self.device},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions"
@@ -201,7 +206,7 @@ class Session:
 
 def _encode_init_response(body: memoryview) -> bytes:
     _, _, read_ahead, able = _INIT_IN.unpack_from(body)
-    flags = able & (_BIG_WRITES | _ASYNC_READ | _PARALLEL_DIROPS | _CACHE_LINKS)
+    flags = able & (_BIG_WRITES | _ASYNC_READ | _PARALLEL_DIROPS | _CACHE_LINKS | _HANDLE_KILLPRIV_V2)
     return _INIT_OUT.pack(7, _MINOR, read_ahead, flags, 64, 48, _WRITE_BYTES_MAX, 1, 0, 0, 0)
 
 
@@ -211,6 +216,19 @@ def _encode_init_response(body: memoryview) -> bytes:
 def is_open_for_writing(request: Request) -> bool:
     """Return whether an OPEN request asks for write access."""
     return bool(_OPEN.unpack_from(request.body)[0] & os.O_ACCMODE != os.O_RDONLY)
+
+
+def decode_allocation(request: Request) -> tuple[int, int, int]:
+    """Return the offset, length and mode of a FALLOCATE request."""
+    return _ALLOCATE.unpack_from(request.body)
+
+
+def encode_xattr(request: Request, value: bytes) -> bytes:
+    """Encode the response to GETXATTR or LISTXATTR. A request without a buffer asks only for the size."""
+    (room,) = _XATTR_SIZE.unpack_from(request.body)
+    if 0 < room < len(value):
+        raise OSError(errno.ERANGE, "the buffer is too small")
+    return value if room else _XATTR_SIZE.pack(len(value))
 
 
 def encode_attributes(status: os.stat_result, hidden_links: int) -> bytes:

@@ -11,7 +11,6 @@ Rules
 
 from __future__ import annotations
 
-import errno
 import os
 import stat
 import struct
@@ -21,6 +20,8 @@ from contextlib import suppress
 from enum import IntEnum
 from io import BufferedIOBase
 from typing import Any, NamedTuple
+
+from splitbrain.harness.worlds.disk import backing
 
 FILE = "disk.journal"
 """The journal's name in the node's home directory."""
@@ -63,6 +64,8 @@ class Kind(IntEnum):
     """`data` is an extended attribute's name."""
     SYNCFS = 15
     """Every file and directory is synced. `number` is the time at which that began."""
+    MAPPED_WRITE = 16
+    """A WRITE of pages that the program changed through `mmap`, at an unknown earlier time."""
 
 
 class Record(NamedTuple):
@@ -84,8 +87,11 @@ def encode(kind: int, time_ns: int, file: int, number: int, path: str, data: byt
     return b"".join((_HEADER.pack(kind, time_ns, file, number, len(name), len(data)), name, data))
 
 
-def read_records(stream: BufferedIOBase) -> Iterator[Record]:
-    """Yield the records of a stream. Raises BrokenJournal."""
+def read_records(stream: BufferedIOBase, *, marks_mapped: bool = False) -> Iterator[Record]:
+    """Yield the records of a stream, with a MAPPED_WRITE as a WRITE unless `marks_mapped`.
+
+    Raises BrokenJournal.
+    """
     while header := stream.read(_HEADER.size):
         if len(header) < _HEADER.size:
             raise BrokenJournal("its last record is cut short")
@@ -95,30 +101,29 @@ def read_records(stream: BufferedIOBase) -> Iterator[Record]:
         path, data = stream.read(path_size), stream.read(size)
         if len(path) + len(data) < path_size + size:
             raise BrokenJournal("its last record is cut short")
+        if kind == Kind.MAPPED_WRITE and not marks_mapped:
+            kind = Kind.WRITE
         yield Record(kind, time_ns, file, number, path.decode(errors="surrogateescape"), data)
 
 
 def iter_extents(descriptor: int) -> Iterator[tuple[int, bytes]]:
     """Yield the offsets and contents of a file's chunks, except those that are holes or all zero."""
-    end = 0
-    while True:
-        try:
-            start = os.lseek(descriptor, end, os.SEEK_DATA)
-        except OSError as error:
-            if error.errno == errno.ENXIO:
-                return
-            raise
-        end = os.lseek(descriptor, start, os.SEEK_HOLE)
-        for offset in range(start, end, _CHUNK_BYTES):
-            data = os.pread(descriptor, min(_CHUNK_BYTES, end - offset), offset)
-            if data != bytes(len(data)):
-                yield offset, data
+    for part in backing.iter_data_ranges(descriptor, 0, os.fstat(descriptor).st_size):
+        data = os.pread(descriptor, len(part), part.start)
+        if data != bytes(len(data)):
+            yield part.start, data
+
+
+def _iter_attributes(path: str, time_ns: int, file: int) -> Iterator[Record]:
+    for name, value in backing.read_attributes(path).items():
+        yield Record(Kind.SETXATTR, time_ns, file, 0, "", name + b"\0" + value)
 
 
 def take_snapshot(root: str, time_ns: int = 0) -> Iterator[Record]:
     """Yield the records that rebuild a directory. Raises OSError."""
     status, seen, directories = os.stat(root), set(), ["."]
     yield Record(Kind.RESET, time_ns, status.st_ino, status.st_mode, ".", b"")
+    yield from _iter_attributes(root, time_ns, status.st_ino)
     for directory in directories:
         for name in sorted(os.listdir(f"{root}/{directory}")):
             path = f"{directory}/{name}"
@@ -130,6 +135,7 @@ def take_snapshot(root: str, time_ns: int = 0) -> Iterator[Record]:
             seen.add(file)
             target = os.readlink(f"{root}/{path}") if stat.S_ISLNK(mode) else ""
             yield Record(Kind.CREATE, time_ns, file, mode, path, os.fsencode(target))
+            yield from _iter_attributes(f"{root}/{path}", time_ns, file)
             if stat.S_ISDIR(mode):
                 directories.append(path)
             elif stat.S_ISREG(mode) and status.st_size:

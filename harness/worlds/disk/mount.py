@@ -13,8 +13,8 @@ Rules
 4. A crash point cuts the power at one step of the next fsync: before the data is durable, after that, or
    after the process has acknowledged it. The first and the last include a short delay, in which a buggy
    system can acknowledge data too early.
-5. sync(2) and syncfs(2) make nothing durable: of all FUSE file systems, the kernel passes them only to
-   virtiofs.
+5. Of all FUSE file systems, the kernel passes sync(2) and syncfs(2) only to virtiofs. They arrive through
+   `sync_all_files` instead (`node.disk_calls`), and meet the same faults as an fsync.
 
 The file system runs on a thread of the node's init, so it exits with the node, and kills do not affect it.
 """
@@ -30,14 +30,16 @@ import time
 import traceback
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from queue import SimpleQueue
 from random import Random
 from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds import CrashStep, linux
-from splitbrain.harness.worlds.disk import fuse, journal
+from splitbrain.harness.worlds.disk import backing, fuse, journal
 from splitbrain.harness.worlds.disk.filesystem import FileSystem
 from splitbrain.harness.worlds.disk.fuse import DelayedResponse, Request
+from splitbrain.harness.worlds.disk.page_cache import start_writeback
 from splitbrain.harness.worlds.losses import LossTally
 
 SLOW_SECONDS = 0.4
@@ -49,8 +51,23 @@ SENT_SECONDS = 0.03
 LEFT_BYTES = 4096
 """The most bytes that a disk still accepts after it becomes full."""
 
-_MAKES = frozenset({fuse.SYMLINK, fuse.MKNOD, fuse.MKDIR, fuse.LINK, fuse.CREATE, fuse.FALLOCATE})
-_CHANGES = _MAKES | {fuse.UNLINK, fuse.RMDIR, fuse.RENAME, fuse.RENAME2, fuse.SETATTR, fuse.WRITE}
+_POLL_SECONDS = 0.001
+_STALL_POLL_SECONDS = 0.02
+
+_MAKES = frozenset(
+    {
+        fuse.SYMLINK,
+        fuse.MKNOD,
+        fuse.MKDIR,
+        fuse.LINK,
+        fuse.CREATE,
+        fuse.TMPFILE,
+        fuse.FALLOCATE,
+        fuse.SETXATTR,
+    }
+)
+_REMOVES = frozenset({fuse.UNLINK, fuse.RMDIR, fuse.REMOVEXATTR})
+_CHANGES = _MAKES | _REMOVES | {fuse.RENAME, fuse.RENAME2, fuse.SETATTR, fuse.WRITE}
 
 
 class _CrashPoint(NamedTuple):
@@ -84,6 +101,7 @@ class Disk:
         self._room = 0
         self._mounted = False
         self._filesystem = FileSystem()
+        self.refused = self._filesystem.refused
         self._handlers = {
             **{opcode: self._make_fault_injecting_handler(opcode) for opcode in self._filesystem.handlers},
             fuse.STATFS: lambda request: fuse.encode_statfs(
@@ -163,6 +181,44 @@ class Disk:
         If the power was already cut, it stays off, and `has_no_power` remains true.
         """
         self._call_on_fuse_thread(lambda: self._store_crash_point(None))
+
+    def sync_all_files(self, may_stall: Callable[[], bool]) -> int:
+        """Do the work of syncfs(2), and return its errno, or 0. This blocks, so it needs its own thread.
+
+        A stalled disk holds it for as long as `may_stall` returns true.
+        """
+        if (session := self._session) is None:
+            return 0
+        self._start_writeback(session).join()
+        began, done = time.monotonic(), threading.Event()
+        while self._condition == "stalled" and may_stall():
+            time.sleep(_STALL_POLL_SECONDS)
+
+        def begin() -> None:
+            if self._session is not session:
+                return
+            if self._condition == "failing":
+                self._filesystem.record_failed_syncfs()
+                raise OSError(errno.EIO, "the disk has failed to write")
+            flush = self._plan_flush(fuse.ROOT, partial(self._filesystem.sync_all_files, began))
+
+            def finish() -> None:
+                flush.finish()
+                done.set()
+
+            session.call_later(flush.seconds, finish)
+
+        try:
+            self._call_on_fuse_thread(begin)
+        except OSError:
+            return errno.EIO
+        while not done.wait(_STALL_POLL_SECONDS):
+            if self._session is not session:  # the power was cut
+                return errno.EIO
+        return 0
+
+    def _start_writeback(self, session: fuse.Session) -> threading.Thread:
+        return start_writeback(self._path, session.device, lambda: self._filesystem.mapped_writes)
 
     def _unmount(self) -> None:
         """Unmount the disk, if it is mounted.
@@ -261,6 +317,7 @@ class Disk:
         special = {
             fuse.OPEN: self._handle_open,
             fuse.WRITE: self._handle_write,
+            fuse.LSEEK: self._handle_seek,
             fuse.FSYNC: self._handle_fsync,
             fuse.FSYNCDIR: self._handle_fsync,
         }
@@ -273,7 +330,8 @@ class Disk:
             self.was_written |= opcode in _MAKES
             if self._condition == "read-only":
                 raise OSError(errno.EROFS, "the disk is read-only")
-            if self._condition == "full" and opcode in _MAKES:
+            is_punch = opcode == fuse.FALLOCATE and fuse.decode_allocation(request)[2] & backing.PUNCH_HOLE
+            if self._condition == "full" and opcode in _MAKES and not is_punch:
                 raise OSError(errno.ENOSPC, "the disk is full")
             return handler(request)
 
@@ -283,6 +341,19 @@ class Disk:
         if self._condition == "read-only" and fuse.is_open_for_writing(request):
             raise OSError(errno.EROFS, "the disk is read-only")
         return self._filesystem.handlers[fuse.OPEN](request)
+
+    def _handle_seek(self, request: Request) -> bytes | DelayedResponse:
+        """Find data or a hole. A page that was filled through `mmap` would be a hole until its writeback."""
+        assert self._session is not None
+        writeback = self._start_writeback(self._session)
+        request = request._replace(body=memoryview(bytes(request.body)))
+
+        def seek() -> bytes | DelayedResponse:
+            if writeback.is_alive():
+                return DelayedResponse(_POLL_SECONDS, seek)
+            return self._filesystem.handlers[fuse.LSEEK](request)
+
+        return seek()
 
     def _handle_write(self, request: Request) -> bytes | DelayedResponse:
         self.was_written = True
@@ -299,27 +370,33 @@ class Disk:
         if self._condition == "failing":
             self._filesystem.record_failed_fsync(request.inode)
             raise OSError(errno.EIO, "the disk has failed to write")
-        began, crash_point, seconds = time.monotonic(), self._crash_point, 0.0
+        sync = partial(self._filesystem.sync_file, request.inode, time.monotonic())
+        flush = self._plan_flush(request.inode, sync)
+        if self._condition == "stalled":
+            return flush._replace(seconds=math.inf)
+        return flush if flush.seconds else flush.finish()
+
+    def _plan_flush(self, inode: int, sync: Callable[[], None]) -> DelayedResponse:
+        """Return the delay of a flush, and the function that calls `sync` between its crash points."""
+        crash_point, seconds = self._crash_point, 0.0
         if self._condition == "slow" and self._random.random() < 0.5:
             seconds = self._random.uniform(0, SLOW_SECONDS)
-        elif self._condition == "stalled":
-            seconds = math.inf
         elif self.sync_seconds and self._random.random() < 0.5:
             seconds = self._random.uniform(0, self.sync_seconds)
         if crash_point is not None and crash_point.step == "written":
             seconds += UNDER_WAY_SECONDS
-        path = "" if crash_point is None else self._filesystem.get_visible_path(request.inode)
+        path = "" if crash_point is None else self._filesystem.get_visible_path(inode)
 
         def finish_fsync() -> bytes:
             if crash_point is not None and crash_point.step == "written":
                 self._trigger_crash_point(crash_point, path)
             if self.has_no_power:
                 return b""  # the process is already dead
-            self._filesystem.sync_file(request.inode, began)
+            sync()
             if crash_point is not None and crash_point.step == "synced":
                 self._trigger_crash_point(crash_point, path)
             elif crash_point is not None and self._session is not None:
                 self._session.call_later(SENT_SECONDS, lambda: self._trigger_crash_point(crash_point, path))
             return b""
 
-        return DelayedResponse(seconds, finish_fsync) if seconds else finish_fsync()
+        return DelayedResponse(seconds, finish_fsync)

@@ -36,6 +36,7 @@ Each message is one JSON object in one SEQPACKET datagram:
                                       set a fault at a system call (fields of `worlds.SyscallFault`)
     {"op": "disarm"}                  returns what that fault did, if it fired
     {"op": "file calls"}              returns the counts of the watched calls (`worlds.FileCallCount`)
+    {"op": "disk limits"}             returns the refused calls, and whether sync(2) is seen (`DiskLimits`)
     {"op": "goroutines", "step": ...} "trace" all future processes, or a request to `goroutines.tracer`
     {"op": "probe port"}              returns the UDP port of `node.link_probe`
     {"op": "send probes", "token": ..., "sender": name, "to": [[address, port], ...], "count": 1}
@@ -73,6 +74,7 @@ if TYPE_CHECKING:
 
     from splitbrain.harness.worlds.clocks.faster import ClockSpeedUpTracer
     from splitbrain.harness.worlds.clocks.node import ClockSkewController
+    from splitbrain.harness.worlds.disk.mount import Disk
     from splitbrain.harness.worlds.goroutines.tracer import GoroutineTracer
     from splitbrain.harness.worlds.node.assertion_files import AssertionFiles
     from splitbrain.harness.worlds.node.syscalls import SyscallSupervisor
@@ -102,6 +104,9 @@ class FaultHandler(Protocol):
 
     has_disk: bool
     """Whether the init serves the node's FUSE file system. If so, it must not block while a program loads."""
+
+    @property
+    def disk(self) -> Disk | None: ...
 
     @property
     def has_no_power(self) -> bool:
@@ -189,6 +194,7 @@ class _InitProcess:
         self._control = control
         self._spawn_as = spawn_as
         self._faults = faults
+        self._disk = faults.disk if faults is not None and faults.has_disk else None
         self._ids: dict[int, int] = {}  # pid -> request id, for spawned processes that are alive
         self._expected_exits: set[int] = set()  # pids whose exit was requested
         self._clock: ClockSkewController | ClockSpeedUpTracer | None = (
@@ -291,6 +297,11 @@ class _InitProcess:
                 return outcome
             case "file calls":
                 return [] if self._syscalls is None else self._syscalls.list_file_call_counts()
+            case "disk limits" if self._disk is not None:
+                return {
+                    "refused": self._disk.refused.measure_ages(),
+                    "sees_syncs": not self._seccomp_obstacle,
+                }
             case "goroutines":
                 return self._get_or_start_goroutine_tracer().handle_request(request)
             case "probe port":
@@ -334,11 +345,10 @@ class _InitProcess:
             self._fast_clock.enable_tracing_on_fork()
         watch = request.get("watch")
         followed = self._clock is not None and self._clock.must_trace_new_children
-        serves = self._faults is not None and self._faults.has_disk
-        spawn: Spawn = fork_and_exec if followed or serves or watch else _spawn
+        spawn: Spawn = fork_and_exec if followed or self._disk or watch else _spawn
         if request["user"] is not None:
             spawn = partial(self._spawn_as, request["user"])
-        with self._watch_children(request, has_disk=serves) if watch else nullcontext():
+        with self._watch_children(request):
             made = spawn(request["argv"], request["env"], fds)
         self._ids[made] = request["id"]
         if self._goroutines is not None:
@@ -346,11 +356,15 @@ class _InitProcess:
         if self._clock is not None and followed:
             self._call_clock_controller(lambda clock: clock.trace_new_child(made))
 
-    def _watch_children(self, request: dict[str, Any], *, has_disk: bool) -> AbstractContextManager[None]:
+    def _watch_children(self, request: dict[str, Any]) -> AbstractContextManager[None]:
+        if not request.get("watch"):
+            if self._disk is None or self._seccomp_obstacle:
+                return nullcontext()
+            return self._get_or_start_syscall_supervisor([]).watch_disk_calls_in_children()
         from splitbrain.harness.worlds.node import descriptors  # imported late: few nodes need it
 
         return self._get_or_start_syscall_supervisor(request["watch"]).install_filter_in_children(
-            use_high_descriptors=not has_disk
+            use_high_descriptors=self._disk is None
             and request["user"] is None
             and descriptors.is_go_program(request["argv"][0], request["env"].get("PATH"))
         )
@@ -361,15 +375,24 @@ class _InitProcess:
     def _get_or_start_syscall_supervisor(self, calls: list[str]) -> SyscallSupervisor:
         """Return the node's `SyscallSupervisor`, and start it on first use.
 
-        `calls` are the system calls that it watches. They are ignored if it has already been started.
+        `calls` are the system calls that it watches. They are ignored if it already has some.
         """
-        from splitbrain.harness.worlds.node import syscalls  # imported late: few nodes need it
+        from splitbrain.harness.worlds.node import disk_calls, syscalls  # imported late: few nodes need it
 
         if self._syscalls is None:
-            if (why := syscalls.explain_why_unavailable()) is not None:
-                raise RequestRejected(why)
-            self._syscalls = syscalls.SyscallSupervisor(os.path.join(os.getcwd(), "data"), calls)
+            if self._seccomp_obstacle:
+                raise RequestRejected(self._seccomp_obstacle)
+            directory = os.path.join(os.getcwd(), "data")
+            handler = None if self._disk is None else disk_calls.DiskCalls(self._disk, directory)
+            self._syscalls = syscalls.SyscallSupervisor(directory, calls, handler)
+        self._syscalls.calls = self._syscalls.calls or calls
         return self._syscalls
+
+    @cached_property
+    def _seccomp_obstacle(self) -> str | None:
+        from splitbrain.harness.worlds.node import syscalls  # imported late: few nodes need it
+
+        return syscalls.explain_why_unavailable()
 
     @property
     def _was_killed_at_syscall(self) -> bool:

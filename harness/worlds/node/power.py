@@ -56,6 +56,10 @@ class PowerAndDiskFaults:
         self._silence = silence or _set_interface_down
 
     @property
+    def disk(self) -> Disk:
+        return self._disk
+
+    @property
     def has_no_power(self) -> bool:
         return self._disk.has_no_power
 

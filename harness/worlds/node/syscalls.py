@@ -2,7 +2,8 @@
 
 The node's main process gets a filter between fork and exec, and its descendants inherit it. Each watched call
 then waits for a thread of the init, which looks up the call's file and answers. If the init exits, the kernel
-kills the node's processes, so none is left waiting.
+kills the node's processes, so none is left waiting. On a node with a faulty disk, every process also gets
+the rules of `node.disk_calls`.
 
 A filter cannot see paths. Watching `write` therefore also delays each `write` to a socket or pipe, though not
 `send`. `node.descriptors` spares Go programs that cost. Writes to descriptors 0 to 2, through `mmap` or
@@ -26,7 +27,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from typing import Any, NamedTuple
@@ -42,6 +43,7 @@ from splitbrain.harness.worlds.file_calls import (
     classify_file,
 )
 from splitbrain.harness.worlds.node import descriptors
+from splitbrain.harness.worlds.node.disk_calls import DiskCalls
 from splitbrain.harness.worlds.node.notifications import Allowance, Listener, Notification
 from splitbrain.harness.worlds.syscall_numbers import get_architecture
 
@@ -121,7 +123,9 @@ def _index_syscalls_by_number() -> dict[int, _SyscallSignature]:
     return {numbers[syscall.name]: syscall for syscall in _SYSCALLS if syscall.name in numbers}
 
 
-def _assemble_filter(calls: Collection[str], *, has_high_descriptors: bool = False) -> bytes:
+def _assemble_filter(
+    calls: Collection[str], disk_calls: DiskCalls | None = None, *, has_high_descriptors: bool = False
+) -> bytes:
     notify = seccomp.build_return_rule(seccomp.NOTIFY)
     syscalls = _index_syscalls_by_number()
     rules = {number: notify for number, syscall in syscalls.items() if syscall.call in calls}
@@ -134,7 +138,7 @@ def _assemble_filter(calls: Collection[str], *, has_high_descriptors: bool = Fal
         allow = seccomp.build_return_rule(seccomp.ALLOW)
         allow_reading = seccomp.build_argument_equals_rule(2, os.O_RDONLY, allow, os.O_ACCMODE)
         rules[get_architecture().numbers["openat"]] = allow_reading + notify
-    return seccomp.assemble_filter(rules)
+    return seccomp.assemble_filter(rules if disk_calls is None else rules | disk_calls.rules)
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,13 +156,15 @@ class SyscallSupervisor:
     it kills the node by signalling every other process of the pid namespace.
     """
 
-    def __init__(self, directory: str, calls: Collection[str]) -> None:
+    def __init__(self, directory: str, calls: Collection[str], disk_calls: DiskCalls | None = None) -> None:
         """Start to handle the system calls `calls`, such as "sync", on files under `directory`.
 
         The path `directory` must not contain symlinks.
         """
         self._prefix = os.fsencode(directory) + b"/"
-        self._calls = calls
+        self.calls = calls
+        """A change takes effect at the next start of the node's process."""
+        self._disk_calls = disk_calls
         self._syscalls = _index_syscalls_by_number()
         self._openat = get_architecture().numbers["openat"]
         self._filter_for_children: bytes | None = None
@@ -169,6 +175,7 @@ class SyscallSupervisor:
         self._calls_left = 0
         self._armed_at = 0.0
         self._held: _BlockedSyscall | None = None
+        self._disk_calls_in_progress = 0
         self._are_holds_suspended = False
         self._outcome: dict[str, Any] | None = None
         self._has_killed = False
@@ -197,7 +204,16 @@ class SyscallSupervisor:
             self._startup_ends, self._has_killed = None, False
             is_narrow = self._has_high_descriptors = use_high_descriptors and not self._has_missed_file
             self._lookups.clear()
-        self._filter_for_children = _assemble_filter(self._calls, has_high_descriptors=is_narrow)
+        with self._use_filter(_assemble_filter(self.calls, self._disk_calls, has_high_descriptors=is_narrow)):
+            yield
+
+    def watch_disk_calls_in_children(self) -> AbstractContextManager[None]:
+        """Watch only the calls of `node.disk_calls` in each process that is forked during the block."""
+        return self._use_filter(_assemble_filter((), self._disk_calls))
+
+    @contextmanager
+    def _use_filter(self, program: bytes) -> Iterator[None]:
+        self._filter_for_children = program
         try:
             yield
         finally:
@@ -220,7 +236,8 @@ class SyscallSupervisor:
     def may_hold_call(self) -> bool:
         """Whether a call is held, or the armed fault will hold one."""
         with self._lock:
-            return self._held is not None or (self._fault is not None and self._fault.action in _HOLDS)
+            is_held = self._held is not None or self._disk_calls_in_progress > 0
+            return is_held or (self._fault is not None and self._fault.action in _HOLDS)
 
     def reset_node_killed_flag(self) -> None:
         with self._lock:
@@ -322,6 +339,10 @@ class SyscallSupervisor:
 
     def _handle_notification(self, listener: Listener, notification: Notification) -> None:
         _, thread, number, arguments, site = notification
+        if self._disk_calls is not None and number in self._disk_calls.rules:
+            # A sync may wait for long, and even outlast its caller's listener.
+            self._start_thread(partial(self._handle_disk_call, Listener(os.dup(listener.fd)), notification))
+            return
         if number == self._openat:
             with self._lock:
                 self._lookups.clear()
@@ -350,6 +371,15 @@ class SyscallSupervisor:
                 self._kill_node()
             else:
                 listener.respond(notification, getattr(errno, fault.action))
+
+    def _handle_disk_call(self, listener: Listener, notification: Notification) -> None:
+        assert self._disk_calls is not None
+        with self._lock:
+            self._disk_calls_in_progress += 1
+        with closing(listener):
+            self._disk_calls.handle(listener, notification, may_stall=lambda: not self._are_holds_suspended)
+        with self._lock:
+            self._disk_calls_in_progress -= 1
 
     def _cache_lookup(self, site: bytes, call: Call, file: str) -> None:
         counts = self._counts.get((call, file))

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from splitbrain.harness.worlds import BaseCluster, Cluster, CrashStep, DiskCondition, Exit, InjectionError
+from splitbrain.harness.worlds.cluster import DiskLimits
 from splitbrain.harness.worlds.disk import corruption
 from splitbrain.harness.worlds.node.power import POWER_CUT_STEPS
 from splitbrain.harness.worlds.real.cluster import RealCluster
@@ -57,6 +58,11 @@ class DiskFaultCluster(RealCluster, BaseCluster):
             return None
         request = {"op": "loss", "at_crash_points": at_crash_points}
         return dict(await self._hosts[node].send_request_for_result(request))
+
+    async def read_disk_limits(self, node: str) -> DiskLimits:
+        if not self._supports_disk_faults:
+            return DiskLimits({})
+        return DiskLimits(**await self._hosts[node].send_request_for_result({"op": "disk limits"}))
 
     async def set_crash_point(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None

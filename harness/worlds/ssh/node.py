@@ -68,6 +68,7 @@ class _HostFaultHandler:
         self._shaper: shaping.TrafficShaper | None = None
         self.has_disk = disk
         self._machine = PowerAndDiskFaults("data", self._firewall.set_disconnected) if disk else None
+        self.disk = None if self._machine is None else self._machine.disk
 
     @property
     def has_no_power(self) -> bool:

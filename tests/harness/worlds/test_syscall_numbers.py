@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.worlds.file_calls import CAPABILITY_BY_CALL
-from splitbrain.harness.worlds.node import syscalls
+from splitbrain.harness.worlds.node import disk_calls, syscalls
 from splitbrain.harness.worlds.syscall_numbers import ARCHITECTURES
 
 HEADERS = {"x86_64": "x86_64-linux-gnu/asm/unistd_64.h", "aarch64": "asm-generic/unistd.h"}
@@ -24,7 +24,7 @@ def test_a_table_has_every_watched_call_that_the_kernel_defines(machine):
     if not (header := Path("/usr/include", HEADERS[machine])).exists():
         pytest.skip(f"there is no {header}, which is in linux-libc-dev")
     defined = dict(re.findall(r"^#define __NR_(\w+)\s+(\d+)$", header.read_text(), re.MULTILINE))
-    needed = {"openat", "seccomp", *(syscall.name for syscall in syscalls._SYSCALLS)}
+    needed = {"openat", "seccomp", *disk_calls.NAMES, *(syscall.name for syscall in syscalls._SYSCALLS)}
     assert ARCHITECTURES[machine].numbers == {name: int(defined[name]) for name in needed & defined.keys()}
 
 

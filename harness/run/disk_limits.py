@@ -1,0 +1,41 @@
+"""Reports how the nodes' faulty disks have differed from ordinary ones."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from splitbrain.harness.judge.refusals import REFUSED_CALL
+from splitbrain.harness.run.problems import Problems
+from splitbrain.harness.worlds import Cluster, InjectionError
+from splitbrain.harness.worlds.cluster import ClusterWithDiskLimits, DiskLimits
+
+_TIMEOUT_SECONDS = 10.0
+_UNSEEN_SYNCS = (
+    "`sync` and `syncfs`: seeing them needs a seccomp listener, and Linux 5.19 on x86-64 or aarch64. "
+    "A system that relies on them loses more data in a power cut here than on a real disk."
+)
+
+
+async def report_disk_limits(
+    cluster: Cluster, problems: Problems, now: Callable[[], int] | None, speed: int
+) -> None:
+    """Add a note for each limit. `now` is the history's clock, or None if the set-up has failed."""
+    if not isinstance(cluster, ClusterWithDiskLimits):
+        return
+    seconds = None if now is None else now() / 1e9
+    disks = await asyncio.gather(*(_read_limits(cluster, node) for node in cluster.nodes))
+    for node, disk in zip(cluster.nodes, disks, strict=True):
+        for call, age in disk.refused.items():
+            message = f"What {node} does if {call} succeeds, because the harness's disk refused that call."
+            at = None if seconds is None else seconds - age * speed
+            problems.add("untested", message, at, code=REFUSED_CALL, node=node, detail=call)
+    if not all(disk.sees_syncs for disk in disks):
+        problems.add("untested", _UNSEEN_SYNCS, code="unseen-syncs")
+
+
+async def _read_limits(cluster: ClusterWithDiskLimits, node: str) -> DiskLimits:
+    try:
+        return await asyncio.wait_for(cluster.read_disk_limits(node), _TIMEOUT_SECONDS)
+    except (InjectionError, OSError):  # a lost node has its own problem
+        return DiskLimits({})
