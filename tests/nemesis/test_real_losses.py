@@ -13,12 +13,12 @@ from tests.support.privileges import require_fuse
 NODE = """
 import http.server, json, os, sys, uuid
 os.chdir(sys.argv[1])
-print(json.dumps({name: os.path.getsize(name) for name in os.listdir()}), flush=True)
+print(json.dumps({name: open(name, "rb").read().count(b"x") for name in os.listdir()}), flush=True)
 for name in os.listdir():
     os.unlink(name)
 log, old, other = (os.open(name, os.O_CREAT | os.O_WRONLY) for name in ("7.log", "old", "other"))
 os.fsync(other)
-os.write(log, bytes(41_000))
+os.write(log, b"x" * 41_000)
 os.rename("old", "new")
 
 class Handler(http.server.BaseHTTPRequestHandler):

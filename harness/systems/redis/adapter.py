@@ -96,7 +96,8 @@ class Redis(System):
     settings: Sequence[str] = ("min-replicas-to-write", "wait", *(one.name for one in search_space.settings))
     accepts_other_settings = True
     """Any directive of redis.conf is a setting, and `sentinel.NAME` sets a sentinel's option for the master.
-    `wait` is the number of replicas that must confirm each write of a client (WAIT)."""
+    `wait` is the number of replicas that must confirm each write of a client (WAIT). With
+    `aof_tail=exposed`, a log in which a power cut has left zeros is not repaired."""
 
     ports: Sequence[int] = (redis_admin.PORT, SENTINEL_PORT)
     _has_sentinels = True
@@ -345,7 +346,19 @@ def get_server_command(options: Options) -> Sequence[str]:
 def build_start_script(options: Options) -> str:
     """Return the shell command that starts a server with its settings."""
     arguments = redis_admin.format_settings_as_flags(_select_server_settings(options))
-    return f"cd data && exec {shlex.join([*get_server_command(options), '../redis.conf', *arguments])}"
+    command = get_server_command(options)
+    repair = "" if (options.extra or {}).get("aof_tail") == "exposed" else _build_log_repair(command)
+    return f"cd data || exit; {repair}exec {shlex.join([*command, '../redis.conf', *arguments])}"
+
+
+def _build_log_repair(command: Sequence[str]) -> str:
+    """Return the operator's step after a power cut has left zeros (docs/found/redis-log-zeros.md)."""
+    server = next((word for word in command if word.endswith("-server")), "redis-server")
+    tool = shlex.quote(server.removesuffix("server") + "check-aof")
+    return (
+        "for log in appendonly.aof appendonlydir/*.incr.aof; do "
+        f"grep -qsaP '\\x00' $log && echo y | {tool} --fix $log; done; "
+    )
 
 
 async def run_redis_cli(cluster: Cluster, node: str, what: str) -> str:
@@ -368,6 +381,8 @@ def find_setting_error(options: Options, replicas: int) -> str | None:
         settings = one.extra or {}
         if settings.get("appendfsync", SYNCS[0]).lower() not in SYNCS:
             return f"appendfsync is one of {', '.join(SYNCS)}, not {settings['appendfsync']!r}"
+        if settings.get("aof_tail", "protected") not in ("protected", "exposed"):
+            return f"aof_tail is protected or exposed, not {settings['aof_tail']!r}"
         for name in ("min-replicas-to-write", "wait"):
             if settings.get(name, "0") not in map(str, range(replicas + 1)):
                 return f"{name} is a number of replicas, {replicas} at most, not {settings[name]!r}"
@@ -387,7 +402,9 @@ def _select_server_settings(options: Options) -> dict[str, str]:
     sentinels."""
     settings = (options.extra or {}).items()
     return {
-        name: value for name, value in settings if name != "wait" and not name.startswith(_SENTINEL_PREFIX)
+        name: value
+        for name, value in settings
+        if name not in ("wait", "aof_tail") and not name.startswith(_SENTINEL_PREFIX)
     }
 
 

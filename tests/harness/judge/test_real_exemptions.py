@@ -10,7 +10,7 @@ from tests.support.privileges import require_fuse
 pytestmark = pytest.mark.usefixtures("real_processes")
 
 REDIS = '''
-command = "redis-server --protected-mode no --dir {data} OPTIONS"
+command = "LAUNCHERredis-server --protected-mode no --dir {data} OPTIONS"
 port = 6379
 rate = 20
 KEYS
@@ -20,6 +20,8 @@ write = "redis-cli -e set {key} {value}"
 scan = """redis-cli -e eval "local found = redis.call('keys', ARGV[1]) \
   for i, key in ipairs(found) do found[i] = redis.call('get', key) end return found" 0 {prefix}*"""
 '''
+REPAIR = 'echo y | redis-check-aof --fix "$1"/appendonlydir/*.manifest >/dev/null; shift; exec "$@"'
+"""See docs/found/redis-log-zeros.md."""
 FAULTS = """
 from splitbrain import Nemesis
 
@@ -42,10 +44,11 @@ class Restart(Flush):
 """
 
 
-def run_redis(directory, options, keys, *words):
+def run_redis(directory, options, keys, *words, launcher=""):
     """Return the run's entry, after checking that its stored form gets the same outcome."""
     require_programs("redis-server", "redis-cli")
-    (directory / "redis.toml").write_text(REDIS.replace("OPTIONS", options).replace("KEYS", keys))
+    text = REDIS.replace("LAUNCHER", launcher).replace("OPTIONS", options).replace("KEYS", keys)
+    (directory / "redis.toml").write_text(text)
     found = get_only_run(run_test(directory, "--system=redis.toml", "--seed=1", *words))
     again = json.loads(run([*SPLITBRAIN, "check", "--json", found["path"]], directory).stdout)["runs"][0]
     assert again["outcome"] == found["outcome"]
@@ -57,7 +60,11 @@ def test_a_periodic_flush_bounds_the_loss_in_a_power_cut(tmp_path, sync, outcome
     require_fuse()
     keys = 'nodes = 1\npromises.set = { unless = "power cut", loses = "3s" }'
     faults = "--nemesis=power:all[start=6 every=7 duration=0.5]"
-    found = run_redis(tmp_path, f"--appendonly yes --appendfsync {sync}", keys, faults, "--time-limit=22")
+    (tmp_path / "repair.sh").write_text(REPAIR)
+    options = f"--appendonly yes --appendfsync {sync}"
+    found = run_redis(
+        tmp_path, options, keys, faults, "--time-limit=22", launcher="sh {here}/repair.sh {data} "
+    )
     assert found["outcome"] in outcomes, found["summary"]
 
 

@@ -16,6 +16,8 @@ from typing import Any
 import pytest
 
 from splitbrain.harness import remedies
+from splitbrain.harness.systems import Options
+from splitbrain.harness.systems.redis.adapter import build_start_script
 from splitbrain.harness.worlds import conformance
 from splitbrain.harness.worlds.conformance.suite import RANDOM_OUTCOME_ATTEMPTS
 from splitbrain.harness.worlds.disk import corruption, fuse, unsynced
@@ -24,6 +26,7 @@ from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from tests.harness.worlds.lent import Lent
 from tests.harness.worlds.power_cuts import is_mixture
+from tests.support.commands import require_programs
 from tests.support.privileges import require_fuse
 
 OPERATIONS = Path(__file__).parent / "file_operations.py"
@@ -290,7 +293,8 @@ class Redis:
     async def start(self) -> None:
         """Returns once it serves."""
         settings = f"--dir data --protected-mode no --save '' --appendonly yes --appendfsync {self._sync}"
-        await self.cluster.start("n1", ["redis-server", *settings.replace("''", "").split(" ")], {})
+        repair = "echo y | redis-check-aof --fix data/appendonlydir/*.manifest"  # a power cut may leave zeros
+        await self.cluster.start("n1", ["sh", "-c", f"{repair}; exec redis-server {settings}"], {})
         async with asyncio.timeout(30):
             while True:
                 if await self.serves():
@@ -348,6 +352,17 @@ def test_redis_loses_what_it_has_not_synced_by_a_power_cut_and_nothing_by_a_kill
         pytest.fail("no power cut lost a write")
 
     redis("everysec", body)
+
+
+@pytest.mark.parametrize(("setting", "size"), [("protected", 0), ("exposed", 4096)])
+def test_the_adapter_of_redis_cuts_off_a_tail_of_zeros(tmp_path, setting, size):
+    require_programs("redis-check-aof")
+    (log := tmp_path / "data/appendonlydir/appendonly.aof.1.incr.aof").parent.mkdir(parents=True)
+    command = b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n"
+    log.write_bytes(command + bytes(4096))
+    script = build_start_script(Options(("n1",), servers=1, agent=["true"], extra={"aof_tail": setting}))
+    subprocess.run(["sh", "-c", script], cwd=tmp_path, check=True)
+    assert log.read_bytes() == command + bytes(size)
 
 
 def test_redis_that_syncs_each_write_loses_none(redis: Any) -> None:
