@@ -47,7 +47,7 @@ from splitbrain.harness.workers.pool import JobGroup, JobResult, WorkerPool
 
 _FINDING = "posix:"
 """With a symptom, this is the label under which the store counts a portability finding."""
-_POSIX_EVERY = 3
+_POSIX_SHARE = 0.3
 _LOGGED_MAX = 3
 _WAITING_MAX = 12
 """How many failed images may wait for the end of the budget. Each keeps its files."""
@@ -85,7 +85,7 @@ class ImageSearch:
         self._earlier: Mapping[str, int] = earlier.thorough
         self._quick = self.points.list_in_turns(earlier.quick)
         self._turns = deque(self.points.list_in_turns(earlier.thorough))
-        self._power_turns = 0
+        self._has_tried_posix = False
         self._started: set[Point] = set()
         self._checks: dict[Path, Check] = {}
         """The running checks of the cluster, by their jobs' directories."""
@@ -200,8 +200,8 @@ class ImageSearch:
         has_finding = triage.portability_findings or not all(map(triage.would_be_red, triage.waiting))
         if has_finding or point.is_reordered or not point.is_power_cut:
             return point
-        self._power_turns += 1
-        return point._replace(is_posix=self._power_turns % _POSIX_EVERY == 1)
+        is_first, self._has_tried_posix = not self._has_tried_posix, True
+        return point._replace(is_posix=is_first or Random(f"{point.time_ns}/posix").random() < _POSIX_SHARE)
 
     def _list_due_signs(self) -> list[str]:
         ranks = {}

@@ -73,7 +73,10 @@ class LostChange(msgspec.Struct, frozen=True, omit_defaults=True):
     def describe(self, *, names_node: bool) -> str:
         """Return a phrase for the change, and for the sync that would have saved it."""
         change, path = self.change, quote_path(self.change.path)
-        if self.survivor:
+        if change.call == "write" and change.to:
+            missing = f"no sync of {path} preceded its rename over {quote_path(change.to)}"
+            missing += "; ext4 mostly hides this, and XFS does not"
+        elif self.survivor:
             later = f"the later write at offset {self.survivor.offset:,}, which survived"
             missing = f"no sync of {path} separates it from {later}"
         elif change.call in _DIRECTORY_CALLS:

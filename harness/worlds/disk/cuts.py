@@ -40,6 +40,7 @@ class Loss(NamedTuple):
     kind: Kind
     path: str
     to: str = ""
+    """The target of a rename. For writes, the file that theirs has replaced since."""
     span: range = range(0)
     """The first lost write, or what a resize or a hole has freed."""
     survivor: range | None = None
@@ -64,6 +65,14 @@ class PowerCut(NamedTuple):
 
     def takes(self, key: LossKey) -> bool:
         return self.only is None or key in self.only
+
+
+class UnsyncedFile(NamedTuple):
+    """A file's unsynced changes, with the paths for their `Loss`."""
+
+    path: str
+    replaced: str
+    changes: list[FileChange]
 
 
 class FileCut(NamedTuple):
@@ -94,11 +103,11 @@ def plan_cut(
     log: MetadataLog,
     now: float,
     directory_operations: Sequence[Loss],
-    files: Mapping[_File, tuple[str, list[FileChange]]],
+    files: Mapping[_File, UnsyncedFile],
 ) -> Cut[_File]:
-    """Plan a power cut, given the unsynced directory operations, and each file's path and changes."""
+    """Plan a power cut, given the unsynced directory operations and files."""
     random, operations = Random(power_cut.seed), [*directory_operations]
-    for path, changes in files.values():
+    for path, _, changes in files.values():
         operations += [_to_operation(path, change) for change in changes if not change.is_write]
     horizon = log.choose_horizon((loss.at for loss in operations), now, random, power_cut.keep)
     lost = [loss for loss in operations if loss.at >= horizon.first_lost and power_cut.takes(loss.key)]
@@ -107,7 +116,7 @@ def plan_cut(
     if power_cut.is_posix and committed:
         first = 0 if power_cut.keep is Keep.NOTHING else random.randrange(len(committed))
         lost += [loss._replace(is_posix_only=True) for loss in committed[first:] if power_cut.takes(loss.key)]
-    cuts = {file: _plan_file(power_cut, horizon, *unsynced) for file, unsynced in files.items()}
+    cuts = {file: _plan_file(power_cut, horizon, unsynced) for file, unsynced in files.items()}
     return Cut(min((loss.at for loss in lost), default=math.inf), lost, cuts)
 
 
@@ -116,12 +125,14 @@ def _to_operation(path: str, change: FileChange) -> Loss:
     return Loss(change.at, kind, path, span=change.span)
 
 
-def _plan_file(power_cut: PowerCut, horizon: Horizon, path: str, changes: list[FileChange]) -> FileCut:
-    loss = Loss(changes[0].at, Kind.WRITE, path)
+def _plan_file(power_cut: PowerCut, horizon: Horizon, file: UnsyncedFile) -> FileCut:
+    path, replaced, changes = file
+    loss = Loss(changes[0].at, Kind.WRITE, path, replaced)
     random = Random(f"{power_cut.seed}/{loss.at}")
+    widest = horizon._replace(growth_lost=horizon.first_lost)
+    spared = choose_remains(changes, widest, random, Keep.ALL)
     if not power_cut.takes(loss.key):
-        horizon = horizon._replace(growth_lost=horizon.first_lost)
-        return FileCut(changes, choose_remains(changes, horizon, random, Keep.ALL), horizon, [])
+        return FileCut(changes, spared, widest, [])
     remains, losses = choose_remains(changes, horizon, random, power_cut.keep), list[Loss]()
     for change, parts in zip(changes, remains.lost, strict=True):
         is_lost = bool(parts) or min(change.span.stop, changes[-1].new_size) > remains.size
@@ -129,4 +140,6 @@ def _plan_file(power_cut: PowerCut, horizon: Horizon, path: str, changes: list[F
             losses = [loss._replace(span=change.span)]
         elif change.is_write and not is_lost and losses and change.span.stop <= remains.size:
             losses = [losses[0]._replace(survivor=change.span)]
+    if not losses and remains.size != spared.size:  # the lost append precedes a lost truncation
+        losses = [loss._replace(span=next(change.span for change in changes if change.is_write))]
     return FileCut(changes, remains, horizon, losses)

@@ -17,7 +17,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds.disk import backing
-from splitbrain.harness.worlds.disk.cuts import Cut, FileCut, Loss, PowerCut, plan_cut
+from splitbrain.harness.worlds.disk.cuts import Cut, FileCut, Loss, PowerCut, UnsyncedFile, plan_cut
 from splitbrain.harness.worlds.disk.journal import BrokenJournal, Kind, Record, iter_extents
 from splitbrain.harness.worlds.disk.unsynced import WRITTEN_BACK_SECONDS, UnsyncedWrites, roll_back
 from splitbrain.harness.worlds.disk.writeback import Keep, MetadataLog
@@ -35,6 +35,8 @@ class _File:
     attributes: dict[bytes, bytes] = field(default_factory=dict)
     path: str = ""
     """Its name at the last change of its contents."""
+    replaced: str = ""
+    """The path of the file that it has replaced since."""
     scratch_name: int = 0
     """0 until the file has contents."""
     last: int = 0
@@ -117,6 +119,8 @@ class RebuiltDisk:
                 self._change_names(record, (*self._find_entry(path), None))
             case Kind.RENAME | Kind.EXCHANGE:
                 (directory, name), (target, new) = self._find_entry(path), self._find_entry(os.fsdecode(data))
+                if kind == Kind.RENAME and new in target.entries:
+                    directory.entries[name].replaced = os.fsdecode(data)
                 other = target.entries[new] if kind == Kind.EXCHANGE else None
                 self._change_names(record, (directory, name, other), (target, new, directory.entries[name]))
             case Kind.SETXATTR | Kind.REMOVEXATTR if data.startswith(b"user."):
@@ -137,7 +141,7 @@ class RebuiltDisk:
                 raise BrokenJournal(f"a record of the kind {kind} is not possible for {path!r}")
 
     def _change_content(self, file: _File, record: Record) -> None:
-        descriptor, file.path = self._open(file), record.path
+        descriptor, file.path, file.replaced = self._open(file), record.path, ""
         if record.kind == Kind.WRITE:
             if not self._is_in_snapshot:
                 file.content.record_write(descriptor, record.number, len(record.data))
@@ -231,7 +235,7 @@ class RebuiltDisk:
     def _plan_cut(self, power_cut: PowerCut) -> Cut[_File]:
         self._commit_names(0)
         files = {
-            file: (file.path, changes)
+            file: UnsyncedFile(file.path, file.replaced, changes)
             for file in self._list_files(self._unsynced)
             if (changes := file.content.list_changes())
         }

@@ -112,6 +112,7 @@ def test_a_silent_loss_is_found(tmp_path, mode, crash):
     stored, results = run_server(tmp_path, mode, f"crash-images:{crash}[duration=300]")
     assert results.outcome == "invalid", results.summary
     assert bool(read_crash(stored).lost) == (crash == "power")
+    assert bool(read_crash(stored).needed) == (crash == "power")
 
 
 @pytest.mark.nightly

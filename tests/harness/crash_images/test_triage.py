@@ -6,17 +6,20 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.crash_images.points import NodeLoss, Point
 from splitbrain.harness.crash_images.quick import read_logged_signs
 from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.crash_images.triage import Check, Observation, Tally, Triage
+from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.history import History
 from splitbrain.harness.night.causes import put_cause_first
 from splitbrain.harness.run.checking import check_history_and_decide_outcome, decide_outcome
 from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.worlds.disk.cuts import Loss
+from splitbrain.harness.worlds.disk.journal import Kind
 
 KEY, SUM, USUAL = "warning:no key", "warning:bad sum", "warning:no peers"
 PROBLEMS = {
@@ -26,6 +29,14 @@ PROBLEMS = {
     "exit": ProblemRecord(kind="crash", message="exit", status="status"),
     "unknown": ProblemRecord(kind="harness", message="unknown"),
 }
+
+
+def build_results(names):
+    problems = [PROBLEMS[name] for name in names.split()]
+    results = check_history_and_decide_outcome(History([]), (), problems)
+    results.verdicts = [Verdict(checker="own", valid="valid", summary="")]
+    results.outcome, _ = decide_outcome(results.verdicts, results.problems, safety_only=False)
+    return results
 
 
 def examine(failing, signs_by_time, known=(), first=None, restart=""):
@@ -42,11 +53,7 @@ def examine(failing, signs_by_time, known=(), first=None, restart=""):
 
     def perform(check):
         names = restart if check.role == "real restart" else next(runs.get(check.point.time_ns, repeat("")))
-        problems = [PROBLEMS[name] for name in names.split()]
-        results = check_history_and_decide_outcome(History([]), (), problems)
-        results.verdicts = [Verdict(checker="own", valid="valid", summary="")]
-        results.outcome, _ = decide_outcome(results.verdicts, results.problems, safety_only=False)
-        triage.learn(check, Observation(Path(), results, signs.by_point[check.point]))
+        triage.learn(check, Observation(Path(), build_results(names), signs.by_point[check.point]))
 
     for time in first or failing:
         perform(Check("first", Point("n1", time)))
@@ -134,3 +141,31 @@ def test_a_sign_has_no_secret(tmp_path):
     (tmp_path / "nodes/n1/log").write_text("WARN rejoin failed password=correct-horse\n")
     (sign,) = read_logged_signs(SimpleNamespace(system=None, nodes=["n1"]), tmp_path)
     assert "rejoin failed" in sign and "horse" not in sign
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "ordinary", "red", "findings", "undecided"),
+    [
+        ("crash-images", "", [], 1, False),
+        ("crash-images:posix", "", [("lost-write", True)], 0, False),
+        ("crash-images", "lost", [("lost-write", False)], 0, False),
+        ("crash-images", "stale", [("stale-read", False)], 0, False),
+        ("crash-images", "unknown", [], 0, True),
+    ],
+)
+def test_a_portability_finding_needs_a_pass_of_the_ordinary_image(
+    nemesis, ordinary, red, findings, undecided
+):
+    record, tally = SimpleNamespace(nodes=["n1"], plan=parse_plan(nemesis)), Tally()
+    triage = Triage(Recording(Path(), record, 0, 100), Signs(), tally)
+    rename = NodeLoss("n1", Loss(1.0, Kind.RENAME, "a", "b", is_posix_only=True))
+    check = Check("first", Point("n1", 50, True, is_posix=True))
+    while check:
+        names, losses = ordinary if check.point.is_power_cut else "", []
+        if check.point.is_posix and check.point.losses != ():
+            names, losses = "lost", [rename]
+        triage.learn(check, Observation(Path(), build_results(names), losses=losses))
+        triage.examine_waiting()
+        check = triage.choose_check(())
+    assert [(failure.symptom, failure.is_posix_only) for failure in triage.confirmed] == red
+    assert (len(triage.portability_findings), bool(tally.undecided)) == (findings, undecided)
