@@ -45,6 +45,7 @@ from splitbrain.harness.options.fault_plans import format_plan_id
 from splitbrain.harness.options.parsing import write_options
 from splitbrain.harness.secrecy import Secrets, hide_recent_secrets
 from splitbrain.harness.store.fallback import format_fallback_notices
+from splitbrain.harness.suite.gate import read_gate
 from splitbrain.harness.suite.run import FALLBACK, OUTCOME, PromiseTestRun
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds import SetupError
@@ -179,6 +180,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
 
     pytest would show a UsageError from `pytest_generate_tests` as a collection error, so it is raised here.
     """
+    if any(map(_is_scripted, items)) and not hasattr(config, "workerinput"):
+        read_gate(config, read_options(config.option).system)
     if any(FIXTURE in getattr(item, "fixturenames", ()) for item in items):
         if _NIGHT in config.stash:
             config.stash[_HEADER] = config.stash[_NIGHT].format_header_lines()
@@ -197,6 +200,7 @@ def check_session_options(config: pytest.Config) -> None:
         return
     config.stash[_NO_REAL_WORLD] = resolve.choose_world(config.option)
     if not hasattr(config, "workerinput"):
+        read_gate(config, read_options(config.option).system)
         _check_options(read_options(config.option))
 
 
@@ -360,12 +364,16 @@ class _ShortName:
         return splitbrain_cluster
 
 
-def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
-    """Run a scripted test, which may get a second try, unless a plugin that reruns tests wants to."""
+def _is_scripted(item: pytest.Item) -> bool:
     names = getattr(item, "fixturenames", ())
     has_short_name = "cluster" in names and item.config.pluginmanager.has_plugin(_SHORT_NAME)
+    return has_short_name or "splitbrain_cluster" in names
+
+
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
+    """Run a scripted test, which may get a second try, unless a plugin that reruns tests wants to."""
     is_rerun = item.get_closest_marker("flaky") or item.config.getoption("reruns", None)
-    if is_rerun or not (has_short_name or "splitbrain_cluster" in names):
+    if is_rerun or not _is_scripted(item):
         return None
     from splitbrain.harness.suite.scripted_tries import ScriptedTestTries
 
@@ -489,7 +497,9 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     terminalreporter.section("splitbrain")
     width = max(len(name) for name, *_ in [*outcomes, *skipped])
     for name, outcome, lines in outcomes:
-        colour = {"valid": "green", "allowed": "cyan", "unknown": "yellow"}.get(outcome, "red")
+        colour = {"valid": "green", "allowed": "cyan", "open": "cyan", "unknown": "yellow"}.get(
+            outcome, "red"
+        )
         terminalreporter.write(f"{name:<{width}}  ")
         terminalreporter.write(f"{outcome:<16}", **{colour: True})
         terminalreporter.write(f"  {lines[0]}\n")

@@ -153,6 +153,9 @@ class TrialStatistics:
     def has_only_missed(self, kind: str) -> bool:
         return self._idle[kind] > 0 and not self._effective[kind]
 
+    def mark_as_drawn(self, kinds: Iterable[str]) -> None:
+        self._drawn_kinds.update(kinds)
+
     def was_drawn(self, kind: str) -> bool:
         return kind in self._drawn_kinds
 

@@ -8,7 +8,8 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from splitbrain.harness import index, store
+from splitbrain.harness import index, report, store
+from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt import trials
@@ -17,10 +18,13 @@ from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.places import PlaceSearch
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
+from splitbrain.harness.index.problems import list_problems
 from splitbrain.harness.night.creation import read_kept_failures
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.work import create_trial_pool
 from splitbrain.harness.options import stored
+from splitbrain.harness.report.issue import write_issue
+from splitbrain.harness.report.issue_files import find_issue
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.night import OUT_OF_TIME, HuntRecord, NightRecord, NightRecordWriter, PlanRecord
 from splitbrain.harness.workers.local import LocalPool
@@ -81,6 +85,7 @@ def run_hunt(
         if missing := [name for name in space.left_out if name in KINDS and not KINDS[name].safety_only]:
             print_line(f"No trial can have {', '.join(missing)}. The result says why.")
         obstacles, indexed = StartFailureDetector(record), time.monotonic()
+        stack.callback(_write_issues, record, root, print_line)
         for entry in stack.enter_context(closing(scheduler.run_entries())):
             places.learn(entry)
             for names, why in _record_choices(record, space, images).items():
@@ -90,6 +95,26 @@ def run_hunt(
             if entry.trial_runs[1:] or entry.failed_image or time.monotonic() - indexed > _INDEX_SECONDS:
                 index.update_or_print_error(root, sys.stdout)
                 indexed = time.monotonic()
+
+
+def _write_issues(record: NightRecord, root: Path, print_line: Callable[[str], None]) -> None:
+    """Give each problem's best run a report and an issue, even if it looked like a repeat when it ended."""
+    has_new_reports = False
+    for problem in list_problems(record):
+        for group in (*problem.variants, problem):
+            directory = group.find_best_run(root)
+            if not (directory / "history.jsonl").exists():  # `splitbrain clean` has deleted it
+                continue
+            try:
+                if not (directory / "report.html").exists():
+                    report.write(directory)
+                    has_new_reports = True
+                if group.variants or find_issue(directory, group.name) is None:
+                    write_issue(directory, group.name, [*group.keys])
+            except Exception as error:  # no error may hide the hunt's result
+                print_line(f"{directory}: no issue: {describe_exception(error)}")
+    if has_new_reports:
+        index.update_or_print_error(root, sys.stdout, again=True)
 
 
 def _record_choices(record: NightRecord, space: TrialSpace, images: ImageShare) -> dict[str, str]:

@@ -21,6 +21,7 @@ Rules
     aims at a high load, or if the system is fast enough for the workload's usual rate. The trials of a
     slow system last longer.
 13. Some trials record crash images (`harness.hunt.images`). They take no other kind of trial's turn.
+14. Most trials leave out what an open failure needs (`harness.hunt.open_failures`).
 """
 
 from __future__ import annotations
@@ -42,6 +43,7 @@ from splitbrain.harness.faults.plan_text import format_place, format_plan, parse
 from splitbrain.harness.hunt import speed
 from splitbrain.harness.hunt.experience import TrialStatistics, list_fault_labels
 from splitbrain.harness.hunt.images import ImageShare
+from splitbrain.harness.hunt.open_failures import OpenFailureShare
 from splitbrain.harness.hunt.places import AIMED, Aim, PlaceSearch
 from splitbrain.harness.hunt.requests import (
     REQUESTS,
@@ -122,14 +124,15 @@ def generate_trials(
     """
     hunt = record.hunt
     assert hunt is not None
-    rejections = 0
+    rejections, open_failures = 0, OpenFailureShare(record)
     while hunt.trials_max is None or len(record.entries) < hunt.trials_max:
         number, experience = len(record.entries), collect_experience(record)
-        usable = space.narrow(experience)
+        experience.mark_as_drawn(open_failures.withheld_kinds)
+        usable = open_failures.narrow(space.narrow(experience))
         has_due_kinds = bool(usable.list_due_kinds(experience))
         may_record = not has_due_kinds and experience.has_files is not False
         if images and may_record and (recording := _draw_image_trial(usable, hunt.seed, images, experience)):
-            yield recording
+            yield open_failures.admit(recording) or recording
             continue
         seed = Random(f"{hunt.seed}/trial/{hunt.drawn}").getrandbits(31)
         hunt.drawn += 1
@@ -143,7 +146,7 @@ def generate_trials(
             and not experience.has_only_missed(REQUEST.name)
         ):
             counts = Counter(one.workload for one in record.entries if REQUESTS in one.plan_names)
-            workload = min(space.workloads, key=lambda name: (counts[name] + 1) / space.shares[name])
+            workload = min(usable.workloads, key=lambda name: (counts[name] + 1) / space.shares[name])
             trial = _draw_request_trial(
                 usable, seed, settings, places, workload, _find_needed_seconds(experience, workload)
             )
@@ -153,9 +156,9 @@ def generate_trials(
         may_reject = rejections < _REJECTIONS_MAX and not has_due_kinds
         if may_reject and Random(seed).random() > experience.compute_trial_weight(trial.entry):
             rejections += 1
-        else:
+        elif admitted := open_failures.admit(trial):
             rejections = 0
-            yield trial
+            yield admitted
 
 
 def collect_experience(record: NightRecord) -> TrialStatistics:

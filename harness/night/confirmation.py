@@ -7,6 +7,7 @@ Rules
    It comes first, unless it would leave the reruns no time.
 3. No run begins that is expected to outlast the budget.
 4. The counts go into the repeats.json and the report of the failed run.
+5. A night has other entries waiting, so it only repeats the seed once.
 """
 
 from __future__ import annotations
@@ -14,13 +15,18 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Sequence
 
+from splitbrain.harness import store
+from splitbrain.harness.faults.timeline import list_effective_faults
+from splitbrain.harness.history import History
 from splitbrain.harness.index.reruns import has_symptom
 from splitbrain.harness.night import reruns
 from splitbrain.harness.night.runs import EntryRuns, RunRequest
 from splitbrain.harness.scenarios import scenario
-from splitbrain.harness.store import night
+from splitbrain.harness.shrinking.repeat_records import RepeatedFailure
+from splitbrain.harness.store import night, repeats
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.store.repeats import FaultSet
+from splitbrain.harness.store.signatures import list_keys
 
 _LATE_TRIALS = 3
 """With time left for fewer trials than this, the reruns go before the control."""
@@ -55,8 +61,7 @@ class Confirmation:
     def _run_control(self) -> None:
         entry = self.runs.entry
         seconds = min(run.seconds or 0.0 for run in entry.trial_runs)
-        has_faults = entry.fault_count or not night.read_plan(entry).is_empty
-        if has_faults and seconds < self.runs.seconds_left:
+        if not night.read_plan(entry).is_empty and seconds < self.runs.seconds_left:
             control = self.runs.perform(RunRequest("control"))
             entry.unfinished_causes = [
                 key for key in entry.unfinished_causes if not has_symptom(control, key)
@@ -71,3 +76,23 @@ class Confirmation:
 
     def _rerun(self, script: scenario.Scenario | None, faults: FaultSet) -> RunRecord:
         return self.runs.perform(RunRequest(script=script, faults=faults))
+
+
+def repeat_seed(runs: EntryRuns, first: RunRecord) -> None:
+    """Repeat a night's run, and record whether its failure has returned."""
+    again, original = runs.cross_check(runs.perform(RunRequest())), runs.root / str(first.folder)
+    # A crash image has counted its own reruns.
+    if not first.is_red or again.outcome not in store.KEPT | store.FAILED or repeats.read(original):
+        return
+    key = _read_red_keys(runs, first)[0]
+    count = len(list_effective_faults(History.read(original / "history.jsonl")))
+    record = repeats.Repeats(symptom=key, fault_count=count).add_run(
+        FaultSet(size=count, key=repeats.SEED), has_failed=key in _read_red_keys(runs, again)
+    )
+    RepeatedFailure(record, original).write()
+
+
+def _read_red_keys(runs: EntryRuns, run: RunRecord) -> list[str]:
+    return [
+        key for key in list_keys(store.read_results(runs.root / str(run.folder))) if key not in run.open_keys
+    ]

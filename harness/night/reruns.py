@@ -139,33 +139,26 @@ class FaultSearch:
 
     def _create_builder(self, cause: str) -> RerunBuilder | None:
         """Return None if only the seed can repeat the trial."""
-        builder = create_builder(self.entry, self.root, self.record, cause)
-        if builder is None:
+        first = self.entry.trial_runs[0]
+        assert first.trial is not None
+        failure = next((one for one in first.trial.failures if one.symptom == cause), None)
+        has_secrets = any(map(has_named_secret, self.entry.options))  # a script would store them
+        if failure is None or has_secrets or self.record.has_existing_nodes:
+            return None
+        directory = self.root / str(first.folder)
+        try:
+            if self._is_simulated:
+                return SimulationBuilder(scenario.read(directory / "scenario.json"), failure)
+            record = replace(self.record, judging=store.read_test_record(directory).judging)
+            history = History.read(directory / "history.jsonl")
+            base, recorded = extract_script(record, history, cause, directory)
+            builder = ScriptBuilder(base, recorded, failure, _find_hit_time(directory, history, cause))
+        except scenario.BrokenScenario:
             return None
         # A script cannot express a user's own faults.
         return (
             builder if self._done or self._is_worth_running(builder.build_rerun(builder.suspects)) else None
         )
-
-
-def create_builder(entry: EntryRecord, root: Path, record: TestRecord, cause: str) -> RerunBuilder | None:
-    """Return the source of a failed trial's reruns, or None if no scenario may describe it."""
-    first = entry.trial_runs[0]
-    assert first.trial is not None
-    failure = next((one for one in first.trial.failures if one.symptom == cause), None)
-    has_secrets = any(map(has_named_secret, entry.options))  # a script would store them
-    if failure is None or has_secrets or record.has_existing_nodes:
-        return None
-    directory = root / str(first.folder)
-    try:
-        if get_world_traits(entry.world).is_simulated:
-            return SimulationBuilder(scenario.read(directory / "scenario.json"), failure)
-        record = replace(record, judging=store.read_test_record(directory).judging)
-        history = History.read(directory / "history.jsonl")
-        base, recorded = extract_script(record, history, cause, directory)
-        return ScriptBuilder(base, recorded, failure, _find_hit_time(directory, history, cause))
-    except scenario.BrokenScenario:
-        return None
 
 
 def _find_hit_time(directory: Path, history: History, cause: str) -> float | None:

@@ -49,7 +49,6 @@ from splitbrain.harness.store.signatures import (
     shows_known_result,
 )
 from splitbrain.harness.test import Test
-from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _CROSS_CHECK_SHARE = 0.5
@@ -168,7 +167,7 @@ class EntryRuns:
         supervisor = self._create_supervisor()
         supervisor.has_fixed_jobs, supervisor.deadline = self.has_fixed_jobs, self._deadline
         supervisor.list_standings = self.gate.list_standings if self.gate.kept else None
-        run = Run(record, self._adapt_test(test, record), self._create_world())
+        run = Run(record, self._adapt_test(test, record), resolve.build_world(self.options))
         try:
             directory, results = execute(run, destination, supervisor)
             if any(decisions):
@@ -229,9 +228,6 @@ class EntryRuns:
     def _create_supervisor(self) -> TerminalSupervisor:
         return TestSupervisor(sys.stdout)
 
-    def _create_world(self) -> World:
-        return resolve.build_world(self.options)
-
     def _adapt_test(self, test: Test, record: TestRecord) -> Test:
         return test
 
@@ -249,7 +245,8 @@ class EntryRuns:
 
     def _publish(self, done: RunRecord, directory: Path, results: Results) -> None:
         self.send_update(self.entry)
-        index.update_or_print_error(self.root.resolve(), sys.stdout)
+        if not self._judged:  # the index reads a run only once, so it waits for the cross-checks
+            index.update_or_print_error(self.root.resolve(), sys.stdout)
 
 
 def record_outcome(entry: EntryRecord, done: RunRecord, results: Results) -> None:

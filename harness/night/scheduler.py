@@ -23,6 +23,7 @@ import itertools
 import math
 import selectors
 import shutil
+import statistics
 import sys
 import time
 from collections.abc import Callable, Generator, Iterator
@@ -54,6 +55,7 @@ from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _OVERHEAD_SECONDS = 20.0
 """The estimated time of a run besides its main phase: set-up, recovery and checking."""
+_RECENT_TRIALS = 20
 _SWEEP_SECONDS = 10.0
 """The least time for which a sweep is worth starting."""
 _FREE_DISK_BYTES = 64 << 20
@@ -172,7 +174,12 @@ class Scheduler:
         """
         self.record.spent_seconds = round(self._compute_spent_seconds(), 1)
         self._is_saved = False
-        if self.record.hunt is None or entry.failures or time.monotonic() >= self._next_save:
+        if (
+            self.record.hunt is None
+            or entry.outcome in store.FAILED
+            or entry.failures
+            or time.monotonic() >= self._next_save
+        ):
             self._save_record()
 
     # --- Starting entries
@@ -254,7 +261,7 @@ class Scheduler:
         trials for the rest of the hunt.
         """
         for entry, options in itertools.islice(self._drawn or (), _DRAWS_MAX):
-            demand = _EntryRequirements.from_entry(entry, options)
+            demand = _EntryRequirements.from_entry(entry, options, self._estimate_overhead_seconds())
             if demand.seconds <= self.compute_remaining_seconds():
                 self._demands[number := len(self.record.entries)] = demand
                 entry.fallback = self.record.hunt.fallback if self.record.hunt else ""
@@ -262,6 +269,16 @@ class Scheduler:
                 return [number]
         self._drawn = None
         return []
+
+    def _estimate_overhead_seconds(self) -> float:
+        """Return what the latest passing trials took beyond their plan, since some clusters start slowly."""
+        overheads = [
+            run.seconds - demand.planned_seconds
+            for number, demand in itertools.islice(reversed(self._demands.items()), _RECENT_TRIALS)
+            for run in self.record.entries[number].trial_runs[:1]
+            if run.seconds and run.outcome in store.KEPT
+        ]
+        return max(_OVERHEAD_SECONDS, statistics.median_low(overheads or [0.0]))
 
     def _choose_next_entry(self) -> int | None:
         """Return the index of the plan entry to start next, or None if no entry can start now."""
@@ -283,7 +300,7 @@ class Scheduler:
         An entry matches if it has the same system and workload. A failure in the simulator is more useful,
         because it can be shrunk.
         """
-        has_failed = finished.outcome in ("invalid", "crashed", "no liveness")
+        has_failed = finished.outcome in store.FAILED and not (finished.runs and finished.runs[0].is_open)
         if get_world_traits(finished.world).is_simulated or not has_failed:
             return
         for entry in self.record.entries:
@@ -378,9 +395,13 @@ class _EntryRequirements:
     places: frozenset[str]
     """The hosts that serve as the entry's nodes, if the plan names any."""
     image_turns: SharedTable | None = None
+    planned_seconds: float = 0.0
+    """The part of `seconds` that is the main phase and the crash images."""
 
     @classmethod
-    def from_entry(cls, entry: EntryRecord, options: RunOptions) -> _EntryRequirements:
+    def from_entry(
+        cls, entry: EntryRecord, options: RunOptions, overhead: float = _OVERHEAD_SECONDS
+    ) -> _EntryRequirements:
         places = frozenset(resolve.list_occupied_hosts(options))
         if get_world_traits(entry.world).is_simulated:
             return cls(options, _SWEEP_SECONDS, places)
@@ -388,4 +409,5 @@ class _EntryRequirements:
         images = read_plan(entry).images
         checks = (images.duration or DEFAULT_SECONDS) + _OVERHEAD_SECONDS if images else 0.0
         turns = SharedTable(run.system, len(run.nodes)) if images else None
-        return cls(options, run.time_limit / run.speed + _OVERHEAD_SECONDS + checks, places, turns)
+        planned = run.time_limit / run.speed + checks
+        return cls(options, planned + overhead, places, turns, planned)

@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from splitbrain.harness import report
+from splitbrain.harness import report, store
 from splitbrain.harness.store import StoreError, places, repeats
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.workers.pool import RejectedResult
@@ -87,6 +87,21 @@ def unpack_runs(runs: list[RunRecord], packed: bytes, root: Path) -> None:
     for run in runs:
         if run.folder is not None:
             _update_links(root / run.folder, renamed)
+            _update_standings(run, root / run.folder, renamed)
+
+
+def _update_standings(run: RunRecord, directory: Path, renamed: Mapping[str, str]) -> None:
+    """Make a run's standings name its cross-checks as this store does."""
+    folders = {old.removeprefix("../../"): new.removeprefix("../../") for old, new in renamed.items()}
+    standings = [
+        replace(found, cross_check_run=folders.get(found.cross_check_run, "")) for found in run.standings
+    ]
+    if standings != run.standings:
+        run.standings = standings
+        with suppress(StoreError):
+            store.write(
+                directory / "verdicts.json", replace(store.read_results(directory), standings=standings)
+            )
 
 
 def _update_links(directory: Path, renamed: Mapping[str, str]) -> None:

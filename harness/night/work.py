@@ -26,7 +26,7 @@ from splitbrain.harness.execution import (
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.night import plan, reruns, transfer
-from splitbrain.harness.night.confirmation import Confirmation
+from splitbrain.harness.night.confirmation import Confirmation, repeat_seed
 from splitbrain.harness.night.context import TrialContext as TrialContext
 from splitbrain.harness.night.gate import Gate
 from splitbrain.harness.night.runs import EntryRuns, RunRequest
@@ -160,7 +160,7 @@ class EntryRunner:
         first = runs.cross_check(runs.perform(RunRequest()))
         may_be_fixed = self.entry.priority == night.FAILED_BEFORE and not first.is_open
         if first.outcome is not None and (self.entry.failures or may_be_fixed) and runs.seconds_left > 0:
-            runs.cross_check(runs.perform(RunRequest()))
+            repeat_seed(runs, first)
 
     def _run_trial(self, runs: TrialRuns) -> None:
         first = runs.cross_check(runs.perform_first())

@@ -15,6 +15,7 @@ import msgspec
 from splitbrain.harness import assembly, index
 from splitbrain.harness.execution import Destination, TestSupervisor, run_in_store
 from splitbrain.harness.faults.timeline import SCRIPT, SCRIPT_END
+from splitbrain.harness.history import History
 from splitbrain.harness.runner import Run
 from splitbrain.harness.scripted.nemesis import PendingOperation, ScriptedFaults
 from splitbrain.harness.store import Results, TestRecord
@@ -42,6 +43,8 @@ class Session:
         self.world = world
         self.cleanups: list[Callable[[], Awaitable[None]]] = []
         """What to do on the run's thread when the test ends."""
+        self.review: Callable[[History, Results], bool] = lambda history, results: True
+        """The run's `Destination.review`."""
         self.has_finished = False
         self._outcome: Future[tuple[Path, Results]] = Future()
         self._thread = threading.Thread(
@@ -51,7 +54,9 @@ class Session:
     def _run(self, world: World, root: Path, terminal: TextIO) -> None:
         try:
             run = Run(self.record, self.test, world)
-            directory, results = run_in_store(run, Destination(root), TestSupervisor(terminal))
+            directory, results = run_in_store(
+                run, Destination(root, review=self.review), TestSupervisor(terminal)
+            )
             index.update_or_print_error(directory.parents[1], terminal)
             self._outcome.set_result((directory, results))
         except BaseException as error:

@@ -262,6 +262,8 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     """For a hunt's trial with a new cause, the number of faults from which its reruns choose."""
     unfinished_causes: list[str] = []
     """The trial's new causes for which there are more reruns to try."""
+    probes: list[str] = []
+    """The open failures whose workload and faults the trial was drawn with."""
 
     def __post_init__(self) -> None:
         self.reason_code = self.reason_code or old_messages.derive_reason_code(self.reason)

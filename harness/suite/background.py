@@ -20,6 +20,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TextIO
 
@@ -134,6 +135,7 @@ def _has_events(history: Path) -> bool:
 
 def _main(files: Path, root: Path, memory: int) -> None:
     from splitbrain.harness import assembly, execution, index, registry
+    from splitbrain.harness.night.gate import Gate, read_kept_records
     from splitbrain.harness.run.crowding import CpuLoadMonitor
     from splitbrain.harness.run.recorder import UnwritableHistory
     from splitbrain.harness.runner import Run
@@ -145,9 +147,12 @@ def _main(files: Path, root: Path, memory: int) -> None:
     restore_user_pythonpath()
     record = msgspec.json.decode((files / "record").read_bytes(), type=TestRecord)
     try:
+        gate = Gate(read_kept_records([record.system]))
         directory, _ = execution.run_in_store(
             Run(record, assembly.build_test(record), registry.create_world(record.world)),
-            execution.Destination(root, began=(files / "directory").symlink_to),
+            execution.Destination(
+                root, began=(files / "directory").symlink_to, review=partial(gate.review, record)
+            ),
             execution.TestSupervisor(sys.stdout, create_load_monitor=CpuLoadMonitor),
         )
         index.update_or_print_error(directory.parents[1], sys.stdout)

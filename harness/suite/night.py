@@ -17,7 +17,7 @@ from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.night import EntryRecord
-from splitbrain.harness.suite.run import explain_failure, record_outcome
+from splitbrain.harness.suite.run import explain_failure, record_outcome, xfail_if_open
 from splitbrain.harness.terminal import make_lines_printable
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -104,6 +104,7 @@ class PlannedRun:
         if entry.state == "skipped":
             pytest.skip(make_lines_printable(f"skipped: {entry.reason}"))
         matching = [run for run in entry.runs if run.folder and run.outcome == entry.outcome]
+        matching.sort(key=lambda run: run.is_open)
         if entry.outcome is None or not matching:
             pytest.fail(make_lines_printable(f"{self._name}: {entry.state}: {entry.reason}"), pytrace=False)
         directory = (self._night.root / str(matching[0].folder)).resolve()
@@ -112,6 +113,7 @@ class PlannedRun:
         )
         if entry.failures:
             self._fail_test(entry, directory)
+        xfail_if_open(store.read_results(directory))
         if entry.outcome != "valid":
             pytest.xfail(make_lines_printable(entry.summary))
 

@@ -6,10 +6,12 @@ import shlex
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.harness import store
 from splitbrain.harness.options import read_options, resolve
@@ -17,12 +19,15 @@ from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.coverage import format_coverage_lines, format_log_findings
+from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.suite import DIRECTORY
+from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
 from splitbrain.harness.terminal import make_lines_printable
 from splitbrain.harness.worlds import node_logs
 
 if TYPE_CHECKING:
+    from splitbrain.harness.night.gate import Gate
     from splitbrain.harness.suite.background import BackgroundRun
     from splitbrain.harness.test import Test
 
@@ -63,6 +68,7 @@ class PromiseTestRun:
         """Perform the run, and fail the test unless the system kept every promise.
 
         An anomaly that the promise allows, such as a stale read, is reported as an expected failure (xfail).
+        So is an open failure of `kept-failures/`.
         """
         from splitbrain.harness import execution
         from splitbrain.harness.run.recorder import UnwritableHistory
@@ -74,8 +80,9 @@ class PromiseTestRun:
         except (store.StoreError, UnwritableHistory) as error:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
         record_outcome(self._properties, self._record.name, directory, results)
-        if any(problem.kind == "interrupted" for problem in results.problems):
+        if _is_interrupted(results):
             pytest.exit(f"interrupted; {self._record.name} so far: {results.outcome}, see {directory}")
+        xfail_if_open(results)
         if results.outcome == "allowed":
             pytest.xfail(make_lines_printable(results.summary))
         if results.outcome not in store.KEPT:
@@ -88,27 +95,69 @@ class PromiseTestRun:
     def _execute_run(self) -> tuple[Path, Results]:
         """Execute the run with pytest's capture disabled, so that its progress is visible."""
         from splitbrain.harness import index
-        from splitbrain.harness.execution import Destination, TestSupervisor, run_in_store
-        from splitbrain.harness.runner import Run
-        from splitbrain.harness.second_try import SecondTry
 
-        options = read_options(self._config.option)
+        gate = read_gate_or_exit(self._config, self._record.system)
         capture: Any = self._config.pluginmanager.getplugin("capturemanager")
         with capture.global_and_fixture_disabled():
             # Release stdin too: a cluster that is kept for inspection waits for Enter.
             capture.suspend_global_capture(in_=True)
             sys.stdout.write("\n")
-            if self._background is not None:
-                if (finished := self._background.follow(sys.stdout)) is not None:
-                    return finished
+            finished = None if self._background is None else self._background.follow(sys.stdout)
+            if self._background is not None and finished is None:
                 sys.stdout.write(f"{self._record.name} had no result in the background. Repeating it.\n")
-            directory, results = run_in_store(
-                Run(self._record, self._test, resolve.build_world(options)),
-                Destination(Path(options.store), second_try=SecondTry()),
-                TestSupervisor(sys.stdout, self._record.stop_on_violation, soon=self._later_workloads),
-            )
+            directory, results = finished or self._run_in_store(self._record, self._test, gate)
+            if results.is_open and not _is_interrupted(results):
+                directory, results = self._look_past_open_failure(directory, results, gate)
             index.update_or_print_error(directory.parents[1], sys.stdout)
             return directory, results
+
+    def _run_in_store(self, record: TestRecord, test: Test, gate: Gate) -> tuple[Path, Results]:
+        from splitbrain.harness.execution import Destination, TestSupervisor, run_in_store
+        from splitbrain.harness.runner import Run
+        from splitbrain.harness.second_try import SecondTry
+
+        options = read_options(self._config.option)
+        supervisor = TestSupervisor(sys.stdout, record.stop_on_violation, soon=self._later_workloads)
+        supervisor.list_standings = gate.list_standings if gate.kept else None
+        destination = Destination(
+            Path(options.store), review=partial(gate.review, record), second_try=SecondTry()
+        )
+        return run_in_store(Run(record, test, resolve.build_world(options)), destination, supervisor)
+
+    def _look_past_open_failure(self, directory: Path, results: Results, gate: Gate) -> tuple[Path, Results]:
+        """Perform the reruns that an open failure calls for, and return the run that decides the test."""
+        from splitbrain.harness.assembly import build_test
+        from splitbrain.harness.night.cross_check import JudgedRun, cross_check
+        from splitbrain.harness.night.gate import is_cut_short
+
+        def rerun(record: TestRecord, how: str = "without its known faults") -> JudgedRun:
+            sys.stdout.write(f"{self._record.name} has an open failure. Repeating it {how}.\n")
+            record = replace(record, stop_on_violation=False, started=store.format_current_time())
+            again = JudgedRun.read(record, *self._run_in_store(record, build_test(record), gate))
+            if _is_interrupted(again.results) and not again.results.is_red:
+                raise KeyboardInterrupt
+            return again
+
+        first = JudgedRun.read(self._record, directory, results)
+        decisive = cross_check(first, gate, rerun)
+        if decisive is None and self._record.stop_on_violation and is_cut_short(results):
+            whole = rerun(first.record, "to its end")
+            decisive = None if whole.results.counted_outcome in store.KEPT else whole
+        if decisive is None:
+            return directory, results
+        record_outcome(self._properties, self._record.name, directory, results)
+        self._record = decisive.record
+        return decisive.directory or directory, decisive.results
+
+
+def _is_interrupted(results: Results) -> bool:
+    return any(problem.kind == "interrupted" for problem in results.problems)
+
+
+def xfail_if_open(results: Results) -> None:
+    """End the test as an expected failure if its run has only open failures, and nothing else went wrong."""
+    if results.is_open and results.counted_outcome in store.KEPT:
+        pytest.xfail(" ".join(describe_standings(results.standings)))
 
 
 def record_outcome(
@@ -127,6 +176,7 @@ def record_outcome(
     speed = record.speed if (record := _read_record(directory)) else 1
     lines = [
         totals,
+        *describe_standings(results.standings),
         *notes,
         *([f"at {speed} times normal speed; all times are the cluster's"] if speed != 1 else []),
         *allowed,
@@ -139,7 +189,8 @@ def record_outcome(
         *cuts,
     ]
     lines = [*map(make_lines_printable, lines)]
-    properties += [(DIRECTORY, str(directory)), (OUTCOME, [name, results.outcome, lines])]
+    shown = "open" if results.is_open and results.counted_outcome in store.KEPT else results.counted_outcome
+    properties += [(DIRECTORY, str(directory)), (OUTCOME, [name, shown, lines])]
     for notice in format_fallback_notices([record.fallback] if record else []):
         properties.append((FALLBACK, make_lines_printable(notice)))
 
@@ -169,16 +220,20 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
         record = stored  # its command replays the image
     flags = stored_options.suggest_trust_flag(directory, record.command)
     command = format_short_command(record.command, directory, flags)
+    key = _find_key_beside_open_failure(results)
     headline = remove_quoted_evidence(results.summary, results.verdicts)
     if any(headline.startswith(f"{one.checker}.") for one in results.verdicts):  # it began with evidence
         headline = results.summary
         if results.outcome == "invalid":  # the story has the evidence
             headline = f"{headline.partition(':')[0]}: {build_headline(results)[0]}."
-    lines = [f"{record.name}: {results.outcome}: {headline}"]
+    headline = f"{format_title(key)}." if key else headline
+    lines = [f"{record.name}: {results.outcome}: {headline}", *describe_standings(results.standings)]
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {command}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
         return make_lines_printable("\n".join(lines + again))
-    story = read_terminal_lines(directory, TERMINAL_LINES_MAX - 1) if results.outcome in store.FAILED else []
+    story = (
+        read_terminal_lines(directory, TERMINAL_LINES_MAX - 1, key) if results.outcome in store.FAILED else []
+    )
     lines += story or ([] if stored is None else ["", f"promise: {stored.promise}"])
     for verdict in (one for one in results.verdicts if one.valid != "valid"):
         summary = remove_quoted_evidence(verdict.summary, [verdict])
@@ -199,7 +254,16 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
         lines.append(
             f"shrink: {shlex.join(['splitbrain', 'shrink', *suggest_trust_flag(scenario), str(scenario)])}"
         )
+    if results.is_red and all(standing.status != "back again" for standing in results.standings):
+        words = ["splitbrain", "keep", str(directory), *([f"--key={key}"] if key else []), *flags]
+        lines.append(f"keep:   {shlex.join(words)} --reason=TEXT")
     return make_lines_printable("\n".join(lines))
+
+
+def _find_key_beside_open_failure(results: Results) -> str:
+    """Return the first red key of a run that also has an open failure, or else ""."""
+    keys = [standing.key for standing in results.standings if standing.status != "open"]
+    return keys[0] if 0 < len(keys) < len(results.standings) else ""
 
 
 def _read_record(directory: Path) -> TestRecord | None:

@@ -7,6 +7,7 @@ import re
 import sys
 import traceback
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,8 @@ import msgspec
 import pytest
 
 from splitbrain.harness import assembly, execution, registry, store
+from splitbrain.harness.history import History
+from splitbrain.harness.night.gate import Gate
 from splitbrain.harness.options import (
     TABLE,
     RunOptions,
@@ -28,7 +31,8 @@ from splitbrain.harness.scripted.cluster import ScriptedCluster, WaitTimeout
 from splitbrain.harness.scripted.session import TIME_LIMIT_SECONDS, RunEnded, Session
 from splitbrain.harness.second_try import add_share
 from splitbrain.harness.store.spec import IDLE, PROJECT_FIELDS
-from splitbrain.harness.suite.run import explain_failure, record_outcome
+from splitbrain.harness.suite.gate import read_gate_or_exit
+from splitbrain.harness.suite.run import explain_failure, record_outcome, xfail_if_open
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.worlds.catalogue import get_world_traits
 from splitbrain.harness.worlds.world import PrivateEntry, WorldWithPrivateDirectories
@@ -87,6 +91,8 @@ class ScriptedTestRun:
             self._session = _prepare_session(item)
         except (WrongOption, registry.UnknownName) as error:
             raise pytest.fail.Exception(f"splitbrain: {error}", pytrace=False) from None
+        gate = read_gate_or_exit(item.config, self._session.record.system)
+        self._session.review = partial(_review, gate, self._session.record)
         self.cluster = ScriptedCluster(self._session)
         try:
             self._session.start()
@@ -101,7 +107,7 @@ class ScriptedTestRun:
     def finish(self, error: BaseException | None) -> str | None:
         """End the run, and return a message if it has failed. `error` is what the test has raised.
 
-        Only the first call has an effect.
+        An open failure ends the test as an expected failure. Only the first call has an effect.
         """
         if self._session.has_finished:
             return None
@@ -119,11 +125,26 @@ class ScriptedTestRun:
             self._session.record, directory, results, tuple(entries), _find_missing_path(error)
         )
         record_outcome(self._item.user_properties, self._session.record.name, directory, results, notes)
+        has_counted_assertion = any(
+            found.checker == "script" and found.valid == "invalid" for found in results.verdicts
+        )
+        if error is None or isinstance(error, RunEnded) or has_counted_assertion:
+            xfail_if_open(results)
         return (
             None
             if results.outcome in store.KEPT
             else explain_failure(self._session.record, directory, results)
         )
+
+
+def _review(gate: Gate, record: store.TestRecord, history: History, results: store.Results) -> bool:
+    results.standings = [
+        msgspec.structs.replace(standing, obstacle="the test chooses its own faults")
+        if standing.is_unchecked
+        else standing
+        for standing in gate.list_standings(record, history, results)
+    ]
+    return True
 
 
 def _find_missing_path(error: BaseException | None) -> str | None:

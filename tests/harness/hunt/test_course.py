@@ -413,7 +413,7 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
         run |= {"standings": [], "withstood": []}
         run |= {"role": "trial", "faults": None, "trial": run["trial"] and run["trial"] | added}
     for entry in expected["entries"]:
-        entry |= {"fault_count": 0, "unfinished_causes": [], "fallback": ""}
+        entry |= {"fault_count": 0, "unfinished_causes": [], "probes": [], "fallback": ""}
     expected["hunt"] = {"places": None, "fallback": ""} | expected["hunt"]
     assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected | {"kept": []}
     before = summarize(last(tmp_path))
