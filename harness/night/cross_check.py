@@ -6,11 +6,13 @@ Rules
    has the faults that a run which was cut short never reached.
 2. Keys with different needs get a cross-check each. One that shows only open failures is cross-checked too.
 3. A cross-check passes only if the other faults took effect in it.
+4. One without a verdict gets a second attempt, with the next seed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
@@ -74,7 +76,7 @@ def cross_check(run: JudgedRun, gate: Gate, rerun: Rerun) -> JudgedRun | None:
         try:
             if red or results.is_red:
                 raise NoRerun("another failure is red already")
-            again = rerun(_build_record(run, needs, others))
+            again = _rerun_for_verdict(rerun, _build_record(run, needs, others))
         except NoRerun as error:
             result, obstacle = "not run", str(error)
         else:
@@ -92,6 +94,14 @@ def cross_check(run: JudgedRun, gate: Gate, rerun: Rerun) -> JudgedRun | None:
         if run.directory is not None:
             store.write_results(run.directory, results)
     return red
+
+
+def _rerun_for_verdict(rerun: Rerun, record: TestRecord) -> JudgedRun:
+    again = rerun(record)
+    if again.results.outcome not in store.KEPT | store.FAILED:
+        with suppress(NoRerun):
+            return rerun(_copy_with_plan(replace(record, seed=record.seed + 1), record.plan))
+    return again
 
 
 def _find_obstacle(again: JudgedRun, others: Collection[str]) -> str:

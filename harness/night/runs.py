@@ -210,7 +210,11 @@ class EntryRuns:
         """Give later runs the faults of a red cross-check."""
         self._nemesis = record.nemesis
         self.options = dataclasses.replace(
-            self.options, nemesis=record.nemesis, moment=record.moment, time_limit=record.time_limit
+            self.options,
+            nemesis=record.nemesis,
+            moment=record.moment,
+            seed=record.seed,
+            time_limit=record.time_limit,
         )
 
     def _record_failure_after_ctrl_c(self, done: RunRecord) -> None:

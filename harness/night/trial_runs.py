@@ -117,6 +117,7 @@ class TrialRuns(EntryRuns):
 
     def _adopt_faults(self, record: TestRecord) -> None:
         super()._adopt_faults(record)
+        self.entry.seed = record.seed
         described = plan.build_entry(self.options, self.entry.workload, self.entry.seed)
         self.entry.nemesis, self.entry.options = described.nemesis, described.options
 
