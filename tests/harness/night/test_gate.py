@@ -38,12 +38,12 @@ def judge(gate, record, *problems, kinds=None):
     """Return a run in which one kind of fault takes effect each second."""
     events = []
     for second, kind in enumerate(record.plan.kinds if kinds is None else kinds, 1):
-        for phase, value in (("invoke", "one"), ("info", {"target": "one", "nodes": ["n1"]})):
+        for value in ("one", {"target": "one", "nodes": ["n1"]}):
             events.append(
                 Op(
                     index=len(events),
                     time=second * 10**9,
-                    type=phase,
+                    type="info",
                     process=NEMESIS,
                     f=f"start-{kind}",
                     value=value,
@@ -126,7 +126,7 @@ def test_the_faults_of_a_recording_that_passed_excuse_no_image(crash, status):
     [
         ("kill[name=a],pause:same[after=a duration=1]", "kill", "pause[duration=1]"),
         ("maintenance:compaction,maintenance:snapshot", "maintenance:compaction", "maintenance:snapshot"),
-        ("kill[duration=1]", "kill@db", "kill:worker-1[duration=1]"),
+        ("kill[duration=1]", "kill@db", "kill[target=worker-1 duration=1]"),
         ("kill:db[duration=1],pause", "kill@db", "pause"),
         ("pause[at=election duration=1]", "kill", "pause[duration=1]"),
     ],
@@ -163,7 +163,7 @@ def test_a_sweep_goes_past_seeds_with_an_open_failure(tmp_path):
     words = "--world=sim --nodes=3 --time-limit=12 --rate=20 --nemesis=partition:leader"
     words += " --bug=AcknowledgesBeforeReplication"
     entry = replace(plan.build_entry(parse_run_options(words.split()), "set", 1), seeds=3, state="running")
-    kept = [keep((), keys=("lost-write", "stale-read"))]
+    kept = [keep((), keys=("lost-write", "stale-read", "broken-invariant:Leader Completeness"))]
     EntryRunner(EntryJob(entry=entry, store=str(tmp_path), seconds=600, kept=kept), lambda entry: None).run()
     assert (entry.tried, entry.outcome, entry.failures) == (3, "invalid", [])
     assert entry.runs[0].seed < 3 and not [*tmp_path.glob("*/*/scenario.small.json")]
