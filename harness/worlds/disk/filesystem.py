@@ -152,15 +152,18 @@ class FileSystem:
         self._names.sync(self._names.number)
         self._invalidate_node_ids()
 
-    def sync_file(self, inode: int, written_up_to: float) -> None:
+    def sync_file(self, inode: int, written_up_to: float, is_data_only: bool = False) -> None:
         """Make a file's writes up to the time `written_up_to` durable, as fsync does. `inode` is the file's
         FUSE node id.
 
-        Directory operations on the file, such as its creation or renaming, become durable too.
+        Its creation becomes durable too, and unless `is_data_only`, so do operations such as its renaming.
         """
         file = self._get_file(inode)
-        self._names.sync_file(file.content, written_up_to, file.last)
-        self._log(Kind.SYNC, file, round(min(written_up_to, time.monotonic()) * 1e9))
+        if is_data_only and file.first != file.last:  # a directory's entries are its data
+            is_data_only = stat.S_ISREG(self._descriptors.read_status(file).st_mode)
+        self._names.sync_file(file.content, written_up_to, file.first if is_data_only else file.last)
+        began_ns = round(min(written_up_to, time.monotonic()) * 1e9)
+        self._log(Kind.SYNC, file, began_ns, b"data" if is_data_only else b"")
 
     def sync_all_files(self, written_up_to: float) -> None:
         """Make all writes up to that time and all directory operations durable, as syncfs does."""
@@ -242,6 +245,7 @@ class FileSystem:
         mode = os.lstat(path).st_mode
         file, entry = self._find_entry(directory, name)
         self._record_directory_operation(("create", path), lambda: backing.remove(path), directory, file)
+        file.first = file.last
         self._log(Kind.CREATE, file, mode, os.readlink(os.fsencode(path)) if stat.S_ISLNK(mode) else b"")
         return file, entry
 
@@ -471,7 +475,7 @@ class FileSystem:
         self._log(Kind.RESIZE, file, size)
 
     def _handle_fsync(self, request: Request) -> bytes:
-        self.sync_file(request.inode, time.monotonic())
+        self.sync_file(request.inode, time.monotonic(), fuse.is_data_sync(request))
         return b""
 
     # --- Attributes

@@ -61,6 +61,7 @@ _INIT_IN = struct.Struct("<IIII")
 _INIT_OUT = struct.Struct("<IIIIHHIIHHI28x")
 _ATTRIBUTES = struct.Struct("<QQQQQQIIIIIIIIII")
 _ENTRY = struct.Struct("<QQQQII")
+_FSYNC = struct.Struct("<8xI")
 _OPEN = struct.Struct("<I")
 _ALLOCATE = struct.Struct("<8xQQI4x")
 _XATTR_SIZE = struct.Struct("<I4x")
@@ -216,6 +217,11 @@ def _encode_init_response(body: memoryview) -> bytes:
 def is_open_for_writing(request: Request) -> bool:
     """Return whether an OPEN request asks for write access."""
     return bool(_OPEN.unpack_from(request.body)[0] & os.O_ACCMODE != os.O_RDONLY)
+
+
+def is_data_sync(request: Request) -> bool:
+    """Return whether an FSYNC or FSYNCDIR request comes from fdatasync (FUSE_FSYNC_FDATASYNC)."""
+    return bool(_FSYNC.unpack_from(request.body)[0] & 1)
 
 
 def decode_allocation(request: Request) -> tuple[int, int, int]:

@@ -19,6 +19,7 @@ class Inode:
 
     __slots__ = (
         "content",
+        "first",
         "former_path",
         "hidden_links",
         "inode",
@@ -43,6 +44,8 @@ class Inode:
         """The path of the link that was removed last."""
         self.opened = 0
         self.content = UnsyncedWrites()
+        self.first = 0
+        """The number of the directory operation that created this file."""
         self.last = 0
         """The number of the last directory operation that affected this file, or an entry of this
         directory."""

@@ -51,7 +51,7 @@ class Kind(IntEnum):
     RESIZE = 7
     CHMOD = 8
     SYNC = 9
-    """`number` is the time at which the sync began."""
+    """`number` is the time at which the sync began. `data` is not empty for a file's fdatasync."""
     EXCHANGE = 10
     """`path` and the path in `data` swap their files, in one step."""
     PUNCH = 11

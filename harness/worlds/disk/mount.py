@@ -370,7 +370,9 @@ class Disk:
         if self._condition == "failing":
             self._filesystem.record_failed_fsync(request.inode)
             raise OSError(errno.EIO, "the disk has failed to write")
-        sync = partial(self._filesystem.sync_file, request.inode, time.monotonic())
+        sync = partial(
+            self._filesystem.sync_file, request.inode, time.monotonic(), fuse.is_data_sync(request)
+        )
         flush = self._plan_flush(request.inode, sync)
         if self._condition == "stalled":
             return flush._replace(seconds=math.inf)
