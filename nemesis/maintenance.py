@@ -13,6 +13,7 @@ from typing import Any
 
 from splitbrain.harness.errors import get_code_and_status
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.systems.abilities import RoutesMaintenance
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Package
 from splitbrain.nemesis import targets
@@ -68,6 +69,8 @@ class MaintenanceNemesis:
         loop = asyncio.get_running_loop()
         began = loop.time()
         nodes, note = await targets.choose_nodes(environment, target)
+        if isinstance(environment.system, RoutesMaintenance):
+            nodes = environment.system.list_maintenance_nodes(environment.cluster, work, nodes)
         waited = round(loop.time() - began, 9)
         fields = {
             "target": targets.get_target_name(target),

@@ -109,6 +109,15 @@ class Maintainable(Protocol, metaclass=KeepsOldNames):
 
 
 @runtime_checkable
+class RoutesMaintenance(Protocol):
+    """A system with maintenance operations that only some of its nodes perform."""
+
+    def list_maintenance_nodes(self, cluster: Cluster, operation: str, drawn: Sequence[str]) -> list[str]:
+        """Return the nodes that perform the operation in place of those that the nemesis has drawn."""
+        ...
+
+
+@runtime_checkable
 class RestrictsMaintenance(Protocol):
     """An optional interface of a `Maintainable` system whose operations depend on its settings."""
 

@@ -17,6 +17,7 @@ from splitbrain.harness.systems.described.file import (
 )
 from splitbrain.harness.systems.described.leader import WithLeader
 from splitbrain.harness.systems.described.members import WithMembership
+from splitbrain.harness.systems.described.performer import list_hosts
 from splitbrain.harness.systems.described.responses import MISSING
 from splitbrain.harness.systems.described.services import WithServices
 from splitbrain.harness.systems.described.setup import repeat_until_done
@@ -123,6 +124,15 @@ class _WithMaintenance(DescribedPart):
     @property
     def operations(self) -> Sequence[str]:
         return tuple(self.description.maintenance)
+
+    def list_maintenance_nodes(self, cluster: Cluster, operation: str, drawn: Sequence[str]) -> list[str]:
+        services = [action.service for action in self.description.maintenance[operation]]
+        if not drawn or None in services:
+            return [*drawn]
+        replicas = [host for host in list_hosts(cluster, services[-1]) if host in cluster.nodes]
+        running = [*filter(cluster.is_process_running, replicas)]
+        # A spared service is no node, so a drawn one stands for it.
+        return [node for node in drawn if node in running] or [(running or replicas or drawn)[0]]
 
     async def perform_maintenance_operation(
         self, cluster: Cluster, options: Options, node: str, operation: str

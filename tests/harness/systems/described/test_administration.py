@@ -133,6 +133,15 @@ def test_maintenance_doubts_an_error_with_a_successful_status(play, tmp_path):
         play('maintenance.compact = { request = "GET /compact", port = 8080 }', scenario)
 
 
+def test_maintenance_of_one_service_is_performed_once_and_by_that_service(play):
+    async def scenario(system, cluster):
+        draws = ("own", ["n1"]), ("own", cluster.nodes), ("any", ["n1", "n2"])
+        return [system.list_maintenance_nodes(cluster, *draw) for draw in draws]
+
+    text = 'maintenance = { own = { command = "true", service = "n2" }, any = { command = "true" } }'
+    assert play(text, scenario) == [["n2"], ["n2"], ["n1", "n2"]]
+
+
 def test_changes_that_fail_after_their_effect_still_give_one_new_member(play, tmp_path):
     text = MEMBERSHIP.replace(
         "sed -i /{member}/d {here}/members", "sh -c 'sed -i /n1/d {here}/members; false'"
