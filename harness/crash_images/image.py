@@ -81,16 +81,18 @@ def build_image(recording: Recording, test: Test, point: Point, image: Path) -> 
     losses: list[NodeLoss] = []
     for node in test.nodes:
         (home := image / "nodes" / node).mkdir(parents=True)
-        with recording.open_disk(node, image.parent) as disk:
+        with recording.open_disk(node, image.parent, point.guess, point.time_ns) as disk:
             damage = _save_node(recording, disk, node, point, home)
         damaged += damage.files
         losses += [NodeLoss(node, loss) for loss in damage.losses]
     has_lost_all = point.keep is Keep.NOTHING and point.losses is None
     lost = ("all" if has_lost_all else "some") if point.is_power_cut else None
+    if recording.has_mapped_writes and not recording.lacks_mapped_pages():
+        lost = lost or "mapped"  # a control among power cuts need not pass as a kill
     crash: dict[str, object] = {
         "nodes": test.nodes,
         "node": point.node,
-        "lost": lost or ("mapped" if recording.has_mapped_writes else None),
+        "lost": lost,
         "damaged": sorted({*damaged}),
         "last": point.last,
         "following": point.following,

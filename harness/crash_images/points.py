@@ -20,6 +20,7 @@ from itertools import chain, starmap
 from random import Random
 from typing import NamedTuple
 
+from splitbrain.harness.crash_images.mapped_pages import Guess
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.faults.kinds import POWER
 from splitbrain.harness.faults.kinds.images import DiskChange, LostChange
@@ -69,6 +70,8 @@ class Point(NamedTuple):
     """`PowerCut.is_posix`."""
     losses: tuple[NodeLoss, ...] | None = None
     """The losses to which a failed image has been reduced. The power cut spares all others."""
+    guess: Guess | None = None
+    """What the unseen pages of mapped files hold, in place of their last recorded contents."""
 
     @property
     def keep(self) -> Keep:

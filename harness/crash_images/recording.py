@@ -7,7 +7,7 @@ Rules
    more than the disks hold, such as the membership or a clock, or after which nothing is promised.
 3. The files beside `data`, such as a configuration, are polled. No image lies between two polls that differ.
 4. The journal gets a write through `mmap` only when the kernel writes it back. A power cut can lose such a
-   write and a kill cannot, so all images of such a run count as power cuts.
+   write and a kill cannot, so the failure of a kill's image must not depend on it (`mapped_pages`).
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from typing import Any
 
 from splitbrain.harness.crash_images.adapter_state import copy_plain_attributes, find_changed_attributes
 from splitbrain.harness.crash_images.homes import HomeFile, HomeWatcher
+from splitbrain.harness.crash_images.mapped_pages import Guess, guess_unseen_pages
 from splitbrain.harness.faults.kinds import KILL, KINDS, MAINTENANCE, POWER, FaultKind
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.survival import Survival
@@ -68,18 +69,32 @@ class Recording:
     has_mapped_writes: bool = False
     notes: list[str] = field(default_factory=list)
     """What the images leave out, in one sentence each."""
+    mapped_files: list[str] = field(default_factory=list)
+    """Some of the files that were written through `mmap`."""
+    has_all_writebacks: bool = True
+    """False if the journal of a node with such files became full, so that its unseen pages are not known."""
+
+    def lacks_mapped_pages(self) -> bool:
+        """Return whether the images without a power cut stand for kills, and may lack unseen pages."""
+        return self.has_mapped_writes and KILL.name in self.crashes
 
     def can_rebuild(self, time_ns: int) -> bool:
         begun = bisect_left(self.gaps, (time_ns, 0))
         return self.zero_ns <= time_ns <= self.end_ns and not (begun and time_ns < self.gaps[begun - 1][1])
 
-    def read_journal(self, node: str) -> Iterator[journal.Record]:
+    def read_journal(self, node: str, *, marks_mapped: bool = False) -> Iterator[journal.Record]:
         with (self.directory / "nodes" / node / journal.FILE).open("rb") as stream:
-            yield from journal.read_records(stream)
+            yield from journal.read_records(stream, marks_mapped=marks_mapped)
 
     @contextmanager
-    def open_disk(self, node: str, scratch: Path) -> Iterator[RebuiltDisk]:
-        with closing(RebuiltDisk(self.read_journal(node), scratch)) as disk:
+    def open_disk(
+        self, node: str, scratch: Path, guess: Guess | None = None, time_ns: int = 0
+    ) -> Iterator[RebuiltDisk]:
+        """Yield the node's disk. With a `guess` of its unseen pages, the journal ends at `time_ns`."""
+        records = self.read_journal(node, marks_mapped=guess is not None)
+        if guess is not None:
+            records = guess_unseen_pages(records, time_ns, guess)
+        with closing(RebuiltDisk(records, scratch)) as disk:
             yield disk
 
     def save_home(self, node: str, time_ns: int, home: Path) -> None:
@@ -169,6 +184,7 @@ class RunRecorder:
             directory, checked.run.record, self._zero_ns, self._end_ns, self._gaps, homes, self._adapter_state
         )
         self._choose_crashes(recording)
+        self._note_mapped_files(recording)
         end_ns, why = min(self._list_ends(checked))
         if end_ns < recording.end_ns:
             if end_ns <= self._zero_ns:
@@ -195,7 +211,7 @@ class RunRecorder:
 
     def _choose_crashes(self, recording: Recording) -> None:
         promised, wish = list_promised_crashes(self._test), recording.record.plan.images
-        asked = (wish and wish.words) or recording.crashes
+        asked = [kind for kind in recording.crashes if wish and kind in wish.words] or recording.crashes
         recording.crashes = tuple(kind for kind in promised if kind in asked)
         missing = " or ".join(KINDS[kind].noun or kind for kind in asked if kind not in promised)
         why = f"the system promises no recovery from a {missing} of all nodes"
@@ -203,12 +219,17 @@ class RunRecorder:
             raise NoImages(why)
         if missing:
             recording.notes.append(f"Some crash images, because {why}.")
-        if mapped := sorted({path for summary in self._journals.values() for path in summary["mapped"]}):
-            why = f"writes through mmap reach the journal late ({', '.join(mapped[:3])})"
-            if POWER.name not in recording.crashes:
-                raise NoImages(f"{why}, so only a power cut could leave the recorded states")
-            recording.has_mapped_writes = True
-            recording.notes.append(f"Crash images of kills: {why}, so all images count as power cuts.")
+
+    def _note_mapped_files(self, recording: Recording) -> None:
+        summaries = [summary for summary in self._journals.values() if summary["mapped"]]
+        recording.has_mapped_writes = bool(summaries)
+        recording.mapped_files = sorted({path for summary in summaries for path in summary["mapped"]})[:3]
+        recording.has_all_writebacks = all(summary["full_ns"] is None for summary in summaries)
+        if recording.lacks_mapped_pages():
+            recording.notes.append(
+                "The latest contents of mapped files in the images of kills, because "
+                f"writes through mmap reach the journal late ({', '.join(recording.mapped_files)})."
+            )
 
     def _list_ends(self, checked: CheckedRun) -> Iterator[tuple[int, str]]:
         yield self._end_ns, "the final reads began"

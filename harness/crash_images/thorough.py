@@ -177,7 +177,8 @@ def check_real_restart(record: store.TestRecord, directory: Path) -> Results:
         record, nemesis=format_plan(plan), moment="", plan_file=None, time_limit=record.time_limit + 2
     )
     test = assembly.build_test(record)
-    test = replace(test, choose_extra_reads=partial(list_reads_of_earlier_keys, test))
+    nemesis = replace(test.nemesis, capabilities=test.nemesis.capabilities | {FIXED_HOMES})
+    test = replace(test, nemesis=nemesis, choose_extra_reads=partial(list_reads_of_earlier_keys, test))
     run = write_record(Run(record, test, assembly.create_configured_world(record)), directory)
     results = run_and_check(run, directory, _SharedMachine()).results
     hide_secrets_in_results(directory, results)

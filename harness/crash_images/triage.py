@@ -16,6 +16,8 @@ Rules
 7. A failed power cut is reduced to the losses that it needs, and the repeats run the reduced image.
 8. If only POSIX permits a failed image, the *ordinary* image of its point is checked, and takes its place if
    it fails too. Otherwise it must fail in each repeat. A portability finding hides no other failure.
+9. A kill's image may lack pages of mapped files. Its failure must remain under each guess of their contents,
+   and the earlier image must pass with random ones. Otherwise it is in doubt, unless a real restart fails.
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ from typing import Literal, NamedTuple
 
 from splitbrain.harness import store
 from splitbrain.harness.crash_images import thorough
+from splitbrain.harness.crash_images.mapped_pages import GUESSES, Guess
 from splitbrain.harness.crash_images.points import NodeLoss, Point
 from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.reduction import Reduction
@@ -75,6 +78,8 @@ class Failure:
     """Whether an earlier image or a real restart has shown that the crash is to blame, and not the image."""
     reduction: Reduction = field(default_factory=Reduction)
     has_ordinary_pass: bool = False
+    guesses: list[bool] = field(default_factory=list)
+    """For each of `GUESSES` so far, whether the failure remained."""
 
     @property
     def is_posix_only(self) -> bool:
@@ -93,7 +98,7 @@ class Check(NamedTuple):
     """One start of the cluster, and the failure that it examines, if any."""
 
     role: Literal[
-        "first", "control", "ordinary", "neighbor", "earlier", "reduction", "repeat", "real restart"
+        "first", "control", "ordinary", "neighbor", "guess", "earlier", "reduction", "repeat", "real restart"
     ]
     point: Point
     failure: Failure | None = None
@@ -158,6 +163,8 @@ class Tally:
     """What the thorough checks that passed could not show."""
     allowed: str = ""
     """The first violation that the system's promise allows."""
+    doubts: dict[str, str] = field(default_factory=dict)
+    """Why a symptom neither counts nor permits a pass."""
 
 
 class Triage:
@@ -203,7 +210,8 @@ class Triage:
         for failure in ranked if self._are_images_sound else ():
             self._name(failure)
             has_room = len(self.examined) + len(self.confirmed) < self._failures_max
-            if self._note_if_known(failure):
+            is_doubted = failure.symptom in self._tally.doubts and self._may_need_unseen_pages(failure)
+            if is_doubted or self._note_if_known(failure):
                 self.waiting.remove(failure)
             elif has_room and not failure.is_among(self._list_names(self.examined)):
                 self.waiting.remove(failure)
@@ -229,13 +237,10 @@ class Triage:
             return None if roles else Check("ordinary", failure.point._replace(is_posix=False), failure)
         if failure.neighbor:
             return None if roles else Check("neighbor", failure.neighbor, failure)
+        if self._may_need_unseen_pages(failure):
+            return None if roles else self._choose_check_of_unseen_pages(failure)
         if not (failure.is_genuine or "earlier" in roles or "real restart" in roles):
-            if failure.earlier_tries == len(_EARLIER_SHARES):
-                return Check("real restart", failure.point, failure)
-            point, zero_ns = failure.point, self._recording.zero_ns
-            time_ns = zero_ns + round((point.time_ns - zero_ns) * _EARLIER_SHARES[failure.earlier_tries])
-            earlier = Point(point.node, time_ns if self._recording.can_rebuild(time_ns) else zero_ns)
-            return Check("earlier", earlier, failure)
+            return self._choose_earlier_check(failure)
         if "reduction" in roles:
             return None
         if time.monotonic() < self.deadline and (losses := failure.reduction.propose()) is not None:
@@ -244,6 +249,24 @@ class Triage:
         if point.is_power_cut:
             point = point._replace(losses=failure.reduction.losses)
         return Check("repeat", point, failure) if failure.ended + roles.count("repeat") < REPEATS else None
+
+    def _choose_earlier_check(self, failure: Failure, guess: Guess | None = None) -> Check:
+        if failure.earlier_tries == len(_EARLIER_SHARES):
+            return Check("real restart", failure.point, failure)
+        point, zero_ns = failure.point, self._recording.zero_ns
+        time_ns = zero_ns + round((point.time_ns - zero_ns) * _EARLIER_SHARES[failure.earlier_tries])
+        earlier = Point(point.node, time_ns if self._recording.can_rebuild(time_ns) else zero_ns, guess=guess)
+        return Check("earlier", earlier, failure)
+
+    def _may_need_unseen_pages(self, failure: Failure) -> bool:
+        return self._recording.lacks_mapped_pages() and not (failure.point.is_power_cut or failure.is_genuine)
+
+    def _choose_check_of_unseen_pages(self, failure: Failure) -> Check:
+        if not (self._recording.has_all_writebacks and all(failure.guesses)):
+            return Check("real restart", failure.point, failure)
+        if left := GUESSES[len(failure.guesses) :]:
+            return Check("guess", failure.point._replace(guess=left[0]), failure)
+        return self._choose_earlier_check(failure, "random")
 
     # --- Which failures differ
 
@@ -313,6 +336,8 @@ class Triage:
             failure.reduction.learn(seen.losses, seen.seconds, has_failed=has_failed)
         elif check.role == "neighbor":
             self._learn_neighbor(failure, check.point, seen)
+        elif check.role == "guess":
+            failure.guesses.append(failure.symptom in seen.symptoms)
         elif check.role == "real restart":
             self._learn_real_restart(failure, seen)
         elif check.role == "earlier":
@@ -394,11 +419,19 @@ class Triage:
         )
         if not (is_alike or (seen.outcome == failure.results.outcome and failure.symptom in seen.symptoms)):
             summary = Observation(failure.directory, failure.results).summary
+            if self._are_images_sound and self._may_need_unseen_pages(failure):
+                self.examined.remove(failure)
+                self._tally.doubts[failure.symptom] = (
+                    f"the failure of a kill's image ({summary}) may depend on writes through mmap that the "
+                    f"journal had not seen ({', '.join(self._recording.mapped_files)}); "
+                    "--nemesis=kill:all,crash-images:power does not need them"
+                )
+                return
             states = "early states" if self._are_images_sound else "last state"
             lost = "only writes through mmap" if self._recording.has_mapped_writes else "nothing"
             why = "did not fail in that way, so the system or its adapter may keep state outside `data`"
             if seen.outcome not in store.KEPT | store.FAILED:
-                why = "came to no verdict; try --nemesis=kill:all"
+                why = f"came to no verdict ({seen.summary}); try --nemesis=kill:all"
             elif self._recording.has_mapped_writes:
                 why = "did not fail in that way; --nemesis=power:all shows whether it needs those writes"
             reason = (

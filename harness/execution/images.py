@@ -34,6 +34,7 @@ from splitbrain.harness.judge.images import note_portability_finding
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.results import write_results_and_report
+from splitbrain.harness.run.disk_limits import UNSEEN_SYNCS
 from splitbrain.harness.runner import CheckedRun
 from splitbrain.harness.store import (
     ProblemRecord,
@@ -204,6 +205,8 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> Resul
     """Say what was checked and what was not. Raises NoImages if that is too little for a pass."""
     tally, counts = search.tally, search.points.counts
     failure = next(iter(search.triage.confirmed), None)
+    if failure is None and tally.doubts:
+        raise NoImages(next(iter(tally.doubts.values())))
     if failure is None and len(tally.undecided) > tally.outcomes.total():
         raise NoImages(f"most checks had none, the first because {tally.undecided[0]}")
     tried = counts.keys() & (tally.quick + tally.thorough)
@@ -291,6 +294,9 @@ def _store_failures(
 ) -> CheckedRun:
     """Put the first failure in the recorded run's place, and return it. The others become new runs."""
     first, *others = failures
+    if UNSEEN_SYNCS in checked.results.untested:  # an image's own run has no faulty disk
+        for failure in failures:
+            failure.results.untested.append(UNSEEN_SYNCS)
     try:
         (recorded := first.directory / "recorded").mkdir()
         for failure in failures:  # a full disk must not cost the recorded run too

@@ -11,7 +11,7 @@ from splitbrain.harness.worlds import Cluster, InjectionError
 from splitbrain.harness.worlds.cluster import ClusterWithDiskLimits, DiskLimits
 
 _TIMEOUT_SECONDS = 10.0
-_UNSEEN_SYNCS = (
+UNSEEN_SYNCS = (
     "`sync` and `syncfs`: seeing them needs a seccomp listener, and Linux 5.19 on x86-64 or aarch64. "
     "A system that relies on them loses more data in a power cut here than on a real disk."
 )
@@ -31,7 +31,7 @@ async def report_disk_limits(
             at = None if seconds is None else seconds - age * speed
             problems.add("untested", message, at, code=REFUSED_CALL, node=node, detail=call)
     if not all(disk.sees_syncs for disk in disks):
-        problems.add("untested", _UNSEEN_SYNCS, code="unseen-syncs")
+        problems.add("untested", UNSEEN_SYNCS, code="unseen-syncs")
 
 
 async def _read_limits(cluster: ClusterWithDiskLimits, node: str) -> DiskLimits:

@@ -7,6 +7,9 @@ unsynced   is atomic without the syncs, and starts without data on a damaged fil
 elsewhere  is atomic, but cannot start without a further file in the node's /dev/shm
 ahead      is atomic, but refuses a state that is older than a count beside this script
 mapped     is atomic, and also counts its writes in a mapped file
+scratch    is like in-place, and also counts its writes in a mapped file
+flagged    is like in-place, but meanwhile sets a flag in a mapped file, which makes it start from a copy
+refused    is atomic, but exits if it cannot read a file's flags at its 20th save
 careless   is atomic, but starts with wrong values and a warning if either of two markers is left
 hanging    is atomic, but never serves if such a marker is left
 exclusive  is atomic, but cannot write if the new file is left
@@ -14,6 +17,7 @@ exclusive  is atomic, but cannot write if the new file is left
 Clients need a token that the server stores, and the file has its own absolute path.
 """
 
+import fcntl
 import json
 import logging
 import mmap
@@ -24,16 +28,25 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 MARKERS = "compaction", "backup"
+FS_IOC_GETFLAGS = 0x80086601
 
 
 def save():
     STATE["saves"] = STATE.get("saves", 0) + 1
-    target = FILE if MODE in ("in-place", "forgetful") else FILE.with_suffix(".new")
+    if MODE == "flagged":
+        FILE.with_suffix(".copy").write_text(json.dumps(STATE))
+        COUNTER[0] = 1
+    target = FILE if MODE in ("in-place", "forgetful", "scratch", "flagged") else FILE.with_suffix(".new")
     with target.open("xb" if MODE == "exclusive" else "wb", buffering=0) as file:
         file.write(json.dumps(STATE).encode())
         if MODE != "unsynced":
             os.fsync(file.fileno())
     target.replace(FILE)
+    if MODE == "refused" and STATE["saves"] == 20:
+        try:
+            fcntl.ioctl(DIRECTORY, FS_IOC_GETFLAGS, bytes(8))
+        except OSError:
+            os._exit(1)
     if MODE != "unsynced":
         os.fsync(DIRECTORY)
     if MODE == "ahead" and "token" in STATE:
@@ -42,7 +55,9 @@ def save():
     for name in MARKERS if MODE in ("careless", "hanging") else ():
         FILE.with_name(name).touch()
         FILE.with_name(name).unlink()
-    if MODE == "mapped":
+    if MODE == "flagged":
+        COUNTER[:] = bytes(len(COUNTER))
+    if MODE in ("mapped", "scratch"):
         COUNTER[0] = (COUNTER[0] + 1) % 256
 
 
@@ -53,6 +68,8 @@ def load():
         return {"path": str(FILE)}
     if MODE == "elsewhere" and not marker.exists():
         sys.exit("the marker is missing")
+    if MODE == "flagged" and any(FILE.with_name("counter").read_bytes()):
+        return json.loads(FILE.with_suffix(".copy").read_bytes())
     try:
         state = json.loads(FILE.read_bytes())
     except ValueError:
@@ -101,8 +118,8 @@ class Handler(BaseHTTPRequestHandler):
 if __name__ == "__main__":
     FILE, MODE, LOCK = Path(sys.argv[1], "state.json"), sys.argv[3], threading.Lock()
     DIRECTORY, STATE = os.open(FILE.parent, os.O_RDONLY), load()
-    if MODE == "mapped":
+    if MODE in ("mapped", "scratch", "flagged"):
         descriptor = os.open(FILE.with_name("counter"), os.O_RDWR | os.O_CREAT)
-        os.ftruncate(descriptor, 1)
-        COUNTER = mmap.mmap(descriptor, 1)
+        os.ftruncate(descriptor, 8)
+        COUNTER = mmap.mmap(descriptor, 8)
     ThreadingHTTPServer(("", int(sys.argv[2])), Handler).serve_forever()

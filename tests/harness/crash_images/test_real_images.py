@@ -13,7 +13,7 @@ from splitbrain.harness import store
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.store import places, repeats
-from tests.support.privileges import require_fuse
+from tests.support.privileges import require_fuse, require_syscall_faults
 
 HERE = Path(__file__).parent
 pytestmark = pytest.mark.timeout(900)
@@ -122,7 +122,7 @@ def test_a_silent_loss_is_found(tmp_path, mode, crash):
         ("unsynced", 'survives = ["kill"]\n', "valid", "promises no recovery from a power cut"),
         ("elsewhere", "", "unknown", "did not recover even from its last state"),
         ("ahead", "", "unknown", "did not recover even from its early states"),
-        ("mapped", 'survives = ["kill"]\n', "unknown", "mmap reach the journal late (counter)"),
+        ("mapped", 'survives = ["kill"]\n', "valid", "mmap reach the journal late (counter)"),
     ],
 )
 def test_what_is_not_promised_or_not_recorded_is_no_failure(tmp_path, mode, more, outcome, note):
@@ -130,6 +130,47 @@ def test_what_is_not_promised_or_not_recorded_is_no_failure(tmp_path, mode, more
     assert (stored / "unconfirmed.image").exists() == (mode in ("elsewhere", "ahead"))
     assert results.outcome == outcome, results.summary
     assert note in " ".join(results.untested)
+
+
+@pytest.mark.nightly
+def test_an_exit_at_a_call_that_the_disk_refuses_is_in_doubt(tmp_path):
+    stored, results = run_server(tmp_path, "refused", "crash-images", "recovery = 3\n")
+    assert results.outcome == "unknown", results.summary
+    assert "refused ioctl(FS_IOC_GETFLAGS) on n1" in results.summary
+    assert splitbrain(tmp_path, "check", "--trust", str(stored)).returncode == store.EXIT_CODES["unknown"]
+
+
+SANDBOX = """
+import subprocess, sys
+from splitbrain.harness.worlds import seccomp
+seccomp.install_filter(seccomp.assemble_filter({}), seccomp.NEW_LISTENER)
+sys.exit(subprocess.call([sys.executable, "-m", "splitbrain.harness.cli", "test", *sys.argv[1:]]))
+"""
+
+
+@pytest.mark.nightly
+def test_without_a_seccomp_listener_a_missing_sync_is_red_and_the_limit_is_reported(tmp_path):
+    require_fuse()
+    require_syscall_faults()
+    options = [f"--system={HERE}/server.toml", "--time-limit=3", "--setting=MODE=unsynced"]
+    command = [sys.executable, "-c", SANDBOX, *options, "--nemesis=crash-images:power[duration=300]"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == store.EXIT_CODES["invalid"], done.stderr
+    assert "`sync` and `syncfs`" in done.stdout
+
+
+@pytest.mark.nightly
+def test_a_mapped_scratch_file_hides_no_failure_of_a_kill(tmp_path):
+    stored, results = run_server(tmp_path, "scratch", "crash-images:kill[duration=300]")
+    assert results.outcome == "crashed", results.summary
+    assert read_crash(stored).lost is None
+
+
+@pytest.mark.nightly
+def test_a_failure_that_depends_on_unseen_pages_is_in_doubt(tmp_path):
+    _, results = run_server(tmp_path, "flagged", "crash-images:kill[duration=30]")
+    assert results.outcome == "unknown", results.summary
+    assert "through mmap" in results.summary
 
 
 @pytest.mark.nightly

@@ -39,9 +39,9 @@ def build_results(names):
     return results
 
 
-def examine(failing, signs_by_time, known=(), first=None, restart=""):
+def examine(failing, signs_by_time, known=(), first=None, restart="", **fields):
     """Return the confirmed failures of the images 1 to 100. A list in `failing` has an image's runs."""
-    recording, signs = Recording(Path(), SimpleNamespace(nodes=["n1"]), 0, 100), Signs()
+    recording, signs = Recording(Path(), SimpleNamespace(nodes=["n1"]), 0, 100, **fields), Signs()
     for time in range(1, 101):
         signs.add(Point("n1", time), frozenset({USUAL, *signs_by_time.get(time, ())}))
     runs = {
@@ -53,7 +53,9 @@ def examine(failing, signs_by_time, known=(), first=None, restart=""):
 
     def perform(check):
         names = restart if check.role == "real restart" else next(runs.get(check.point.time_ns, repeat("")))
-        triage.learn(check, Observation(Path(), build_results(names), signs.by_point[check.point]))
+        triage.learn(
+            check, Observation(Path(), build_results(names), signs.by_point[check.point._replace(guess=None)])
+        )
 
     for time in first or failing:
         perform(Check("first", Point("n1", time)))
@@ -75,6 +77,20 @@ def test_each_sign_of_one_symptom_is_one_failure():
         == [("lost-write", KEY), ("lost-write", SUM)]
     )
     assert examine(failing, signs, ["lost-write", KEY]) == [("lost-write", SUM)]
+
+
+@pytest.mark.parametrize(
+    ("failing", "restart", "counts"),
+    [
+        ({50: "lost"}, "", True),
+        ({50: ["lost", "", "lost"]}, "", False),
+        ({50: ["lost", "lost", "exit"]}, "", False),
+        ({50: "lost", 45: "exit", 30: "exit", 15: "exit"}, "", False),
+        ({50: ["lost", "exit", "lost", "lost"]}, "lost", True),
+    ],
+)
+def test_a_kill_counts_only_if_unseen_pages_make_no_difference(failing, restart, counts):
+    assert bool(examine(failing, {}, first=[50], restart=restart, has_mapped_writes=True)) == counts
 
 
 def test_the_image_with_the_worse_effect_stands_for_its_sign():

@@ -14,7 +14,7 @@ from splitbrain.checkers.invariant import FinalChecks
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.checkers.streams import StreamContentsChecker
-from splitbrain.harness.judge import doubts, exemptions, windows
+from splitbrain.harness.judge import doubts, exemptions, refusals, windows
 from splitbrain.harness.judge.exemptions import SurvivedFaults, apply_terms
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.judge.weakening import Loss
@@ -80,6 +80,18 @@ def judge(terms, steps, problems=(), checker=None):
     checker = checker or (FinalChecks() if steps[-1][0] == "check" else SetFull(linearizable=True))
     checkers = [apply_terms(checker, terms), SurvivedFaults(terms)]
     return check_history_and_decide_outcome(History(ops), checkers, problems)
+
+
+def refused(at, node="db"):
+    return Problem("untested", "a note", at, "refused-call", node, detail="ioctl(FS_IOC_FIEMAP)")
+
+
+def ended(at):
+    return Problem("crash", "db ended", at, "exited", "db")
+
+
+SERVED = [*adds(1, 2, 3), read(1, 2, 3)]
+OUTAGE = Problem("recovery", "db did not serve")
 
 
 class Finds:
@@ -200,6 +212,15 @@ CASES = {
         *("crashed", unsurvived(**APART), orders(range(13))),
         [Problem("crash", "api ended", 15, "exited", "api")],
     ),
+    "a refused probe": ("valid", unless(), SERVED, [refused(-1)]),
+    "an exit at a refused call": ("unknown", unless(), SERVED, [refused(2.5), ended(2.6), OUTAGE]),
+    "an exit long after a refused probe": ("crashed", unless(), SERVED, [refused(0.5), ended(2.6)]),
+    "an early exit after the set-up's probe": ("crashed", unless(), SERVED, [refused(-0.1), ended(0.2)]),
+    "an exit before a refused call": ("crashed", unless(), SERVED, [refused(2.7), ended(2.6)]),
+    "an exit beside another node's call": ("crashed", unless(), SERVED, [refused(2.5, "api"), ended(2.6)]),
+    "an outage from a refused call on": ("unknown", unless(), SERVED, [refused(3.5), OUTAGE]),
+    "an outage long after a refused probe": ("no liveness", unless(), SERVED, [refused(0.5), OUTAGE]),
+    "a loss beside a refused call": ("invalid", unless(), [*adds(1, 2), read(2)], [refused(1.5), ended(1.6)]),
     "a doubt beside an exempt outage": (
         *("unknown", unsurvived(), orders(range(1, 13, 2), 20)),
         [Problem("recovery", "api did not serve")],
@@ -224,6 +245,12 @@ def test_the_result_says_what_an_exemption_kept_from_being_judged():
     ]
 
 
+def test_the_doubt_of_a_refused_call_has_its_name_and_is_repeated_from_the_stored_problems():
+    results = judge(*CASES["an exit at a refused call"][1:])
+    assert "refused ioctl(FS_IOC_FIEMAP) on db" in results.summary
+    assert judge(unless(), SERVED, results.problems).problems == results.problems
+
+
 def test_an_amendment_never_improves_an_outcome():
     late = [ProblemRecord(kind="harness", message="no report")]
     assert amend_results(judge(*CASES["an old loss"][1:]), problems=late).outcome == "invalid"
@@ -240,6 +267,7 @@ MUTATIONS = {
     "1: each fault is a power cut": (windows, "_list_effects", lambda _: [windows.POWER]),
     "2: a loss ends the check": (exemptions, "can_weaken", lambda _: False),
     "3: a doubt passes": (exemptions.causes, "doubt", pass_doubted_verdict),
+    "3: a refused call explains any exit": (refusals._Aftermath, "explains_exit", lambda *_: True),
     "3: load excuses anything": (doubts, "_list_excusing_problem_kinds", lambda _: ["crowded"]),
 }
 
