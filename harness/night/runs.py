@@ -65,6 +65,8 @@ class RunRequest:
     script: scenario.Scenario | None = None
     """The scenario to perform in place of the entry's nemesis."""
     faults: FaultSet | None = None
+    on_verdict: Callable[[Results], None] = lambda results: None
+    """Called before the entry gets the run's outcome."""
 
 
 @dataclasses.dataclass(kw_only=True)
@@ -173,7 +175,7 @@ class EntryRuns:
             if any(decisions):
                 self.options = dataclasses.replace(self.options, share=adopt_share(record, directory).share)
             done.seconds = round(time.monotonic() - began, 3)
-            self._note_end(done, record, directory, results)
+            self._note_end(done, request, record, directory, results)
             if done.trial is not None and decisions:
                 needed = f"{NEEDED_SHARE}{self.options.share}"
                 done.trial.problems.append(needed if any(decisions) else SHARING_IN_VAIN)
@@ -194,12 +196,15 @@ class EntryRuns:
         done.folder = directory.relative_to(self.root.resolve()).as_posix()
         self.send_update(self.entry)
 
-    def _note_end(self, done: RunRecord, record: TestRecord, directory: Path, results: Results) -> None:
+    def _note_end(
+        self, done: RunRecord, request: RunRequest, record: TestRecord, directory: Path, results: Results
+    ) -> None:
         if any(problem.kind == "interrupted" for problem in results.problems):
             self.is_stopped = True  # the run has absorbed the Ctrl-C, and no rerun may follow
         if (why := _find_aborting_problem(results)) is not None:
             self.mark_interrupted(why.message, night.STOPPED if why.kind == "interrupted" else "")
             return
+        request.on_verdict(results)
         if done.role == "cross-check" or any(standing.is_unchecked for standing in results.standings):
             self._judged[done.folder] = JudgedRun.read(record, directory, results)
         if done.role == "cross-check" and results.is_red:

@@ -48,10 +48,12 @@ def run_simulated_entry(runs: EntryRuns) -> None:
         command=rerun.build_rerun_command(swept),
         fallback=entry.fallback,
     )
-    done = runs.perform(RunRequest(record=again))
-    if failed is not None and done.outcome not in (None, failed.result.outcome):
-        _store_unreproduced_failure(runs, again, failed)
-    done = runs.cross_check(done)
+
+    def compare_with_sweep(results: store.Results) -> None:
+        if failed is not None and failed.result.outcome != results.outcome:
+            _store_unreproduced_failure(runs, again, failed)
+
+    done = runs.cross_check(runs.perform(RunRequest(record=again, on_verdict=compare_with_sweep)))
     has_failed = done.outcome not in (None, "setup failed", *store.KEPT) and not done.is_open
     if has_failed and done.folder is not None and runs.seconds_left > 0:
         _shrink_failed_run(runs, runs.root / done.folder)
