@@ -72,5 +72,5 @@ def format_causes(records: Mapping[str, NightRecord]) -> Iterator[str]:
     for release, record in records.items():
         summary = summarize(record)
         yield f"- {release}: {summary.headline}"
-        for cause in summary.failures:
+        for cause in (group for problem in summary.failures for group in (problem, *problem.variants)):
             yield f"  - {cause.title} (trials: {len(cause.trials)})"

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.secrecy import Secrets, hide_in_streams, hide_recent_secrets
 
 if TYPE_CHECKING:
+    from splitbrain.harness.index.view import NightView
     from splitbrain.harness.store import Results
     from splitbrain.harness.store.night import NightRecord
 
@@ -106,6 +107,42 @@ def add_stored_run(document: Document, directory: Path) -> None:
         return
 
 
+def add_failures(document: Document, view: NightView) -> None:
+    """Add the problems of the night or hunt that has just run, and what it has shown of the kept failures."""
+    from splitbrain.harness.index.kept_notes import has_stopped_failing
+    from splitbrain.harness.index.listing import Sighting
+    from splitbrain.harness.index.night_summary import list_trust_flags
+
+    root = view.store.root
+
+    def describe(sighting: Sighting) -> Document:
+        files = {"run": root / sighting.run, "issue": sighting.find_issue(root)}
+        return {"key": sighting.key, "title": sighting.title, **files}
+
+    document["failures"] = [
+        {
+            **describe(failure.main),
+            "system": failure.system,
+            "status": failure.status,
+            "kept_as": failure.standing.name or None,
+            "keys": failure.keys,
+            "variants": [*map(describe, failure.variants)],
+            "keep": failure.format_keep_command(root, list_trust_flags(view, failure)),
+        }
+        for failure in view.failures
+    ]
+    document["kept"] = [
+        {
+            **{name: getattr(tally.kept, name) for name in ("name", "status", "keys", "needs")},
+            "failures": len(tally.failed),
+            "passes": tally.passes,
+            "unchecked": len(tally.unchecked),
+            "has_stopped_failing": has_stopped_failing(tally),
+        }
+        for tally in view.kept
+    ]
+
+
 def add_night(document: Document, record: NightRecord, root: Path) -> None:
     """Add the runs of a night or a hunt, and its entries that did not run."""
     from splitbrain.harness.index.hunt import summarize
@@ -116,7 +153,8 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
     if record.hunt is not None:
         summary = summarize(record)
         names = ("outcome", "headline", "untried_promises", "untried_faults", "left_out", "places")
-        hunt = {name: getattr(summary, name) for name in names}
+        tallies = ("outcomes", "faults", "tried", "gaps", "images")
+        hunt = {name: getattr(summary, name) for name in (*names, *tallies)}
         fields = ("title", "evidence", "reruns", "repeats", "without_faults")
         trials = (run.trial for entry in record.entries for run in entry.runs if run.trial)
         words = {key: former for trial in trials for key, former in trial.symptom_names.items()}
@@ -124,6 +162,8 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
             {
                 **{name: getattr(one, name) for name in fields},
                 "key": one.name,
+                "keys": one.keys,
+                "status": one.standing.status,
                 "name": get_symptom_name(words, one.name),
                 "consequences": [get_symptom_name(words, key) for key in one.consequences],
                 "others": {get_symptom_name(words, key): runs for key, runs in one.others.items()},

@@ -38,6 +38,7 @@ from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.world import WorldWithWarnings
 
 if TYPE_CHECKING:
+    from splitbrain.harness.index.view import NightView
     from splitbrain.harness.night.scheduler import Scheduler
     from splitbrain.harness.workers.pool import WorkerPool
 
@@ -140,6 +141,8 @@ def _run_night_command(options: argparse.Namespace) -> int:
             [*map(record.read, record.list_hunts(writer.folder)), writer.record] if options.json else ()
         ):
             machine_output.add_night(options.document, one, root)
+        if options.json and (view := read_night_view(root, writer.folder)):
+            machine_output.add_failures(options.document, view)
 
 
 def print_world_warnings(entries: Iterable[EntryRecord], root: Path) -> None:
@@ -235,6 +238,7 @@ def _format_night_resume_hint(writer: NightRecordWriter, root: Path) -> str:
 def _run_night_and_print_outcomes(
     scheduler: Scheduler, writer: NightRecordWriter, root: Path, run_hunts: Callable[[], list[Outcome]]
 ) -> int:
+    from splitbrain.harness.index.night_summary import format_night_summary
     from splitbrain.harness.run.checking import pick_most_severe_outcome
 
     entries = scheduler.record.entries
@@ -254,6 +258,9 @@ def _run_night_and_print_outcomes(
             f"{error}; {_format_night_resume_hint(writer, root)}", EXIT_CODES["setup failed"]
         ) from error
     records = [scheduler.record, *record.read_hunts(writer.folder)]
+    if view := read_night_view(root, writer.folder):
+        for line in ["", *format_night_summary(view), "", f"Index: {writer.folder / 'index.html'}"]:
+            print_line(line)
     _print_fallback_notices(records)
     missing = record.find_missing_world(records)
     if not of_hunts and all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
@@ -267,6 +274,15 @@ def _run_night_and_print_outcomes(
     return EXIT_CODES[pick_most_severe_outcome(["valid", *outcomes])]
 
 
+def read_night_view(root: Path, folder: Path) -> NightView | None:
+    from splitbrain.harness.index.nights import read_store
+    from splitbrain.harness.index.view import build_night_view
+
+    with suppress(StoreError, OSError):  # updating the index has reported it, and the exit code must survive
+        return build_night_view(read_store(root), folder.name)
+    return None
+
+
 def _print_fallback_notices(records: Iterable[NightRecord]) -> None:
     for notice in format_fallback_notices(cause for one in records for cause in one.list_fallbacks()):
         print_line(notice)
@@ -274,6 +290,8 @@ def _print_fallback_notices(records: Iterable[NightRecord]) -> None:
 
 def format_entry_outcome(entry: EntryRecord) -> str:
     """Format a plan entry's outcome as one line. If the entry has no outcome, give the reason instead."""
+    from splitbrain.harness.index.hunt import format_standings
+
     if entry.state != "done" or entry.outcome is None:
         return f"{entry.state}: {_format_entry_name(entry)}: {entry.reason}"
     if entry.outcome in KEPT:
@@ -282,6 +300,7 @@ def format_entry_outcome(entry: EntryRecord) -> str:
         return f"{entry.outcome}, a known result: {_format_entry_name(entry)}: {entry.known.sentence}"
     failed, done = sum(outcome not in KEPT for outcome in entry.outcomes), len(entry.outcomes)
     often = f" in {failed} of {done} runs" if done > 1 else ""
+    often += format_standings([standing for run in entry.runs for standing in run.standings])
     return f"{entry.outcome}{often}: {_format_entry_name(entry)}: {entry.summary}"
 
 

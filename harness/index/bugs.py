@@ -1,16 +1,14 @@
-"""Tracks symptoms from night to night, to tell which bugs are new, known or fixed.
+"""Tracks symptoms from night to night, to tell which are new, were seen before, or are fixed.
 
 Rules
 -----
 1. A bug is a symptom of one system (`harness.store.signatures`). A symptom that only ever accompanied a more
    severe one is a sign of that one, and not a bug of its own.
-2. A run could have shown the bug if it has a verdict, and has the workload, nemesis, world and options of a
-   run that did show it.
-3. Few bugs show in every run, so one clean run proves no fix. A bug is fixed once its streak of clean runs
-   would have a probability below `CHANCE` at its earlier rate. That rate is estimated from few runs, with
-   Jeffreys' prior, under which rates near 0 and 1 are the most likely. The first sighting does not count,
-   because the bug was selected by it. So a bug seen in four runs of four is fixed after two clean ones, and a
-   bug seen once in a hundred needs very many.
+2. A run could have shown the bug if it has passed, and has the options and the effective faults of a run
+   that did show it (`harness.index.conditions`).
+3. Few bugs show in every run, so one clean run proves no fix. `harness.kept.proof` says how many do. The
+   bug's rate is that in the tests which the clean runs repeat. Clean runs of the night and version that
+   showed the bug lower that rate, and prove nothing.
 4. A bug that returns after a fix is marked as back. Clean runs between two sightings in one night are no
    fix, because the system did not change.
 5. A reason for unknown outcomes is not a bug, and is shown only in its own night. A failed set-up is shown
@@ -19,25 +17,25 @@ Rules
 
 from __future__ import annotations
 
-import math
-from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import pairwise
-from typing import Literal, TypeAlias
+from typing import Literal, NamedTuple, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.nights import NightRuns
+from splitbrain.harness.kept import proof
 from splitbrain.harness.store import FAILED as FAILED
 from splitbrain.harness.store import KEPT
 
 IntArray: TypeAlias = NDArray[np.int64]
 
-CHANCE = 0.05
+CHANCE = proof.FIX_ERROR
 LATELY = 30
 """How many of the latest runs are listed for each bug."""
 
@@ -83,6 +81,10 @@ class Bug:
     """The last runs that could show it, and whether they did."""
     fixed_in: str
     """The night in which the bug was declared fixed, or ""."""
+    required: int = 0
+    """How many clean runs prove a fix."""
+    was_red_before: bool = False
+    """Whether the bug is ongoing, and was no open failure when an earlier night last showed it."""
 
     @property
     def evidence(self) -> str:
@@ -105,20 +107,26 @@ def collect_bugs_with_status(nights: Sequence[NightRuns]) -> list[Bug]:
     """
     runs = [run for night in nights for run in night.runs]
     numbers: dict[tuple[str, ...], int] = {}
-    series = np.array([numbers.setdefault(run.comparison_key, len(numbers)) for run in runs], np.int64)
+    tests = ((*run.comparison_key, run.conditions.options) for run in runs)
+    series = np.array([numbers.setdefault(test, len(numbers)) for test in tests], np.int64)
     hits: defaultdict[tuple[str, str], list[int]] = defaultdict(list)
     for at, run in enumerate(runs):
         for symptom in run.symptoms:
             hits[run.system, symptom].append(at)
-    judged = np.array([run.outcome in KEPT or run.outcome in FAILED for run in runs], np.bool_)
+    # Another failure may have ended a run early, or have hidden the bug.
+    passed = np.array([run.outcome in KEPT for run in runs], np.bool_)
     grave = {(run.system, cause) for run in runs for cause in run.list_causes()}  # rule 1
     found = []
     for system, symptom in grave:
         mine = np.array(hits[system, symptom], np.int64)
-        could = judged & np.isin(series, np.unique(series[mine]))  # rule 2
+        could = passed & np.isin(series, np.unique(series[mine]))  # rule 2
+        failed_under = {(series[at], runs[at].conditions) for at in mine}
+        for at in np.flatnonzero(could).tolist():
+            own = (conditions for test, conditions in failed_under if test == series[at])
+            could[at] = any(map(runs[at].conditions.covers, own))
         could[mine] = True
         tries = np.flatnonzero(could)
-        bug = _build_bug(system, symptom, runs, mine, tries, nights[-1])
+        bug = _build_bug(system, symptom, runs, mine, tries, series[tries], nights[-1])
         failed = any(runs[at].outcome in FAILED for at in mine)
         if failed or not _is_inconclusive_problem_obsolete(bug, runs[mine[-1] + 1 :]):
             found.append(bug)
@@ -157,61 +165,74 @@ def _bug_sort_key(bug: Bug) -> tuple[object, ...]:
     )
 
 
-def _compute_bug_miss_probability(failures: int, runs: int, later_passes: int) -> float:
-    """Return the probability that `later_passes` runs in a row would pass if the bug were still present.
-
-    The bug's failure rate is estimated, with Jeffreys' prior, from `failures` failures in `runs` earlier
-    runs.
-    """
-    missed = runs - failures + 0.5
-    return math.exp(
-        math.lgamma(missed + later_passes)
-        - math.lgamma(missed)
-        + math.lgamma(runs)
-        - math.lgamma(runs + later_passes)
-    )
+_count_required_runs = lru_cache(maxsize=4096)(proof.count_required_runs)
 
 
-def _count_passes_to_confirm_fix(failures: int, runs: int, later_passes: int) -> int | None:
-    """Return the smallest number of consecutive passing runs that is enough to consider a bug fixed.
+class _Streak(NamedTuple):
+    """The clean runs after a sighting, and the earlier counts with which they are compared."""
 
-    The bug occurred in `failures` of `runs` runs, and then `later_passes` runs passed. Return None if
-    `later_passes` runs are not yet enough.
-    """
-    if _compute_bug_miss_probability(failures, runs, later_passes) >= CHANCE:
-        return None
-    return bisect_left(
-        range(later_passes),
-        True,
-        key=lambda less: _compute_bug_miss_probability(failures, runs, less) < CHANCE,
-    )
+    clean: range
+    failures: int
+    runs: int
+
+    @property
+    def required(self) -> int:
+        return _count_required_runs(self.failures, self.runs) or 0
+
+    @property
+    def proves_fix(self) -> bool:
+        # Most streaks are too short even at the observed rate, which is much cheaper than its bound.
+        is_short = not self.failures or (1 - self.failures / self.runs) ** len(self.clean) >= CHANCE
+        return not is_short and self.required <= len(self.clean)
+
+
+def _measure_streak(tried: Sequence[RunSummary], tests: IntArray, shows: Sequence[int], end: int) -> _Streak:
+    """Apply rule 3 to the sightings at the positions `shows` of `tried`, and to the runs before `end`."""
+
+    def is_same_program(position: int, other: int) -> bool:
+        return (tried[position].night, tried[position].version) == (tried[other].night, tried[other].version)
+
+    begin, middle = shows[0], shows[-1] + 1
+    while begin and is_same_program(begin - 1, shows[0]):
+        begin -= 1
+    while middle < end and is_same_program(middle, shows[-1]):
+        middle += 1
+    if middle == end:
+        return _Streak(range(0), len(shows), middle - begin)
+    is_repeated = np.isin(tests, tests[middle:end])
+    return _Streak(range(middle, end), int(is_repeated[shows].sum()), int(is_repeated[begin:middle].sum()))
 
 
 def _build_bug(
-    system: str, symptom: str, runs: Sequence[RunSummary], hits: IntArray, tries: IntArray, night: NightRuns
+    system: str,
+    symptom: str,
+    runs: Sequence[RunSummary],
+    hits: IntArray,
+    tries: IntArray,
+    tests: IntArray,
+    night: NightRuns,
 ) -> Bug:
     """Build the `Bug` for one kind of failure (`symptom`) of one system, with its status after `night`.
 
     `hits` has the indices, in `runs`, of the runs that showed the symptom. `tries` has the indices of all
-    runs that could have shown it.
+    runs that could have shown it, and `tests` a number for the options of each of those.
     """
     shows = np.searchsorted(tries, hits).tolist()  # the positions of the hits within `tries`
-    begun, seen, again = shows[0], 1, False
+    candidates, since_fix = [runs[at] for at in tries], shows[:1]
     for earlier, later in pairwise(shows):
-        passes = _count_passes_to_confirm_fix(seen, earlier - begun + 1, later - earlier - 1)
-        if passes is None or runs[tries[earlier]].night == runs[tries[later]].night:
-            seen += 1
-        else:
-            begun, seen, again = later, 1, True
-    last, tried = shows[-1], shows[-1] - begun + 1
-    quiet = len(tries) - last - 1
+        is_other_night = candidates[earlier].night != candidates[later].night
+        if is_other_night and _measure_streak(candidates, tests, since_fix, later).proves_fix:
+            since_fix = []
+        since_fix.append(later)
+    begun, last, again = since_fix[0], shows[-1], since_fix != shows
+    streak = _measure_streak(candidates, tests, since_fix, len(tries))
     lately = range(max(0, len(tries) - LATELY), len(tries))
-    enough = _count_passes_to_confirm_fix(seen, tried, quiet)
+    in_earlier_nights = [candidates[at] for at in since_fix if candidates[at].night != night.name]
     first_run, last_run = runs[tries[begun]], runs[tries[last]]
     status: Status
     if last_run.night == night.name:
         status = "ongoing" if first_run.night != night.name else "back" if again else "new"
-    elif enough is not None:
+    elif streak.proves_fix:
         status = "fixed"
     else:
         status = "not seen" if runs[tries[-1]].night == night.name else "not looked for"
@@ -227,11 +248,14 @@ def _build_bug(
         first=first_run,
         before=runs[tries[begun - 1]] if begun else None,
         last=last_run,
-        seen=seen,
-        tried=tried,
-        silent=runs[tries[last + 1]] if quiet else None,
-        quiet=quiet,
-        chance=_compute_bug_miss_probability(seen, tried, quiet),
+        seen=len(since_fix),
+        tried=last - begun + 1,
+        silent=candidates[streak.clean[0]] if streak.clean else None,
+        quiet=len(streak.clean),
+        chance=(1 - proof.compute_lower_bound(streak.failures, streak.runs)) ** len(streak.clean),
         lately=[(runs[tries[at]], at in shows[-LATELY:]) for at in lately],
-        fixed_in="" if enough is None else runs[tries[last + enough]].night,
+        fixed_in=candidates[streak.clean[streak.required - 1]].night if streak.proves_fix else "",
+        required=streak.required,
+        was_red_before=status == "ongoing"
+        and any(not run.is_open(symptom) for run in in_earlier_nights[-1:]),
     )

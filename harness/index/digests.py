@@ -23,12 +23,14 @@ from typing import IO, Any
 import msgspec
 
 from splitbrain.harness import old_messages, store
+from splitbrain.harness.index.conditions import Conditions, collect_conditions
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks, formats, paths
 from splitbrain.harness.store.former_names import map_successors, map_symptom_names, translate_name
 from splitbrain.harness.store.redaction import redact_argument
 from splitbrain.harness.store.signatures import list_keys, list_red_failures, map_former_names
 from splitbrain.harness.store.spec import IDLE
+from splitbrain.harness.store.standings import Standing, count_outcome
 
 FILE = "runs.jsonl"
 """The name of the file in the store."""
@@ -76,6 +78,17 @@ class RunSummary(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
     """Whether a release before 0.4.0 named the run's crashes."""
     fallback: str = ""
     """`TestRecord.fallback`."""
+    conditions: Conditions = Conditions()
+    standings: tuple[Standing, ...] = ()
+    """`Results.standings`. A known result of the survey is open too, and has no name."""
+
+    @property
+    def counted_outcome(self) -> Outcome:
+        """The outcome for exit codes, in which an open failure is `allowed`."""
+        return count_outcome(self.outcome, self.standings)
+
+    def is_open(self, key: str) -> bool:
+        return any(standing.key == key and standing.status == "open" for standing in self.standings)
 
     def list_causes(self) -> tuple[str, ...]:
         return tuple(self.causes) or self.symptoms[:1]
@@ -90,7 +103,7 @@ class RunSummary(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
 
     @property
     def comparison_key(self) -> tuple[str, str, str, str, str]:
-        """The key that comparable runs share: system, world, workload, nemesis and options."""
+        """The key that the runs of one test share: system, world, workload, nemesis and options."""
         return self.system, self.world, self.workload, self.nemesis, self.options
 
 
@@ -133,6 +146,8 @@ def summarize_run(run: str, night: str, test: TestRecord, results: Results) -> R
         former_names=map_former_names(results),
         symptom_names=map_symptom_names(list_red_failures(results)),
         fallback=test.fallback,
+        conditions=collect_conditions(test, results),
+        standings=tuple(results.standings),
     )
 
 

@@ -33,7 +33,7 @@ class OutcomeCell:
 
     @property
     def outcome(self) -> Outcome | None:
-        return self.runs[0].outcome if self.runs else None
+        return self.runs[0].counted_outcome if self.runs else None
 
     @property
     def recent_failure_count(self) -> int:
@@ -93,7 +93,7 @@ def _build_cell(
     runs: Sequence[RunSummary], entry: EntryRecord | None, before: Sequence[RunSummary]
 ) -> OutcomeCell:
     return OutcomeCell(
-        runs=sorted(runs, key=lambda run: WEIGHT.index(run.outcome)),
+        runs=sorted(runs, key=lambda run: (WEIGHT.index(run.counted_outcome), WEIGHT.index(run.outcome))),
         entry=None if runs else entry,
         earlier=before[-1] if before else None,
         lately=[run.outcome for run in [*before, *runs]],

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
+from splitbrain.harness.index import terminal
 from splitbrain.harness.index.failures import (
     FailedStarts,
     LogFindingGroup,
@@ -18,11 +19,13 @@ from splitbrain.harness.index.failures import (
 )
 from splitbrain.harness.index.failures import FailureGroup as FailureGroup
 from splitbrain.harness.index.failures import format_duration as format_duration
+from splitbrain.harness.index.listing import build_hunt_failure
 from splitbrain.harness.index.problems import list_problems
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.failure_kinds import format_title
+from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
 from splitbrain.harness.store.needed_share import find_needed_share
 from splitbrain.harness.store.night import (
     OUT_OF_TIME,
@@ -38,7 +41,8 @@ from splitbrain.harness.store.night import read_plan as read_plan
 from splitbrain.harness.store.signatures import choose_title
 from splitbrain.harness.store.standings import Standing
 
-_FAILURE_LINES = 10
+_LATE_CHECKS = "Checks whose work was late, not lost (set `within`)"
+_MISSED = "Drawn, but never took effect"
 _NAMES_SHOWN = 4
 """How many untried promises, and how many untried faults, a headline names."""
 
@@ -73,6 +77,11 @@ class HuntSummary:
     failed_starts: FailedStarts | None = None
     images: Sequence[ImageStatistics] = ()
     needed_share: str | None = None
+    kept: Sequence[KeptTally] = ()
+
+    @property
+    def red_failures(self) -> list[FailureGroup]:
+        return [group for group in self.failures if group.standing.status != "open"]
 
     @property
     def untried_promises(self) -> list[str]:
@@ -110,35 +119,38 @@ class HuntSummary:
 
         Without one, it is `valid` when most trials came to a verdict, and `unknown` otherwise.
         """
-        if red := [group for group in self.failures if group.standing.status != "open"]:
+        if red := self.red_failures:
             outcomes = (trial.trial_runs[0].outcome for group in red for trial in group.all_trials)
             return pick_most_severe_outcome(FAILED.intersection(outcomes))
         return "valid" if 2 * self.conclusive_trial_count > self.outcomes.total() else "unknown"
 
     @property
     def headline(self) -> str:
+        return " ".join(self._list_headline_sentences())
+
+    def _list_headline_sentences(self) -> list[str]:
         total = self.outcomes.total()
         if not total:
-            return "No trial has ended, so nothing was tested."
+            return ["No trial has ended, so nothing was tested."]
         failed = sum(self.outcomes[outcome] for outcome in FAILED)
-        # The index counts each cause of every run as a bug, also that of a rerun.
-        runs = (run for cause in self.failures for entry in cause.trials for run in entry.trial_runs)
-        more = {name for run in runs if run.trial and run.outcome in FAILED for name in run.trial.causes}
-        more -= {cause.name for cause in self.failures}
-        causes = pluralize(len(self.failures), "cause") + f", and {len(more)} more in reruns" * bool(more)
+        causes = format_failure_counts(group.standing.status for group in self.failures)
         parts = [
-            f"{failed} failed" + f" ({causes})" * bool(failed),
+            f"{failed} failed ({causes})" if causes else f"{failed} failed",
             f"{self.outcomes['valid']} valid",
             *([f"{self.outcomes['allowed']} allowed"] if self.outcomes["allowed"] else []),
             f"{total - self.conclusive_trial_count} without a verdict",
         ]
         counts = f"{pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
-        if any(cause.fails_without_faults for cause in self.failures):
+        if any(cause.fails_without_faults for cause in self.red_failures):
             counts += " A run without faults failed too."
         if self.log_findings:
             counts += f" {pluralize(len(self.log_findings), 'error')} in the logs."
         untried = self.describe_untried(with_names=True)
-        return f"{counts} Not tried: {untried}." if untried else counts
+        return [counts, f"Not tried: {untried}."] if untried else [counts]
+
+    def format_head(self) -> terminal.Note:
+        """Return the headline for a terminal, with what was not tried on a line of its own."""
+        return [line for text in self._list_headline_sentences() for line in terminal.wrap(text, 2)]
 
     @property
     def coverage_sections(self) -> Iterator[tuple[str, str]]:
@@ -225,8 +237,8 @@ def summarize(record: NightRecord) -> HuntSummary:
             *sorted(tried["workload"].keys() - judged_workloads),
             *sorted(happened.intersection(kinds) - judged_faults),
         ],
-        "Drawn, but never took effect": sorted({*expected, *tried["moment"]} - happened),
-        "Checks whose work was late, not lost (set `within`)": sorted(
+        _MISSED: sorted({*expected, *tried["moment"]} - happened),
+        _LATE_CHECKS: sorted(
             {name for run in record.list_first_runs(None) if run.trial for name in run.trial.late_checks}
         ),
         "Never happened": [event for event in hunt.events if event not in happened],
@@ -254,61 +266,72 @@ def summarize(record: NightRecord) -> HuntSummary:
             if run.trial and run.trial.images
         ],
         needed_share=find_needed_share(record),
+        kept=tally_kept_failures([record]),
     )
 
 
 def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) -> Iterator[str]:
     """Yield the lines of a hunt's summary for a terminal. `flags` go into the commands that repeat it."""
-    yield summary.headline
-    for cause in summary.failures:
-        yield from ("", *_format_failure(cause, root, flags))
-    for finding in summary.log_findings:
-        yield from ("", f"LOGGED: {finding.error.title}", f"  {finding.description}")
-        yield f"  log:    {root / finding.log}:{finding.error.line}"
-        yield f"  report: {root / finding.run / 'report.html'}"
-    for cause in summary.doubts:
-        yield from ("", f"No verdict in {pluralize(len(cause.trials), 'trial')}: {cause.title}")
-        if cause.evidence not in ("", cause.title):
-            yield f"  {cause.evidence}"
-        yield (
+    blocks = [
+        terminal.format_failure(
+            build_hunt_failure(group, root),
+            root,
+            group.format_best_command(root, flags),
+            ["--trust"] if group.example.failed_image else flags,
+            summary.kept,
+        )
+        for group in summary.red_failures
+    ]
+    topics = [terminal.list_kept_notes(summary.kept), *list_terminal_topics(summary, root)]
+    return terminal.format_screen(summary.format_head(), blocks, topics)
+
+
+def list_terminal_topics(summary: HuntSummary, root: Path) -> list[list[terminal.Note]]:
+    """Return the notes that call for action: on missing verdicts, logged errors and the set-up."""
+    wrap = terminal.wrap
+    doubts = [
+        [
+            *wrap(f"No verdict in {pluralize(len(cause.trials), 'trial')}: {cause.title}", 2),
+            *wrap(cause.evidence if cause.evidence != cause.title else "", 2, "  "),
             f"  report: {root / cause.example_run_directory / 'report.html'}"
             if cause.example_run_directory
-            else f"  again:  {cause.command}"
-        )
-    if starts := summary.failed_starts:
-        yield from ("", f"{starts.title}. Nodes that start together may race.", f"  {starts.evidence}")
-        yield f"  logs:   {root / str(starts.runs[0].folder) / 'nodes'}"
-    if summary.outcomes:
-        yield ""
-    yield from (f"{heading}: {text}" for heading, text in summary.coverage_sections)
-    if summary.left_out_rows:
-        yield "Left out:"
-        yield from (f"  {names}: {why}" for names, why in summary.left_out_rows)
-
-
-def _format_failure(cause: FailureGroup, root: Path, flags: Sequence[str]) -> list[str]:
-    """Return a failure's block: its story, its counts and its files, in at most `_FAILURE_LINES` lines."""
-    from splitbrain.harness.report.story import read_terminal_lines  # slow to import
-
-    directory = cause.find_best_run(root)
-    rest = [cause.description, f"{cause.describe_control()} {cause.describe_consequences()}".rstrip()]
-    rest.append(f"report: {directory / 'report.html'}")
-    if (directory / "issue.md").exists():
-        rest.append(f"issue:  {directory / 'issue.md'}")
-    control = cause.control if cause.fails_without_faults else None
-    if control and control.role == "control" and control.folder != cause.smallest_run_directory:
-        rest.append(f"report without faults: {root / str(control.folder) / 'report.html'}")
-    rest.append(f"again:  {cause.format_best_command(root, flags)}")
-    if others := [
-        f"in {pluralize(len(runs), 'run')}: {format_title(symptom)} ({root / runs[0] / 'report.html'})"
-        for symptom, runs in cause.others.items()
-    ]:
-        rest.append(f"also, {'; '.join(others)}")
-    told = read_terminal_lines(directory, _FAILURE_LINES - 1 - len(rest), cause.name) or [cause.evidence]
-    return [
-        f"FAILED: {cause.title}",
-        *(f"  {line}" for line in (*told, *rest) if line not in ("", cause.title)),
+            else f"  again:  {cause.command}",
+        ]
+        for cause in summary.doubts
     ]
+    logged = [
+        [
+            *wrap(f"LOGGED: {finding.error.title}"),
+            f"  In {pluralize(finding.trial_count, 'trial')}. See {root / finding.log}:{finding.error.line}",
+        ]
+        for finding in summary.log_findings
+    ]
+    advice = [
+        wrap(f"{heading}: {text}", 3)
+        for heading, text in summary.coverage_sections
+        if heading in ("Shared", _MISSED, _LATE_CHECKS)
+    ]
+    if obstacles := [images.obstacle for images in summary.images if images.obstacle]:
+        trials = pluralize(len(obstacles), "trial")
+        advice.append(wrap(f"The crash images of {trials} have no verdict: {obstacles[-1]}", 3))
+    if starts := summary.failed_starts:
+        title = f"{starts.title}. Nodes that start together may race."
+        logs = f"  logs:   {root / str(starts.runs[0].folder) / 'nodes'}"
+        advice.append([title, *wrap(starts.evidence, 2, "  "), logs])
+    return [doubts, logged, advice]
+
+
+def format_failure_counts(statuses: Iterable[str]) -> str:
+    """Return a phrase such as "2 new failures, 1 back again, 3 open", or "" if there is no failure."""
+    counts, parts = Counter(statuses), list[str]()
+    for status in filter(counts.get, ("new", "unresolved", "back again", "open")):
+        if parts:
+            parts.append(f"{counts[status]} {status}")
+        elif status == "back again":
+            parts.append(f"{pluralize(counts[status], 'failure')} {status}")
+        else:
+            parts.append(pluralize(counts[status], f"{status} failure"))
+    return ", ".join(parts)
 
 
 def format_progress_line(record: NightRecord, trial_index: int, run_index: int) -> str:

@@ -30,11 +30,13 @@ def format_junit(view: NightView) -> str:
     if view.nights:
         suite.set("timestamp", view.nights[-1].start_time.isoformat())
     names: Counter[str] = Counter()
+    # A hunt's exit code counts its trials without a verdict together, and not one by one.
+    trials = frozenset[str]().union(*(record.list_runs() for record in view.records if record.hunt))
     for run in view.runs:
-        _add_test_case(suite, view, run, names)
-    if (missing := find_missing_world(view.records)) is not None:
-        case = SubElement(suite, "testcase", classname="splitbrain", name="real processes")
-        SubElement(case, "error", type="unknown", message=_sanitize_for_xml(missing.reason))
+        _add_test_case(suite, view, run, names, needs_verdict=run.run not in trials)
+    for name, why in _list_missing_verdicts(view):
+        case = SubElement(suite, "testcase", classname="splitbrain", name=name)
+        SubElement(case, "error", type="unknown", message=_sanitize_for_xml(why))
     for name, why in _list_skipped_cases(view):
         case = SubElement(suite, "testcase", classname="splitbrain", name=_sanitize_for_xml(name))
         SubElement(case, "skipped", message=_sanitize_for_xml(why))
@@ -56,7 +58,9 @@ def format_junit(view: NightView) -> str:
     return ElementTree.tostring(suites, encoding="unicode", xml_declaration=True) + "\n"
 
 
-def _add_test_case(suite: Element, view: NightView, run: RunSummary, names: Counter[str]) -> None:
+def _add_test_case(
+    suite: Element, view: NightView, run: RunSummary, names: Counter[str], *, needs_verdict: bool
+) -> None:
     name = _sanitize_for_xml(words.format_run_label(run))
     names[name] += 1
     if names[name] > 1:  # CI systems merge cases that have the same name
@@ -68,23 +72,54 @@ def _add_test_case(suite: Element, view: NightView, run: RunSummary, names: Coun
         name=name,
         time=f"{run.seconds:.3f}",
     )
-    if run.run in view.unproven_trials:
+    outcome = run.counted_outcome
+    problems = [failure for failure in view.failures if run.symptoms and run in failure.runs]
+    if words.is_excused(run):
+        reasons = dict.fromkeys(f"{kept.name or 'survey'}: {kept.reason}" for kept in run.standings)
+        SubElement(case, "skipped", message=_sanitize_for_xml(f"Open failure ({'; '.join(reasons)})"))
+    elif outcome not in KEPT | FAILED and (run.run in view.unproven_trials or not needs_verdict):
         SubElement(case, "skipped", message=_sanitize_for_xml(run.said))
-    elif run.outcome not in KEPT:
-        how = "failure" if run.outcome in FAILED else "error"
-        message = "; ".join(words.format_symptom(run, one) for one in run.causes or run.symptoms)
-        element = SubElement(case, how, type=run.outcome, message=_sanitize_for_xml(message))
+    elif outcome not in KEPT:
+        how = "failure" if outcome in FAILED else "error"
+        red = [failure for failure in problems if failure.status != "open"]
+        titles = (
+            [failure.main.title for failure in red]
+            or [standing.doubt for standing in run.standings if standing.doubt][:1]
+            or [words.format_symptom(run, key) for key in run.causes or run.symptoms]
+        )
+        element = SubElement(case, how, type=outcome, message=_sanitize_for_xml("; ".join(titles)))
         lines = [*run.causes.values()] or [run.said]
         lines += [
             f"Then: {format_title(one)}"
             for one in run.symptoms
-            if run.causes and one not in run.causes and how == "failure"
+            if one not in run.list_causes() and how == "failure"
         ]
+        lines += filter(None, (failure.describe_standing(()) for failure in problems))
         report = f"{run.run}/report.html"
         lines.append(run.run if run.causes and not (view.store.root / report).exists() else report)
         element.text = _sanitize_for_xml("\n".join(lines))
     for notice in format_fallback_notices([run.fallback]):  # many CI systems show no output of a suite
         SubElement(case, "system-out").text = _sanitize_for_xml(notice)
+
+
+def _list_missing_verdicts(view: NightView) -> Iterator[tuple[str, str]]:
+    """Yield a name and a message for each reason, other than a run's outcome, why the night is no pass."""
+    if (missing := find_missing_world(view.records)) is not None:
+        yield "real processes", missing.reason
+    elif view.has_ended and not view.runs:
+        yield "runs", "No run has come to a verdict."
+    if view.planned is None or not view.has_ended or not view.runs:
+        return
+    hunts = [record for record in view.records if record.hunt]
+    for number, (record, summary) in enumerate(zip(hunts, view.hunts, strict=True), 1):
+        has_started = any(entry.state != "skipped" for entry in record.entries)
+        if record.finished is None:
+            yield f"hunt {number}", f"The hunt was stopped. {summary.headline}"
+        elif has_started and summary.outcome == "unknown":
+            yield f"hunt {number}", summary.headline
+    reasons = [entry.reason for entry in view.planned.entries if entry.state == "interrupted"]
+    if reasons and view.hunt is None:
+        yield "plan", f"The plan was not finished: {reasons[0]}"
 
 
 def _list_skipped_cases(view: NightView) -> Iterator[tuple[str, str]]:

@@ -32,6 +32,7 @@ from splitbrain.harness.store.night import FOLDER as FOLDER
 from splitbrain.harness.store.night import NightRecord
 from splitbrain.harness.store.redaction import hide_in_record
 from splitbrain.harness.store.secret_index import load_secrets
+from splitbrain.harness.store.standings import Standing
 
 PAGE = "index.html"
 """The file name of a night's page, in the night's directory and, for the last night, in the store."""
@@ -107,9 +108,10 @@ def read_store(root: Path, kept: RunSummaryFile | None = None) -> StoreSnapshot:
     there = frozenset(_list_run_directories(root))
     known = digests.read(root) if kept is None else kept.by_run
     new, unjudged = _read_new_runs(root, there, known)
+    revised = _revise_standings(root, known, new)
     if kept is not None:
         try:
-            kept.add(new)
+            kept.add([*new, *revised])
         except OSError as error:
             raise store.make_unwritable_error(root / digests.FILE, error) from error
     nights: dict[str, NightRuns] = {}
@@ -195,6 +197,48 @@ def _read_new_runs(
     return new, unjudged
 
 
+def _revise_standings(
+    root: Path, known: dict[str, RunSummary], new: Sequence[RunSummary]
+) -> list[RunSummary]:
+    """Give recent runs the standings in their night's record, which may be later than their verdicts.
+
+    Return those of the `known` runs that have changed.
+    """
+    recent = {folder.name for folder in record.list_nights(root)[:_RECORDS_READ]} | {run.night for run in new}
+    runs = {run.run: run for run in (*known.values(), *new) if run.symptoms and run.night in recent}
+    records = (
+        stored for name in {run.night for run in runs.values()} for stored in _read_records(root, name)
+    )
+    revised = []
+    for entry in (entry for stored in records for entry in stored.entries):
+        for stored_run in entry.runs:
+            if (run := runs.get(str(stored_run.folder))) is None:
+                continue
+            standings = tuple(stored_run.standings)
+            if stored_run.expected and entry.known is not None:
+                reason = entry.known.sentence
+                standings = tuple(Standing(key=key, status="open", reason=reason) for key in run.symptoms)
+            if standings and _list_decisions(standings) != _list_decisions(run.standings):
+                run.standings = tuple(load_secrets(root / run.run).hide_in(standings))
+                revised.append(run)
+    return [run for run in revised if run.run in known]
+
+
+def _list_decisions(standings: Sequence[Standing]) -> list[tuple[str, ...]]:
+    """Leave out the texts, which differ once their secrets are hidden."""
+    return [(standing.status, standing.name, standing.cross_check) for standing in standings]
+
+
+def _read_records(root: Path, night: str) -> list[NightRecord]:
+    """Return the records of a night and its hunts, or [] if it has none. Raises NewerFormat."""
+    try:
+        return [record.read(root / FOLDER / night), *record.read_hunts(root / FOLDER / night)]
+    except NewerFormat:
+        raise
+    except (StoreError, FileNotFoundError):
+        return []
+
+
 def _explain_missing_verdict(folder: Path, missing: str) -> tuple[State, str]:
     if file_locks.is_held(folder / store.LOCK):
         return "in progress", _describe_run_progress(folder / "history.jsonl")
@@ -232,13 +276,7 @@ def _make_run_to_night_lookup(root: Path, known: Iterable[RunSummary]) -> Callab
 
     def list_night_runs(name: str) -> frozenset[str]:
         if name not in read:
-            try:
-                planned = [record.read(root / FOLDER / name), *record.read_hunts(root / FOLDER / name)]
-            except NewerFormat:
-                raise
-            except (StoreError, FileNotFoundError):
-                planned = []
-            read[name] = frozenset[str]().union(*(one.list_runs() for one in planned))
+            read[name] = frozenset[str]().union(*(one.list_runs() for one in _read_records(root, name)))
         return read[name]
 
     def find_night(run: str) -> str:

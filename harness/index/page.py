@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
 
-from splitbrain.harness.index import words
+from splitbrain.harness.index import cards, words
 from splitbrain.harness.index.digests import FIGURES, RunSummary
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.nights import PAGE, NightRuns, StoreSnapshot
-from splitbrain.harness.index.view import NightView, suggest_command
+from splitbrain.harness.index.view import NightView
 from splitbrain.harness.report import pages
 from splitbrain.harness.report.formatting import Tone
 from splitbrain.harness.store import night as record
@@ -22,7 +22,7 @@ _HERE = Path(__file__).parent
 _RUNS_SHOWN = 8
 """How many runs are listed for each bug. The table has all of them."""
 _LATE = 10
-"""How many recent nights get a line each. Fixes in these nights are shown prominently."""
+"""How many recent nights get a line each."""
 
 
 def render_night_page(view: NightView, *, within: bool, live: bool = False) -> str:
@@ -40,9 +40,6 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
     def find_report_url_for_directory(run: str | None) -> str | None:
         return f"{up}{run}/{REPORT}" if run is not None and (root / run / REPORT).exists() else None
 
-    shown = [bug for bug in view.bugs if bug.status in words.OPEN]
-    fixed = [bug for bug in view.bugs if bug.status == "fixed"]
-    late = {night.name for night in view.nights[-_LATE:]}
     trends = list(_draw_metric_sparklines(view.lines))
     return pages.render(
         _HERE / "page.html",
@@ -54,14 +51,8 @@ def render_night_page(view: NightView, *, within: bool, live: bool = False) -> s
         tone=tone,
         why=why,
         up=up,
-        open=[
-            (bug, group, suggest_command(root, bug, group))
-            for bug in shown
-            for group in [view.find_failure_group(bug.system, bug.symptom)]
-        ],
-        silent=[bug for bug in view.bugs if bug.status not in words.OPEN and bug.status != "fixed"],
-        fixed=[bug for bug in fixed if bug.fixed_in in late],
-        earlier=[bug for bug in fixed if bug.fixed_in not in late],
+        sections=cards.build_sections(view),
+        earlier=[bug for bug in view.absent_failures if cards.is_old_fix(view, bug)],
         trends=trends,
         changes=[
             (key, line) for key, mine in view.lines.items() for line in mine if line.has_regressed is not None
@@ -89,7 +80,7 @@ class CalendarSquare:
 
 
 def _build_calendar_square(snapshot: StoreSnapshot, night: NightRuns, root_url: str) -> CalendarSquare:
-    tones = {words.TONES[run.outcome] for run in night.runs}
+    tones = {words.TONES[run.counted_outcome] for run in night.runs}
     tone: Tone = "bad" if "bad" in tones else "doubt" if "doubt" in tones or not tones else "good"
     href = f"{root_url}{record.FOLDER}/{night.name}/{PAGE}" if night.name in snapshot.pages else None
     said = words.format_outcome_counts(night.runs)

@@ -123,8 +123,9 @@ class _Place(NamedTuple):
 def _list_places(group: FailureGroup) -> list[_Place]:
     places = []
     for image in filter(None, (trial.failed_image for trial in group.trials)):
-        crash, _, text = image.place.removesuffix(", after a response").partition(":")
-        if len(changes := text.split(", then ")) > 1:
+        crash, _, text = image.place.partition(":")
+        changes = [change.partition(", ")[0] for change in text.split(", then ")]  # without any remark
+        if len(changes) > 1:
             places.append(_Place(crash, {*changes}, {change.partition(" ")[2] for change in changes}))
     return places
 

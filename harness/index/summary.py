@@ -7,12 +7,13 @@ from collections.abc import Iterator
 from html import escape
 
 from splitbrain.harness.index import words
-from splitbrain.harness.index.bugs import Bug
+from splitbrain.harness.index.cards import Card, Link, build_sections
 from splitbrain.harness.index.grid import OutcomeCell, OutcomeGrid
-from splitbrain.harness.index.view import NightView, suggest_command
-from splitbrain.harness.store.failure_kinds import format_title
+from splitbrain.harness.index.view import NightView
+from splitbrain.harness.report.markdown import CODE_SPAN
 from splitbrain.harness.terminal import make_lines_printable
 
+_MARKUP = re.compile(r"([\\`*_\[\]<>|#])")
 _MARKS = {"good": "✅", "kept": "✅", "bad": "❌", "doubt": "❔"}
 
 
@@ -28,50 +29,54 @@ def _format_markdown_lines(view: NightView) -> Iterator[str]:
     yield " ".join(map(escape_markdown, [why, *words.describe_plan_progress(view)]))
     for notice in view.fallback_notices:
         yield f"\n⚠️ {escape_markdown(notice)}"
-    shown = [bug for bug in view.bugs if bug.status in words.OPEN]
-    for bug in shown:
-        yield from _format_bug(view, bug)
-    night = view.nights[-1].name if view.nights else ""
-    for bug in view.bugs:
-        if bug.status == "fixed" and bug.fixed_in == night:
-            yield (
-                f"\n**{escape_markdown(words.format_bug_title(bug))}.** "
-                f"{escape_markdown(words.describe_bug_history(bug))}"
-            )
+    for heading, cards in build_sections(view).items():
+        yield f"\n#### {heading}"
+        for card in cards:
+            yield from _format_card(card)
     for finding in view.log_findings:
         place = escape_markdown(f"{finding.log}:{finding.error.line}")
         yield f"\n**Logged: {escape_markdown(finding.error.title)}.** {finding.description} {place}"
-    if view.hunt is not None:
-        yield ""
-        for cause in view.hunt.failures:
-            titles = "; ".join(map(format_title, cause.others))
-            others = f" Also: {escape_markdown(titles)}." if titles else ""
-            others += f" {escape_markdown(cause.describe_consequences())}." * bool(cause.consequences)
-            control = escape_markdown(cause.describe_control())
-            yield f"- **{escape_markdown(cause.title)}.** {cause.description} {control}{others}"
-        if starts := view.hunt.failed_starts:
+    for hunt in view.hunts:
+        yield "\n<details><summary>What the hunt tried</summary>\n"
+        if starts := hunt.failed_starts:
             yield f"- {starts.title}: {escape_markdown(starts.evidence)}"
-        yield from (f"- {heading}: {escape_markdown(text)}" for heading, text in view.hunt.coverage_sections)
-        if rows := view.hunt.left_out_rows:
+        yield from (f"- {heading}: {_format_prose(text)}" for heading, text in hunt.coverage_sections)
+        if rows := hunt.left_out_rows:
             yield "\n| Left out | Reason |\n|---|---|"
-            yield from (f"| {escape_markdown(names)} | {escape_markdown(why)} |" for names, why in rows)
+            yield from (f"| {escape_markdown(names)} | {_format_prose(why)} |" for names, why in rows)
+        yield "\n</details>"
     for grid in view.grids:
         yield from _format_grid(grid)
 
 
-def _format_bug(view: NightView, bug: Bug) -> Iterator[str]:
-    yield (
-        f"\n**{escape_markdown(words.format_bug_title(bug))}.** "
-        f"{escape_markdown(words.describe_bug_history(bug))}"
+def _format_card(card: Card) -> Iterator[str]:
+    yield f"\n**{_format_prose(card.title)}** ({card.badge})"
+    if card.story:
+        yield "\n" + "\n>\n".join(f"> {_format_prose(line)}" for line in card.story)
+    yield from (f"\n{_format_prose(text)}" for text in card.paragraphs if text)
+    if card.links or card.variants:
+        yield ""
+    yield from (f"- {_format_link(link)}" for link in card.links)
+    for title, links in card.variants:
+        yield f"- Also seen as: {_format_prose(title)}"
+        yield from (f"  - {_format_link(link)}" for link in links)
+    for step in card.commands:
+        yield f"\n{step.title}:\n"
+        yield from (f"    {line}" for line in step.command.splitlines())
+
+
+def _format_link(link: Link) -> str:
+    """Name the file in the store. A CI system shows the summary elsewhere, where no link would work."""
+    return f"{link.label}: {escape_markdown(link.path)}"
+
+
+def _format_prose(text: str) -> str:
+    """Escape a text except for its code in backticks. A bar would end a table's cell even there."""
+    parts = CODE_SPAN.split(" ".join(text.split()))
+    return "".join(
+        f"`{part}`" if position % 2 and "|" not in part else _MARKUP.sub(r"\\\1", part)
+        for position, part in enumerate(parts)
     )
-    if bug.evidence:
-        yield f"\n> {escape_markdown(bug.evidence)}"
-    groups = view.list_failure_groups(bug.system, bug.symptom)
-    for group in [next(iter(groups), None), *(one for one in groups[1:] if one.example.failed_image)]:
-        if (step := suggest_command(view.store.root, bug, group)) is not None:
-            which = f" ({escape_markdown(group.distinction)})" if group and group.sign else ""
-            yield f"\n{step.title}{which}:\n"
-            yield from (f"    {line}" for line in step.command.splitlines())
 
 
 def _format_grid(grid: OutcomeGrid) -> Iterator[str]:
@@ -88,9 +93,10 @@ def _format_cell(cell: OutcomeCell | None) -> str:
     if cell is None or cell.outcome is None:
         return cell.entry.state if cell is not None and cell.entry is not None else ""
     more = words.format_cell_note(cell)
-    return f"{_MARKS[words.TONES[cell.outcome]]} {cell.outcome}{f' ({more})' if more else ''}"
+    outcome = words.format_outcome(cell.runs[0])
+    return f"{_MARKS[words.TONES[cell.outcome]]} {outcome}{f' ({more})' if more else ''}"
 
 
 def escape_markdown(text: str) -> str:
     """Escape a text for Markdown, and put it on one line."""
-    return re.sub(r"([\\`*_\[\]<>|#])", r"\\\1", " ".join(text.split()))
+    return _MARKUP.sub(r"\\\1", " ".join(text.split()))

@@ -16,12 +16,14 @@ from splitbrain.harness.index.failures import FailureGroup, LogFindingGroup
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import OutcomeGrid
 from splitbrain.harness.index.hunt import HuntSummary
+from splitbrain.harness.index.listing import ListedFailure, list_night_failures
 from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedRun
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.commands import shorten_path as shorten_path
 from splitbrain.harness.store.fallback import format_fallback_notices
+from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
 from splitbrain.harness.store.night import TEST, NightRecord
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE
@@ -54,10 +56,31 @@ class NightView:
     planned_hunts: Sequence[NightRecord] = ()
     """The hunts of the night's plan."""
     unproven_trials: frozenset[str] = frozenset()
-    """The directories of the trials that lack the evidence for a pass, and of set-ups that were tried again.
-    They are no findings."""
+    """The directories of the trials that lack the evidence for a pass, of set-ups that were tried again,
+    and of cross-checks without a verdict. They are no findings."""
     hunts: Sequence[HuntSummary] = ()
     """The results of `hunt` or of the `planned_hunts`."""
+    failures: Sequence[ListedFailure] = ()
+    """The problems that the night's runs have shown."""
+    kept: Sequence[KeptTally] = ()
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the night had a plan or was a hunt, and no further run will be added."""
+        return self.planned is not None and not self.is_running
+
+    @property
+    def doubts(self) -> list[Bug]:
+        """The reasons why runs of this night have no verdict."""
+        inconclusive = (bug for bug in self.bugs if bug.is_inconclusive)
+        return [bug for bug in inconclusive if any(run.counted_outcome not in store.KEPT for run in bug.runs)]
+
+    @property
+    def absent_failures(self) -> list[Bug]:
+        """The failures of earlier nights that this one lacks, unless a kept failure stands for them."""
+        kept = {(tally.kept.system, key) for tally in self.kept for key in tally.kept.keys}
+        absent = (bug for bug in self.bugs if bug.status in ("fixed", "not seen", "not looked for"))
+        return [bug for bug in absent if (bug.system, bug.symptom) not in kept]
 
     @property
     def log_findings(self) -> list[LogFindingGroup]:
@@ -79,7 +102,10 @@ class NightView:
 
     def list_failure_groups(self, system: str, symptom: str) -> list[FailureGroup]:
         """Return all groups with this cause. They differ by their workloads, or by their images' signs."""
-        groups = (group for one in self.hunts for group in one.failures if group.name == symptom)
+        problems = (problem for summary in self.hunts for problem in summary.failures)
+        groups = (
+            group for problem in problems for group in (problem, *problem.variants) if group.name == symptom
+        )
         own = {run.run for run in self.runs if run.system == system}
         return [group for group in groups if group.example_run_directory in own]
 
@@ -122,6 +148,8 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         for entry in one.entries
         for run in entry.list_checked_runs("failed start")
     )
+    standings = (standing for run in runs for standing in run.standings)
+    unproven |= {standing.cross_check_run for standing in standings if standing.cross_check == "no verdict"}
     bugs = collect_bugs_with_status(shown)
     summaries = [*map(hunt.summarize, hunts)]
     return NightView(
@@ -137,6 +165,10 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         hunts=summaries,
         planned_hunts=planned_hunts,
         unproven_trials=unproven,
+        failures=list_night_failures(
+            snapshot.root, runs, [group for summary in summaries for group in summary.failures], bugs
+        ),
+        kept=tally_kept_failures([*filter(None, [planned]), *planned_hunts]),
     )
 
 
@@ -158,19 +190,35 @@ def suggest_command(root: Path, bug: Bug, group: FailureGroup | None = None) -> 
     In order of preference, the command runs the bug's regression test, replays the script with which a hunt
     repeated it (`group`), shrinks its scenario, or repeats its run.
     """
-    there = [root / run.run for run in [*bug.runs, bug.last] if (root / run.run).is_dir()]
+    return _suggest_rerun(root, [*bug.runs, bug.last], group)
+
+
+def suggest_commands(root: Path, failure: ListedFailure) -> list[SuggestedCommand]:
+    """Return the commands that repeat a failure and that keep it, as far as its runs still exist."""
+    commands = [*filter(None, [_suggest_rerun(root, failure.runs, failure.group)])]
+    if keep := failure.format_keep_command(root):
+        advice = _TRUST_ADVICE if _may_need_trust_flag(root / failure.main.run) else ""
+        commands.append(SuggestedCommand(f"Keep it, so that it is no longer red{advice}", keep))
+    return commands
+
+
+def _suggest_rerun(
+    root: Path, runs: Sequence[RunSummary], group: FailureGroup | None = None
+) -> SuggestedCommand | None:
+    """Return the command of `suggest_command` for a failure that these runs show."""
+    there = [root / run.run for run in runs if (root / run.run).is_dir()]
     replay = group.format_replay_command(root) if group else None
     if group and get_world_traits(group.example.world).is_simulated:  # its operations can be shrunk too
         there, replay = [root / str(group.smallest_run_directory), *there] if replay else there, None
     if group and replay and not any((folder / TEST).exists() for folder in there):
         advice = _TRUST_ADVICE * _may_need_trust_flag(root / str(group.example_run_directory))
-        how = "" if is_system_file(bug.system) else " with --agent=PROGRAM"
+        how = "" if is_system_file(group.example.system) else " with --agent=PROGRAM"
         return SuggestedCommand(f"Repeat it, or check a fix{how}{advice}", replay)
     for name, title, words in (
         (TEST, "The smallest run that shows it, as a test", ["pytest"]),
         (SCENARIO, "Find the smallest run that shows it", ["splitbrain", "shrink"]),
     ):
-        if name == SCENARIO and bug.last.outcome == "setup failed":
+        if name == SCENARIO and any(run.outcome == "setup failed" for run in runs[-1:]):
             continue
         for folder in there:
             if (folder / name).exists():

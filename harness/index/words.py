@@ -10,7 +10,7 @@ from splitbrain.harness.index.bugs import Bug, Status
 from splitbrain.harness.index.digests import FIGURES, RunSummary
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import OutcomeCell
-from splitbrain.harness.index.hunt import summarize
+from splitbrain.harness.index.hunt import format_failure_counts, summarize
 from splitbrain.harness.index.nights import NightRuns, UncheckedRun
 from splitbrain.harness.index.view import NightView, shorten_path
 from splitbrain.harness.report.formatting import TONES as TONES
@@ -25,7 +25,7 @@ from splitbrain.harness.worlds.catalogue import get_world_traits
 BADGES: Mapping[Status, str] = {
     "new": "new",
     "back": "back again",
-    "ongoing": "known",
+    "ongoing": "seen before",
     "fixed": "fixed",
     "not seen": "not seen",
     "not looked for": "not looked for",
@@ -41,25 +41,19 @@ NOTHING_TESTED = "Nothing was tested"
 def build_headline(view: NightView) -> tuple[str, Tone, str]:
     """Return the night's headline, the tone that selects its colour, and a sentence that counts the runs'
     outcomes."""
-    runs, bugs = view.runs, view.bugs
+    runs, absent = view.runs, view.absent_failures
     if not runs and view.planned is not None and not _has_unfinished_entries(view.planned):
         return NOTHING_TESTED, "doubt", "No run has come to a verdict."
     if not runs:
         return "Nothing was checked", "doubt", "No run has come to a verdict yet."
-    shown = [bug for bug in bugs if bug.status in OPEN]
-    failures, doubts = (
-        [bug for bug in shown if not bug.is_inconclusive],
-        [bug for bug in shown if bug.is_inconclusive],
+    counts = format_failure_counts(
+        "unresolved" if failure.is_unresolved else failure.status for failure in view.failures
     )
-    fresh = [bug for bug in failures if bug.status != "ongoing"]
-    hunts = view.hunts
+    doubts = view.doubts or any(run.standings and run.counted_outcome == "unknown" for run in runs)
+    hunts, nothing = view.hunts, "Nothing new failed" if view.failures else "Nothing failed"
     tone: Tone
-    if fresh:
-        word, tone = pluralize(len(fresh), "new bug"), "bad"
-        if len(fresh) < len(failures):
-            word += f", {len(failures) - len(fresh)} known"
-    elif failures:
-        word, tone = f"{pluralize(len(failures), 'known bug')}, no new one", "bad"
+    if any(failure.status != "open" for failure in view.failures):
+        word, tone = counts, "bad"
     elif doubts and not any(run.operations for run in runs):
         word, tone = NOTHING_TESTED + " so far" * view.is_running, "doubt"
     elif (
@@ -67,21 +61,23 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
         and not view.is_running
         and (untried := view.hunt.describe_untried(with_names=False))
     ):
-        word, tone = f"Nothing failed, but {untried} went untried", "doubt"
+        word, tone = f"{nothing}, but {untried} went untried", "doubt"
     elif doubts or (view.unproven_trials and any(one.outcome == "unknown" for one in hunts)):
-        word, tone = "Nothing failed, but some results are unknown", "doubt"
+        word, tone = f"{nothing}, but some results are unknown", "doubt"
     elif not view.is_running and find_missing_world(view.records) is not None:
-        word, tone = "Nothing failed, but no real process was tested", "doubt"
+        word, tone = f"{nothing}, but no real process was tested", "doubt"
     elif view.is_running or any(one.state == "in progress" for one in view.unjudged):
-        word, tone = "No failure so far", "good"
+        word, tone = "No new failure so far" if view.failures else "No failure so far", "good"
     elif (
         view.unjudged
         or _has_unfinished_entries(view.planned)
         or not all(one.finished for one in view.planned_hunts)
     ):
-        word, tone = "Nothing failed, but some runs did not finish", "doubt"
+        word, tone = f"{nothing}, but some runs did not finish", "doubt"
     elif any(one.untried_promises or one.untried_faults for one in hunts if one.outcomes):
-        word, tone = "Nothing failed, but a hunt left promises or faults untried", "doubt"
+        word, tone = f"{nothing}, but a hunt left promises or faults untried", "doubt"
+    elif view.failures:
+        word, tone = f"No new failure, {len(view.failures)} open", "good"
     elif view.planned is not None and any(entry.state == "skipped" for entry in view.planned.entries):
         word, tone = "All runs kept their promises", "good"
     else:
@@ -93,8 +89,8 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
         word,
         tone,
         (format_outcome_counts(runs) if view.hunt is None else view.hunt.headline)
-        + _describe_fixed_bugs(bugs, runs[-1].night)
-        + _describe_unseen_bugs(bugs),
+        + _describe_fixed_bugs(absent, runs[-1].night)
+        + _describe_unseen_bugs(absent),
     )
 
 
@@ -148,16 +144,17 @@ def format_outcome_counts(runs: Sequence[RunSummary]) -> str:
     """Return a sentence such as "Of 12 runs 7 were valid, 4 failed and 1 was inconclusive." """
     if not runs:
         return "No run has come to a verdict."
-    tones = [TONES[run.outcome] for run in runs]
+    tones = ["open" if is_excused(run) else TONES[run.counted_outcome] for run in runs]
     parts = [
         f"{number} {phrase}"
         for tone, one, many in (
             ("good", "was valid", "were valid"),
             ("kept", "showed what is allowed", "showed what is allowed"),
+            ("open", "had only open failures", "had only open failures"),
             ("bad", "failed", "failed"),
             ("doubt", "was inconclusive", "were inconclusive"),
         )
-        if (number := tones.count(tone))  # type: ignore[arg-type]
+        if (number := tones.count(tone))
         for phrase in [one if number == 1 else many]
     ]
     if len(parts) == 1:
@@ -166,21 +163,29 @@ def format_outcome_counts(runs: Sequence[RunSummary]) -> str:
     return f"Of {len(runs)} runs {', '.join(parts[:-1])} and {parts[-1]}."
 
 
+def is_excused(run: RunSummary) -> bool:
+    """Return whether a run counts as a pass only because its failures are open."""
+    return bool(run.standings) and run.counted_outcome == "allowed"
+
+
+def format_outcome(run: RunSummary) -> str:
+    return f"{run.outcome}, open" if is_excused(run) else run.counted_outcome
+
+
 def _describe_fixed_bugs(bugs: Sequence[Bug], night: str) -> str:
     fixed = [
         bug for bug in bugs if bug.fixed_in == night and bug.status == "fixed" and not bug.is_inconclusive
     ]
     if not fixed:
         return ""
-    return f" {'One bug is' if len(fixed) == 1 else f'{len(fixed)} bugs are'} fixed."
+    return f" {'One failure is' if len(fixed) == 1 else f'{len(fixed)} failures are'} fixed."
 
 
 def _describe_unseen_bugs(bugs: Sequence[Bug]) -> str:
     silent = sum(bug.status in ("not seen", "not looked for") and not bug.is_inconclusive for bug in bugs)
     if not silent:
         return ""
-    other = "other " * any(bug.status == "ongoing" and not bug.is_inconclusive for bug in bugs)
-    return f" {pluralize(silent, f'{other}known bug')} did not show, which proves nothing."
+    return f" {pluralize(silent, 'earlier failure')} did not show, which proves nothing."
 
 
 def describe_bug_history(bug: Bug) -> str:
@@ -208,14 +213,16 @@ def describe_bug_history(bug: Bug) -> str:
             )
         case "not seen":
             runs = "the last run" if bug.quiet == 1 else f"the last {bug.quiet} runs"
+            needed = f", where a fix needs {bug.required:,}" if bug.required else ""
             return (
-                f"Not seen in {runs} that could show it, which may be chance ({format_percent(bug.chance)}): "
-                f"before, it was in {often}. "
+                f"Not seen in {runs} that could show it, which may be chance: too few runs{needed}. "
+                f"Before, it was in {often}. "
                 f"Last seen on {format_date_and_time(bug.last.night)}{_format_version_suffix(bug.last)}."
             )
         case "not looked for":
             return (
-                f"No run of this night could show it. It was in {often}, the last time on "
+                "No run of this night passed with the options and faults that showed it. "
+                f"It was in {often}, the last time on "
                 f"{format_date_and_time(bug.last.night)}{_format_version_suffix(bug.last)}."
             )
 
@@ -246,8 +253,8 @@ def format_system_version(run: RunSummary) -> str:
 
 
 def format_bug_title(bug: Bug) -> str:
-    """Return a bug's symptom with the software that shows it, such as "Stale reads in etcd 3.4.30"."""
-    return f"{format_symptom(bug.last, bug.symptom)} in {format_system_version(bug.last)}"
+    """Return the title of a bug's symptom, such as "Stale reads"."""
+    return format_symptom(bug.last, bug.symptom)
 
 
 def list_other_symptoms(bug: Bug) -> list[str]:
@@ -304,7 +311,7 @@ def format_cell_note(cell: OutcomeCell) -> str:
     """
     parts = []
     if len(cell.runs) > 1:
-        failed = sum(run.outcome == cell.outcome for run in cell.runs)
+        failed = sum(format_outcome(run) == format_outcome(cell.runs[0]) for run in cell.runs)
         parts.append(f"{failed} of {len(cell.runs)} runs")
     if 0 < cell.recent_failure_count < len(cell.lately):
         parts.append(f"failed in {cell.recent_failure_count} of the last {len(cell.lately)}")

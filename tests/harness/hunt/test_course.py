@@ -109,14 +109,14 @@ def test_failures_are_grouped_and_each_cause_is_rerun_once(script, tmp_path, cap
     assert main([*HUNT, "--trials=5"]) == 1
     assert [len(entry.trial_runs) for entry in last(tmp_path).entries] == [4, 1, 1, 2, 1]
     printed = capsys.readouterr().out
-    assert ": 3 failed (2 causes), 1 valid, 1 without a verdict." in printed
+    assert ": 3 failed (2 new failures), 1 valid, 1 without a verdict." in printed
     lost, panic = summarize(last(tmp_path)).failures
     assert (lost.name, len(lost.trials), panic.name) == ("Lost", 2, "Panic")
     assert lost.description.endswith("It repeated in 1 of 3 reruns.")
     assert panic.description.endswith("It repeated in 1 of 1 rerun.")
     assert "No verdict in 1 trial: the checker gave up" in printed
     assert "trial 1, rerun 3:" in printed
-    assert "Faults that took effect: 18, " in printed
+    assert "Faults that took effect: 18, " in Path("store/summary.md").read_text()
 
 
 @pytest.mark.parametrize(
@@ -454,14 +454,14 @@ def test_the_page_shows_a_trial_without_evidence_as_untried(script, tmp_path):
     main(["index"])
     page = Path("store/index.html").read_text()
     assert "Nothing failed, but 1 of 1 promise and 1 of 1 fault went untried" in page
-    assert format_title(LACKS_EVIDENCE) in page and "What went wrong" not in page
+    assert format_title(LACKS_EVIDENCE) in page and "<article" not in page
 
 
-def test_reruns_with_some_of_the_symptoms_count_as_repeats_and_as_causes(script, capsys):
+def test_reruns_with_some_of_the_symptoms_count_as_repeats_and_as_variants(script, capsys):
     script += [("invalid", "Gap; Lost"), LOST, LOST, VALID]
     assert main([*HUNT, "--trials=1"]) == 1
     printed = capsys.readouterr().out
-    assert "1 failed (1 cause, and 1 more in reruns)" in printed
+    assert "1 failed (1 new failure)" in printed and "Also seen as: Lost." in printed
     assert "It repeated in 2 of 3 reruns. In 2 of them, only its other symptoms showed." in printed
 
 

@@ -111,7 +111,8 @@ def test_the_summary_has_a_failed_image_with_its_repeats_and_its_file(space, tmp
     (tmp_path / "a/b").mkdir(parents=True)
     (tmp_path / "a/b/crash.image").touch()
     text = "\n".join(format_summary(summarize(record), tmp_path))
-    assert "repeated in 2 of 2 reruns" in text and "1,200 quick and 9 thorough" in text
+    assert "repeated in 2 of 2 reruns" in text
+    assert "1,200 quick and 9 thorough" in dict(summarize(record).coverage_sections)["Crash images"]
     assert f"splitbrain replay --trust {tmp_path}/a/b/crash.image" in text
     assert "fails without faults" not in text
 
@@ -127,7 +128,7 @@ def test_failed_images_are_grouped_by_their_signs(space):
     further.role = "image"
     record.entries[0].runs.append(further)
     summary = summarize(record)
-    assert "2 failed (2 causes)" in summary.headline
+    assert "2 failed (2 new failures)" in summary.headline
     assert [(one.title, one.trial_count) for one in summary.failures] == [
         ("Lost", 2),
         ("Lost (after a log line like “bad sum”)", 1),

@@ -258,4 +258,4 @@ def test_a_system_file_without_a_hunt_table_gets_faults_at_learned_places(tmp_pa
     [path] = Path("store/places").glob("*.json")
     hit = [label for label, place in places.read_table(path).places.items() if place.tries and place.hits]
     assert {label.partition(":")[0] for label in hit} == {"log", "call"}
-    assert "Places learned" in capsys.readouterr().out
+    assert "Places learned" in Path("store/summary.md").read_text()

@@ -14,15 +14,23 @@ from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.nights import NightRuns
 from splitbrain.harness.index.summary import format_markdown
 from splitbrain.harness.index.view import build_night_view
+from splitbrain.harness.kept.proof import count_required_runs
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store import night as record
+from splitbrain.harness.store.records import CapacityRecord
 from tests.support.nights import Nights, entry, plan
 
 LOST, STALE = "lost-write", "stale-read"
 
 
-def test_two_bugs_come_in_the_third_night_and_one_is_fixed_in_the_fifth(six_nights: Nights) -> None:
+def test_two_bugs_come_in_the_third_night_and_one_is_fixed_once_enough_runs_pass(six_nights: Nights) -> None:
+    six_nights.night("1.4", "reads stale")
     seen = nights.read_store(six_nights.root)
+    too_few_runs = (
+        "1 unresolved failure",
+        "Of 4 runs 3 were valid and 1 failed. 1 earlier failure did not show, which proves nothing.",
+        [(STALE, "ongoing"), (LOST, "not seen")],
+    )
     told = []
     for night in seen.nights:
         shown = build_night_view(seen, night.name)
@@ -31,30 +39,27 @@ def test_two_bugs_come_in_the_third_night_and_one_is_fixed_in_the_fifth(six_nigh
     assert told == [
         ("All promises were kept", "All 4 runs were valid.", []),
         ("All promises were kept", "All 4 runs were valid.", []),
-        ("2 new bugs", "Of 4 runs 1 was valid and 3 failed.", [(LOST, "new"), (STALE, "new")]),
+        ("2 new failures", "Of 4 runs 1 was valid and 3 failed.", [(LOST, "new"), (STALE, "new")]),
         (
-            "2 known bugs, no new one",
+            "2 unresolved failures",
             "Of 4 runs 1 was valid and 3 failed.",
             [(LOST, "ongoing"), (STALE, "ongoing")],
         ),
+        too_few_runs,
+        too_few_runs,
         (
-            "1 known bug, no new one",
-            "Of 4 runs 3 were valid and 1 failed. One bug is fixed.",
-            [(STALE, "ongoing"), (LOST, "fixed")],
-        ),
-        (
-            "1 known bug, no new one",
-            "Of 4 runs 3 were valid and 1 failed.",
+            "1 unresolved failure",
+            "Of 4 runs 3 were valid and 1 failed. One failure is fixed.",
             [(STALE, "ongoing"), (LOST, "fixed")],
         ),
     ]
     stale, lost = build_night_view(seen).bugs
     assert words.describe_bug_history(stale) == (
-        "Present since 2026-03-04 22:00 with memory 1.3, in all 4 runs that could show it."
+        "Present since 2026-03-04 22:00 with memory 1.3, in all 5 runs that could show it."
     )
     assert words.describe_bug_history(lost) == (
         "Fixed with memory 1.4 on 2026-03-06 22:00: it was in all 4 runs that could show it in memory 1.3, "
-        "and is in none of the 4 since."
+        "and is in none of the 6 since."
     )
     new = build_night_view(seen, seen.nights[2].name).bugs[0]
     assert words.describe_bug_history(new) == (
@@ -93,24 +98,24 @@ def test_the_rarer_a_bug_is_the_longer_its_silence_has_to_be() -> None:
     def quiet_until_fixed(before: str) -> int:
         return next(n for n in range(1, 99) if lost(history(before + "." * n)).status == "fixed")
 
-    assert quiet_until_fixed("xxxx") == 2
-    assert quiet_until_fixed("x.x.x") > 4
+    assert quiet_until_fixed("xxxx") == count_required_runs(4, 4)
+    assert quiet_until_fixed("x.x.x") == count_required_runs(3, 5) > count_required_runs(4, 4)
 
 
 def test_a_fixed_bug_that_comes_again_is_back() -> None:
-    again = lost(history("xxxx....x"))
+    again = lost(history("xxxx.....x"))
     assert again.status == "back"
-    assert again.first.night.startswith("20260309")
+    assert again.first.night.startswith("20260310")
     assert words.describe_bug_history(again).startswith(
-        "Back after being fixed with s 1.8: 1.7 did not show it"
+        "Back after being fixed with s 1.9: 1.8 did not show it"
     )
 
 
 def test_a_bug_is_not_fixed_and_back_within_one_night() -> None:
     name = "20260301T220000"
-    runs = [msgspec.structs.replace(night.runs[0], night=name) for night in history("xxxx....x")]
+    runs = [msgspec.structs.replace(night.runs[0], night=name) for night in history("xxxx.....x")]
     found = lost([NightRuns(name, runs)])
-    assert (found.status, found.seen, found.tried) == ("new", 5, 9)
+    assert (found.status, found.seen, found.tried) == ("new", 5, 10)
 
 
 def test_a_run_without_a_verdict_mends_nothing() -> None:
@@ -122,6 +127,53 @@ def test_a_run_of_another_kind_could_not_have_shown_it() -> None:
     for night in others[4:]:
         night.runs[0].workload = "gossip"
     assert lost(others).status == "not looked for"
+
+
+def judge_passes(real, failing, passing, *, has_faults=True):
+    """Return the status after four failed nights and five passed ones, each with its changed options."""
+    found = history("xxxx.....")
+    for night in found:
+        has_failed = bool(night.runs[0].symptoms)
+        test, results = real["set", "partition", "loses writes" if has_failed else ""]
+        if not (has_failed or has_faults):
+            results = real["set", "none", ""][1]
+        test = msgspec.structs.replace(test, **(failing if has_failed else passing))
+        night.runs[0] = digests.summarize_run(night.runs[0].run, night.name, test, results)
+    return lost(found).status
+
+
+@pytest.mark.parametrize(
+    "change",
+    [{"time_limit": 0.1}, {"rate": 5.0}, {"concurrency": 1}, {"moment": "election"}, {"fault_duration": 0.1}],
+    ids=str,
+)
+def test_runs_with_other_options_have_not_looked_for_it(real, change):
+    assert judge_passes(real, {}, change) == "not looked for"
+
+
+def test_another_program_and_seed_prove_a_fix_only_if_the_faults_fire(real):
+    change = {"agent": ["fixed"], "seed": 8}
+    assert judge_passes(real, {}, change) == "fixed"
+    assert judge_passes(real, {}, change, has_faults=False) == "not looked for"
+
+
+@pytest.mark.parametrize(("rate", "status"), [(450.0, "fixed"), (50.0, "not looked for")])
+def test_a_measured_rate_may_vary_a_little(real, rate, status):
+    measured = {"capacity": CapacityRecord(rate=1000, clients=10, latency=0.01)}
+    assert judge_passes(real, measured, measured | {"rate": rate}) == status
+
+
+def test_a_test_that_seldom_fails_does_not_borrow_the_rate_of_another():
+    found = history("x" * 12 + "." * 8)
+    for night in found[11:]:
+        night.runs[0].nemesis = "pause"
+    assert lost(found).status == "not seen"
+
+
+def test_passes_of_the_night_and_version_that_failed_prove_nothing():
+    *first, second = history("xxxx.......")
+    runs = [msgspec.structs.replace(night.runs[0], night=first[0].name, version="1") for night in first]
+    assert lost([NightRuns(first[0].name, runs), second]).status == "not seen"
 
 
 def test_what_only_comes_with_a_graver_symptom_is_a_sign_of_it() -> None:
@@ -260,4 +312,5 @@ def test_the_summary_has_no_row_for_an_entry_whose_run_filled_in_its_options(nig
     summary = format_markdown(build_night_view(look(nights)))
     rows = [line for line in summary.splitlines() if line.startswith(("| set", "| register"))]
     assert rows == ["| set --nodes=3 | ❌ invalid |", "| register --nodes=3 | interrupted |"]
-    assert "**Acknowledged writes were lost in memory 1.0, with Forgets.**" in summary
+    assert "**Acknowledged writes were lost** (new)" in summary
+    assert "In 1 run of memory 1.0, with Forgets." in summary

@@ -18,16 +18,17 @@ from tests.support.pages import text_of
 
 
 def test_the_page_says_what_is_new_what_is_ongoing_and_what_is_fixed(six_nights: Nights) -> None:
+    six_nights.night("1.4", "reads stale")
     last = text_of(index.update(six_nights.root))
-    assert "1 known bug, no new one" in last
-    assert "Stale reads in memory 1.4 known Present since 2026-03-04 22:00 with memory 1.3" in last
-    assert (
-        "Acknowledged writes were lost in memory 1.3 fixed Fixed with memory 1.4 on 2026-03-06 22:00" in last
-    )
+    assert "1 unresolved failure" in last
+    assert "New Stale reads seen before, not kept" in last and "It stays red" in last
+    assert "Present since 2026-03-04 22:00 with memory 1.3" in last
+    assert "Fixed Acknowledged writes were lost fixed" in last
+    assert "Fixed with memory 1.4 on 2026-03-06 22:00" in last
     assert "splitbrain test --system=memory --workload=register --nemesis=partition --seed=7" in last
     third = text_of(six_nights.root / "nights" / "20260304T220000" / "index.html")
-    assert "2 new bugs" in third
-    assert "Acknowledged writes were lost in memory 1.3 new New with memory 1.3" in third
+    assert "2 new failures" in third
+    assert "New Acknowledged writes were lost new" in third and "New with memory 1.3" in third
 
 
 def test_every_link_of_every_page_leads_to_a_file_of_the_store(six_nights: Nights) -> None:
@@ -78,7 +79,7 @@ def test_what_a_system_said_is_text_and_never_markup(nights: Nights) -> None:
     assert "<script>alert" in text_of(page)
     summary = (nights.root / "summary.md").read_text()
     assert r"\<script\>alert(1)\</script\>" in summary
-    assert r"\| \`x\` \# \[y\](z)" in summary
+    assert r"\| `x` \# \[y\](z)" in summary
     [failure] = ElementTree.parse(nights.root / "junit.xml").iter("failure")
     assert "<script>alert(1)</script>�" in str(failure.text)
 
@@ -92,7 +93,7 @@ def test_a_run_that_showed_what_is_allowed_is_no_failure_anywhere(nights: Nights
     store.write_results(stale, msgspec.structs.replace(results, outcome="allowed"))
     said = text_of(index.update(nights.root))
     assert "All promises were kept Of 2 runs 1 was valid and 1 showed what is allowed." in said
-    assert "What went wrong" not in said
+    assert "Failures" not in said
     assert "✅ allowed" in (nights.root / "summary.md").read_text()
     assert not list(ElementTree.parse(nights.root / "junit.xml").iter("failure"))
 

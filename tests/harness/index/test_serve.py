@@ -48,7 +48,7 @@ def test_a_store_is_served_as_it_is_now_and_not_changed(six_nights: Nights) -> N
     before = sorted(six_nights.root.rglob("*"))
     with served(six_nights.root) as port:
         answer, text = get(port, "/")
-        assert "1 known bug, no new one" in text
+        assert "1 unresolved failure" in text
         again, _ = get(port, "/", **{"If-None-Match": str(answer.headers["ETag"])})
         assert again.status == 304
     assert sorted(six_nights.root.rglob("*")) == before
@@ -89,9 +89,9 @@ def test_an_open_page_shows_what_is_new(nights: Nights) -> None:
         assert headline(driver) == "All promises were kept"
         nights.night("1.1", "loses writes")
         deadline = time.monotonic() + 30
-        while headline(driver) != "1 new bug" and time.monotonic() < deadline:
+        while headline(driver) != "1 new failure" and time.monotonic() < deadline:
             time.sleep(0.05)
-        assert headline(driver) == "1 new bug"
+        assert headline(driver) == "1 new failure"
 
 
 def headline(driver: Any) -> str:

@@ -71,7 +71,7 @@ def test_a_violation_is_new_in_each_workload(apart, workload, known):
 
 def test_each_workload_has_its_own_headline_and_report():
     summary = hunt.summarize(build_hunt([STALE]))
-    assert "3 failed (2 causes)" in summary.headline
+    assert "3 failed (2 new failures)" in summary.headline
     assert [(one.title, len(one.trials), one.example_run_directory) for one in summary.failures] == [
         ("Stale reads (workload set)", 2, "set/0"),
         ("Stale reads (workload register)", 1, "register/2"),

@@ -1,0 +1,158 @@
+"""Arranges a night's failures under their headings, in the words that the page and summary.md share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from splitbrain.harness.index import kept_notes, words
+from splitbrain.harness.index.bugs import Bug
+from splitbrain.harness.index.digests import RunSummary
+from splitbrain.harness.index.listing import HEADINGS, ListedFailure, Sighting
+from splitbrain.harness.index.stories import read_story_lines
+from splitbrain.harness.index.view import NightView, SuggestedCommand, suggest_command, suggest_commands
+from splitbrain.harness.store.failure_kinds import format_title
+from splitbrain.harness.store.kept_tally import KeptTally
+
+FIXED, NO_VERDICT, NOT_SEEN = "Fixed", "No verdict", "Not seen this time"
+_RECENT_NIGHTS = 10
+"""For how many nights a fix has a card."""
+
+
+class Link(NamedTuple):
+    label: str
+    path: str
+    """A file that exists, relative to the store."""
+
+
+@dataclass(frozen=True, slots=True)
+class Card:
+    """One failure as it is shown. Its texts may have code in backticks."""
+
+    title: str
+    badge: str
+    story: Sequence[str] = ()
+    paragraphs: Sequence[str] = ()
+    """Empty ones are not shown."""
+    links: Sequence[Link] = ()
+    variants: Sequence[tuple[str, Sequence[Link]]] = ()
+    keys: Sequence[str] = ()
+    commands: Sequence[SuggestedCommand] = ()
+    runs: Sequence[RunSummary] = ()
+    history: Bug | None = None
+
+
+def build_sections(view: NightView) -> dict[str, list[Card]]:
+    """Return the cards under each heading that has any."""
+    sections: dict[str, list[Card]] = {name: [] for name in (*HEADINGS.values(), NO_VERDICT, FIXED, NOT_SEEN)}
+    for failure in view.failures:
+        sections[HEADINGS[failure.status]].append(_build_failure_card(view, failure))
+    for tally in view.kept:
+        if not tally.failed:
+            heading = FIXED if tally.kept.status == "fixed" else HEADINGS["open"]
+            sections[heading].append(_build_kept_card(tally))
+    sections[NO_VERDICT] = [_build_doubt_card(view, bug) for bug in view.doubts]
+    for bug in view.absent_failures:
+        if not is_old_fix(view, bug):
+            sections[FIXED if bug.status == "fixed" else NOT_SEEN].append(_build_absent_card(view, bug))
+    return {heading: cards for heading, cards in sections.items() if cards}
+
+
+def is_old_fix(view: NightView, bug: Bug) -> bool:
+    return bug.status == "fixed" and bug.fixed_in < view.nights[-_RECENT_NIGHTS:][0].name
+
+
+def _build_failure_card(view: NightView, failure: ListedFailure) -> Card:
+    root, group, history = view.store.root, failure.group, failure.history
+    # A history follows a key: it says nothing about a failure that differs from an open one by its faults.
+    is_comparable = history and history.status == "new" and group is None
+    if not (is_comparable or failure.is_unresolved or (history and history.status == "back")):
+        history = None
+    paragraphs = [failure.describe_standing([tally.kept for tally in view.kept]), failure.describe_runs()]
+    if failure.status == "open":
+        paragraphs += _describe_blind_spots(view, failure)
+    elif history:
+        paragraphs.append(words.describe_bug_history(history))
+    if failure.consequences:
+        paragraphs.append(f"Likely consequences: {'; '.join(failure.consequences)}.")
+    links = _list_links(view, failure.main, "Start with this report")
+    if group and group.fails_without_faults and group.control and group.control.folder != failure.main.run:
+        links += _link_report(view, str(group.control.folder), "The run without faults")
+    return Card(
+        _add_system(view, failure.main.title, failure.system),
+        "seen before, not kept" if failure.is_unresolved else failure.status,
+        read_story_lines(root, failure.main, may_be_slow=view.has_ended),
+        paragraphs,
+        links,
+        [(variant.title, _list_links(view, variant, "Report")) for variant in failure.variants],
+        failure.keys,
+        suggest_commands(root, failure) if failure.status != "open" else (),
+        failure.runs,
+        history,
+    )
+
+
+def _describe_blind_spots(view: NightView, failure: ListedFailure) -> Iterator[str]:
+    standing = failure.standing
+    for tally in view.kept:
+        if (tally.kept.system, tally.kept.name) == (failure.system, standing.name):
+            yield kept_notes.describe_blind_spot(tally)
+            standing = next(iter(tally.unchecked), standing)
+    yield standing.describe_cross_check()
+
+
+def _build_kept_card(tally: KeptTally) -> Card:
+    kept = tally.kept
+    return Card(
+        format_title(next(iter(kept.keys), kept.name)),
+        "stopped failing" if kept_notes.has_stopped_failing(tally) else kept.status,
+        paragraphs=[
+            f"Kept as {kept.name}: {kept.reason}",
+            kept_notes.describe_results(tally),
+            kept_notes.describe_blind_spot(tally),
+        ],
+        keys=kept.keys,
+    )
+
+
+def _build_doubt_card(view: NightView, bug: Bug) -> Card:
+    others = "; ".join(words.list_other_symptoms(bug))
+    return Card(
+        _add_system(view, words.format_bug_title(bug), bug.system),
+        bug.last.outcome,
+        [*filter(None, [bug.evidence])],
+        [others and f"Other symptoms: {others}."],
+        commands=[*filter(None, [suggest_command(view.store.root, bug)])],
+        runs=bug.runs,
+    )
+
+
+def _build_absent_card(view: NightView, bug: Bug) -> Card:
+    last = Sighting(
+        bug.symptom, words.format_bug_title(bug), bug.last.run, bug.last.get_evidence(bug.symptom)
+    )
+    return Card(
+        _add_system(view, last.title, bug.system),
+        words.BADGES[bug.status],
+        read_story_lines(view.store.root, last, may_be_slow=False) if bug.status == "fixed" else (),
+        [words.describe_bug_history(bug)],
+        _link_report(view, last.run, "Its last report"),
+        history=bug,
+    )
+
+
+def _add_system(view: NightView, title: str, system: str) -> str:
+    return title if {run.system for run in view.runs} == {system} else f"{title} in {system}"
+
+
+def _link_report(view: NightView, run: str, label: str) -> list[Link]:
+    path = f"{run}/report.html"
+    return [Link(label, path)] if (view.store.root / path).exists() else []
+
+
+def _list_links(view: NightView, sighting: Sighting, report_label: str) -> list[Link]:
+    links = _link_report(view, sighting.run, report_label)
+    if issue := sighting.find_issue(view.store.root):
+        links.append(Link("Text for an issue", issue.relative_to(view.store.root).as_posix()))
+    return links

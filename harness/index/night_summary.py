@@ -1,0 +1,62 @@
+"""Summarizes a planned night and its hunts for the terminal of the user who has just run it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain
+
+from splitbrain.harness import store
+from splitbrain.harness.index import terminal, words
+from splitbrain.harness.index.hunt import list_terminal_topics
+from splitbrain.harness.index.listing import ListedFailure
+from splitbrain.harness.index.view import NightView
+from splitbrain.harness.options.stored import suggest_trust_flag
+from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.store.commands import format_short_command
+from splitbrain.harness.store.run_directory import CRASH_IMAGE
+
+
+def format_night_summary(view: NightView) -> Iterator[str]:
+    """Yield the lines of the summary."""
+    word, _, why = words.build_headline(view)
+    blocks = [_format_failure(view, failure) for failure in view.failures if failure.status != "open"]
+    trials = frozenset[str]().union(*(hunt.list_runs() for hunt in view.planned_hunts))
+    doubts = [
+        terminal.wrap(f"No verdict in {pluralize(count, 'run')}: {words.format_bug_title(bug)}")
+        for bug in view.doubts
+        if (count := sum(run.run not in trials for run in bug.runs))
+    ]
+    untried = [
+        terminal.wrap(f"Not tried in hunt {number}: {names}.", 2)
+        for number, hunt in enumerate(view.hunts, 1)
+        if (names := hunt.describe_untried(with_names=True))
+    ]
+    progress = [terminal.wrap(text, 2) for text in words.describe_plan_progress(view)]
+    of_hunts = zip(*(list_terminal_topics(hunt, view.store.root) for hunt in view.hunts), strict=True)
+    topics = [untried, terminal.list_kept_notes(view.kept), doubts, progress]
+    topics += [[*chain(*notes)] for notes in of_hunts]
+    return terminal.format_screen(terminal.wrap(f"{word}. {why}", 3), blocks, topics)
+
+
+def list_trust_flags(view: NightView, failure: ListedFailure) -> list[str]:
+    """Return the flags for commands on a failure of the user's own night."""
+    directory = view.store.root / failure.main.run
+    if (directory / CRASH_IMAGE).exists():
+        return ["--trust"]
+    for entry in (entry for record in view.records for entry in record.entries):
+        if any(run.folder == failure.main.run for run in entry.runs):
+            return suggest_trust_flag(directory, entry.command)
+    return []
+
+
+def _format_failure(view: NightView, failure: ListedFailure) -> terminal.Note:
+    root = view.store.root
+    flags, directory = list_trust_flags(view, failure), root / failure.main.run
+    if failure.group is not None:
+        again = failure.group.format_best_command(root, flags)
+    else:
+        try:
+            again = format_short_command(store.read_test_record(directory).command, directory, flags)
+        except (store.StoreError, FileNotFoundError):
+            again = ""
+    return terminal.format_failure(failure, root, again, flags, view.kept)

@@ -1,0 +1,105 @@
+"""Formats the end of a hunt or a night for a terminal: one screen, and a block for each red failure."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterator, Sequence
+from itertools import zip_longest
+from pathlib import Path
+
+from splitbrain.harness.index import kept_notes
+from splitbrain.harness.index.listing import ListedFailure
+from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.store.kept_tally import KeptTally
+
+WIDTH = 100
+FAILURE_LINES = 10
+_SCREEN_LINES = 19
+"""What a screen of 24 lines leaves beside the command's own: the page's path, and a notice of a fallback."""
+
+Note = list[str]
+"""Lines that are shown together or not at all."""
+
+
+def wrap(text: str, lines_max: int = 1, indent: str = "") -> list[str]:
+    """Fit a text into a few lines. The page has all of it."""
+    return textwrap.wrap(
+        text,
+        WIDTH,
+        initial_indent=indent,
+        subsequent_indent="  ",
+        max_lines=lines_max,
+        placeholder=" …",
+        break_on_hyphens=False,
+    )
+
+
+def format_screen(head: Note, blocks: Sequence[Note], topics: Sequence[Sequence[Note]]) -> Iterator[str]:
+    """Yield the head, all failures' blocks, and the notes that fit. The topics take turns for the room."""
+    room = _SCREEN_LINES - len(head) - 2  # a blank line, and the one that counts the omitted notes
+    shown: list[Note] = [[] for _ in topics]
+    omitted = 0
+    for notes in zip_longest(*topics, fillvalue=Note()):
+        for lines, note in zip(shown, notes, strict=True):
+            if len(note) <= room:
+                lines.extend(note)
+                room -= len(note)
+            else:
+                omitted += 1
+    yield from head
+    for block in blocks:
+        if len(blocks) <= room:
+            yield ""
+        yield from block
+    if any(shown):
+        yield ""
+    yield from (line for lines in shown for line in lines)
+    if omitted:
+        yield f"The page has {pluralize(omitted, 'more note')}."
+
+
+def format_failure(
+    failure: ListedFailure, root: Path, again: str, flags: Sequence[str], kept: Sequence[KeptTally]
+) -> Note:
+    """Return a red failure's story, counts, files and commands, in at most `FAILURE_LINES` lines."""
+    from splitbrain.harness.report.story import read_terminal_lines  # slow to import
+
+    main, directory = failure.main, root / failure.main.run
+    remarks = [failure.describe_standing([tally.kept for tally in kept])]
+    if failure.variants:
+        remarks.append(f"Also seen as: {_join_first([variant.title for variant in failure.variants])}.")
+    if failure.consequences:
+        remarks.append(f"Likely consequences: {_join_first(failure.consequences)}.")
+    links = {
+        "report:": directory / "report.html",
+        "issue:": main.find_issue(root),
+        "again:": again,
+        "keep:": failure.format_keep_command(root, flags),
+    }
+    rest = [*filter(None, [failure.describe_runs(), " ".join(remarks).strip()])]
+    rest += [f"{label:7} {target}" for label, target in links.items() if target]
+    story = read_terminal_lines(directory, FAILURE_LINES - 1 - len(rest), main.key) or [main.evidence]
+    return [
+        f"FAILED: {main.title}",
+        *(f"  {line}" for line in (*story, *rest) if line not in ("", main.title)),
+    ]
+
+
+def list_kept_notes(tallies: Sequence[KeptTally]) -> list[Note]:
+    """Return a note for each open failure. Those that call for action come first."""
+    ordered = sorted(
+        (tally for tally in tallies if tally.kept.status == "open"),
+        key=lambda tally: (not kept_notes.has_stopped_failing(tally), not tally.unchecked, not tally.failed),
+    )
+    return [
+        wrap(
+            f"OPEN: {tally.kept.name}. {kept_notes.describe_results(tally)} "
+            f"{kept_notes.describe_blind_spot(tally)}",
+            3,
+        )
+        for tally in ordered
+    ]
+
+
+def _join_first(titles: Sequence[str]) -> str:
+    return "; ".join(titles) if len(titles) < 3 else f"{titles[0]}; and {len(titles) - 1} more"

@@ -1,0 +1,47 @@
+"""The page, summary.md, JUnit and the terminal agree on what is red."""
+
+from xml.etree import ElementTree
+
+import pytest
+
+from splitbrain.harness import index, store
+from splitbrain.harness.index import digests
+from splitbrain.harness.index.night_summary import format_night_summary
+from splitbrain.harness.index.nights import read_store
+from splitbrain.harness.index.view import build_night_view
+from splitbrain.harness.store.night import RunRecord
+from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.store.standings import Standing
+from tests.support.nights import entry, plan
+from tests.support.pages import text_of
+
+
+@pytest.mark.parametrize(
+    ("fields", "headline", "element"),
+    [
+        ({}, "❌ 1 new failure", "failure"),
+        ({"status": "back again", "name": "old"}, "❌ 1 failure back again", "failure"),
+        ({"status": "open", "name": "old"}, "✅ No new failure, 1 open", "skipped"),
+        ({"status": "open", "name": "old", "doubt": "A checker broke."}, "❔ Nothing new failed", "error"),
+    ],
+)
+def test_every_output_follows_a_standing_that_came_after_the_verdict(nights, fields, headline, element):
+    directory, root = nights.run(("set", "none", "loses writes"), "1.0"), nights.root
+    with digests.open_locked_summary_file(root) as file:
+        read_store(root, file)
+    keys = list_keys(store.read_results(directory))
+    standings = [Standing(key=key, reason="<i>See `x`", **fields) for key in keys]
+    run = RunRecord(folder=f"set-none/{directory.name}", outcome="invalid", standings=standings)
+    plan(nights, entry("set", state="done", runs=[run]))
+    page, summary = text_of(index.update(root)), (root / "summary.md").read_text()
+    printed = "\n".join(format_night_summary(build_night_view(read_store(root))))
+    for text in (page, summary, printed):
+        assert headline[2:] in text and ("splitbrain keep " in text) == (not fields)
+    assert summary.startswith(f"### {headline}") and f"#### {standings[0].status.capitalize()}" in summary
+    assert ("❌" in summary) == ("FAILED" in printed) == (element == "failure")
+    assert "`" not in page and ("<i>See" in page) == run.is_open
+    assert [child.tag for child in ElementTree.parse(root / "junit.xml").findall(".//testcase/*")] == [
+        element
+    ]
+    index.update(root)
+    assert len((root / digests.FILE).read_text().splitlines()) == 2
