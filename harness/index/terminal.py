@@ -102,4 +102,4 @@ def list_kept_notes(tallies: Sequence[KeptTally]) -> list[Note]:
 
 
 def _join_first(titles: Sequence[str]) -> str:
-    return "; ".join(titles) if len(titles) < 3 else f"{titles[0]}; and {len(titles) - 1} more"
+    return "; ".join(titles) if len(titles) <= 3 else f"{titles[0]}; {titles[1]}; and {len(titles) - 2} more"

@@ -84,5 +84,6 @@ def test_a_hunt_names_the_command_within_a_minute(tmp_path):
 @pytest.mark.nightly
 def test_a_hunt_finds_the_shops_three_bugs_within_five_minutes(tmp_path):
     hunt = [*SPLITBRAIN, "hunt", "--system=local.toml", "--budget=5min", "--trials=4"]
-    failed = "".join(line for line in run(hunt, copy_shop(tmp_path)).stdout.splitlines() if "FAILED" in line)
+    lines = run(hunt, copy_shop(tmp_path)).stdout.splitlines()
+    failed = "".join(line for line in lines if "FAILED" in line or "Also seen as" in line)
     assert all(bug in failed for bug in ("Stale reads", "“charged”", "“shipped”")), failed

@@ -10,7 +10,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120 # more than the plan's budget: the last runs and their failures are still looked into
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v5 # with kept-failures/, whose open failures do not fail the job
       - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
@@ -20,7 +20,7 @@ jobs:
           sudo apt-get install --yes libnftables1
           sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0 # real processes need it
           pip install ./vendor/splitbrain-*.whl # or from a repository: git+URL@COMMIT
-      - name: Fetch the nights before, which tell what is new
+      - name: Fetch the nights before, for the history on the page
         uses: actions/cache/restore@v5
         with:
           path: store
@@ -43,6 +43,7 @@ jobs:
             store/nights/*/index.html
             store/*/*/report.html
             store/*/*/issue.md
+            store/*/*/issues/*/issue.md
       - name: Forget all but the last runs of each test
         if: always()
         run: splitbrain clean --keep=3 store

@@ -14,8 +14,8 @@ night:
     - pip install ./vendor/splitbrain-*.whl # or from a repository: git+URL@COMMIT
   script:
     - splitbrain clean --keep=3 store || true # there is none in the first night
-    - splitbrain night night.toml
-  cache: # the nights before, which tell what is new
+    - splitbrain night night.toml # the open failures in kept-failures/ do not fail the job
+  cache: # the nights before, for the history on the page
     key: night
     paths: [store]
     when: always
@@ -26,7 +26,7 @@ night:
       - store/junit.xml
       - store/nights/*/index.html
       - store/*/*/report.html
-      - store/*/*/issue.md
+      - store/*/*/**/issue.md
     when: always
     expire_in: 30 days
     reports:

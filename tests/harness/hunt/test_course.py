@@ -137,7 +137,7 @@ def test_a_new_failure_is_repeated_once_without_faults(script, tmp_path, capfd, 
     printed = "".join(capfd.readouterr())
     [failure] = json.JSONDecoder().raw_decode(printed[printed.index("{\n") :])[0]["hunts"][0]["failures"]
     assert (failure["without_faults"], failure["trials"], failure["reruns"]) == (result, 2, reruns)
-    assert f"  {sentence}" in printed and "trial 1, without faults: " in printed
+    assert f". {sentence}" in printed and "trial 1, without faults: " in printed
     assert (last(tmp_path).entries[0].runs[1].folder in failure["command"]) == (control == LOST)
 
 
@@ -172,7 +172,7 @@ def test_a_frequent_symptom_hides_no_other(script, tmp_path, capsys):
     assert [len(entry.trial_runs) for entry in last(tmp_path).entries] == [4, 4]
     [cause] = summarize(last(tmp_path)).failures
     assert list(cause.others) == ["Gap", "Panic"]
-    assert "  also, in 1 run: Gap (store/run/" in capsys.readouterr().out
+    assert "  Also seen as: Gap" in capsys.readouterr().out
 
 
 def test_what_is_left_out_is_announced_first_and_grouped_by_reason(capsys):
