@@ -73,8 +73,7 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
         code = _run_hunt_and_print_summary(writer, space, root, machines)
     if options.json:
         machine_output.add_night(options.document, writer.record, root)
-        if view := night.read_night_view(root, writer.folder):
-            machine_output.add_failures(options.document, view)
+        night.add_failures(options.document, root, writer.folder)
     return code
 
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import argparse
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.secrecy import Secrets, hide_in_streams, hide_recent_secrets
 
 if TYPE_CHECKING:
+    from splitbrain.harness.index.listing import ListedFailure, Sighting
     from splitbrain.harness.index.view import NightView
     from splitbrain.harness.store import Results
     from splitbrain.harness.store.night import NightRecord
@@ -107,11 +108,11 @@ def add_stored_run(document: Document, directory: Path) -> None:
         return
 
 
-def add_failures(document: Document, view: NightView) -> None:
+def add_failures(
+    document: Document, view: NightView, list_flags: Callable[[ListedFailure], list[str]]
+) -> None:
     """Add the problems of the night or hunt that has just run, and what it has shown of the kept failures."""
     from splitbrain.harness.index.kept_notes import has_stopped_failing
-    from splitbrain.harness.index.listing import Sighting
-    from splitbrain.harness.index.night_summary import list_trust_flags
 
     root = view.store.root
 
@@ -127,7 +128,7 @@ def add_failures(document: Document, view: NightView) -> None:
             "kept_as": failure.standing.name or None,
             "keys": failure.keys,
             "variants": [*map(describe, failure.variants)],
-            "keep": failure.format_keep_command(root, list_trust_flags(view, failure)),
+            "keep": failure.format_keep_command(root, list_flags(failure)),
         }
         for failure in view.failures
     ]

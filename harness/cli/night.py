@@ -33,11 +33,13 @@ from splitbrain.harness.store import EXIT_CODES, KEPT, Outcome, StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
+from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.trust import TrustRequired
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.world import WorldWithWarnings
 
 if TYPE_CHECKING:
+    from splitbrain.harness.index.listing import ListedFailure
     from splitbrain.harness.index.view import NightView
     from splitbrain.harness.night.scheduler import Scheduler
     from splitbrain.harness.workers.pool import WorkerPool
@@ -141,8 +143,8 @@ def _run_night_command(options: argparse.Namespace) -> int:
             [*map(record.read, record.list_hunts(writer.folder)), writer.record] if options.json else ()
         ):
             machine_output.add_night(options.document, one, root)
-        if options.json and (view := read_night_view(root, writer.folder)):
-            machine_output.add_failures(options.document, view)
+        if options.json:
+            add_failures(options.document, root, writer.folder)
 
 
 def print_world_warnings(entries: Iterable[EntryRecord], root: Path) -> None:
@@ -258,8 +260,9 @@ def _run_night_and_print_outcomes(
             f"{error}; {_format_night_resume_hint(writer, root)}", EXIT_CODES["setup failed"]
         ) from error
     records = [scheduler.record, *record.read_hunts(writer.folder)]
-    if view := read_night_view(root, writer.folder):
-        for line in ["", *format_night_summary(view), "", f"Index: {writer.folder / 'index.html'}"]:
+    if view := _read_night_view(root, writer.folder):
+        summary = format_night_summary(view, partial(_list_trust_flags, view))
+        for line in ["", *summary, "", f"Index: {writer.folder / 'index.html'}"]:
             print_line(line)
     _print_fallback_notices(records)
     missing = record.find_missing_world(records)
@@ -274,7 +277,24 @@ def _run_night_and_print_outcomes(
     return EXIT_CODES[pick_most_severe_outcome(["valid", *outcomes])]
 
 
-def read_night_view(root: Path, folder: Path) -> NightView | None:
+def add_failures(document: machine_output.Document, root: Path, folder: Path) -> None:
+    """Add the list of failures of the night or hunt in `folder` to the output of `--json`."""
+    if view := _read_night_view(root, folder):
+        machine_output.add_failures(document, view, partial(_list_trust_flags, view))
+
+
+def _list_trust_flags(view: NightView, failure: ListedFailure) -> list[str]:
+    """Return the flags for commands on a failure of the user's own night."""
+    directory = view.store.root / failure.main.run
+    if (directory / CRASH_IMAGE).exists():
+        return ["--trust"]
+    for entry in (entry for night in view.records for entry in night.entries):
+        if any(run.folder == failure.main.run for run in entry.runs):
+            return stored.suggest_trust_flag(directory, entry.command)
+    return []
+
+
+def _read_night_view(root: Path, folder: Path) -> NightView | None:
     from splitbrain.harness.index.nights import read_store
     from splitbrain.harness.index.view import build_night_view
 

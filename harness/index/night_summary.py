@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 
 from splitbrain.harness import store
@@ -10,16 +10,20 @@ from splitbrain.harness.index import terminal, words
 from splitbrain.harness.index.hunt import list_terminal_topics
 from splitbrain.harness.index.listing import ListedFailure
 from splitbrain.harness.index.view import NightView
-from splitbrain.harness.options.stored import suggest_trust_flag
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.commands import format_short_command
-from splitbrain.harness.store.run_directory import CRASH_IMAGE
 
 
-def format_night_summary(view: NightView) -> Iterator[str]:
-    """Yield the lines of the summary."""
+def format_night_summary(
+    view: NightView, list_flags: Callable[[ListedFailure], Sequence[str]]
+) -> Iterator[str]:
+    """Yield the lines of the summary. `list_flags` gives the flags of a failure's commands."""
     word, _, why = words.build_headline(view)
-    blocks = [_format_failure(view, failure) for failure in view.failures if failure.status != "open"]
+    blocks = [
+        _format_failure(view, failure, list_flags(failure))
+        for failure in view.failures
+        if failure.status != "open"
+    ]
     trials = frozenset[str]().union(*(hunt.list_runs() for hunt in view.planned_hunts))
     doubts = [
         terminal.wrap(f"No verdict in {pluralize(count, 'run')}: {words.format_bug_title(bug)}")
@@ -38,20 +42,9 @@ def format_night_summary(view: NightView) -> Iterator[str]:
     return terminal.format_screen(terminal.wrap(f"{word}. {why}", 3), blocks, topics)
 
 
-def list_trust_flags(view: NightView, failure: ListedFailure) -> list[str]:
-    """Return the flags for commands on a failure of the user's own night."""
-    directory = view.store.root / failure.main.run
-    if (directory / CRASH_IMAGE).exists():
-        return ["--trust"]
-    for entry in (entry for record in view.records for entry in record.entries):
-        if any(run.folder == failure.main.run for run in entry.runs):
-            return suggest_trust_flag(directory, entry.command)
-    return []
-
-
-def _format_failure(view: NightView, failure: ListedFailure) -> terminal.Note:
+def _format_failure(view: NightView, failure: ListedFailure, flags: Sequence[str]) -> terminal.Note:
     root = view.store.root
-    flags, directory = list_trust_flags(view, failure), root / failure.main.run
+    directory = root / failure.main.run
     if failure.group is not None:
         again = failure.group.format_best_command(root, flags)
     else:

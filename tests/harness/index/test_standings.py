@@ -34,7 +34,7 @@ def test_every_output_follows_a_standing_that_came_after_the_verdict(nights, fie
     run = RunRecord(folder=f"set-none/{directory.name}", outcome="invalid", standings=standings)
     plan(nights, entry("set", state="done", runs=[run]))
     page, summary = text_of(index.update(root)), (root / "summary.md").read_text()
-    printed = "\n".join(format_night_summary(build_night_view(read_store(root))))
+    printed = "\n".join(format_night_summary(build_night_view(read_store(root)), lambda failure: []))
     for text in (page, summary, printed):
         assert headline[2:] in text and ("splitbrain keep " in text) == (not fields)
     assert summary.startswith(f"### {headline}") and f"#### {standings[0].status.capitalize()}" in summary
