@@ -16,11 +16,10 @@ from contextlib import closing, suppress
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
-from splitbrain.harness import index, registry, store
+from splitbrain.harness import index, store
 from splitbrain.harness.cli import _repeats
 from splitbrain.harness.cli._output import (
     INTERRUPTED,
@@ -31,6 +30,7 @@ from splitbrain.harness.execution import MissingDependency, find_missing_run_dep
 from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.index.hunt import format_duration
+from splitbrain.harness.keeping.changes import apply_agent_and_settings as apply_agent_and_settings
 from splitbrain.harness.night.plan import PlanError, parse_duration
 from splitbrain.harness.night.trial import delete_node_data
 from splitbrain.harness.options import WrongOption
@@ -64,7 +64,6 @@ from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.failures import list_all_failures
 from splitbrain.harness.store.former_names import list_matching_keys, map_symptom_names, translate_name
 from splitbrain.harness.store.signatures import list_keys
-from splitbrain.harness.systems import get_unknown_setting_error, is_setting
 from splitbrain.harness.trust import search_path
 from splitbrain.harness.verdict import LATE
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -76,7 +75,6 @@ NOT_REPRODUCED = store.EXIT_CODES["unknown"]
 _SILENCE_SECONDS_MAX = 15.0
 _TRIALS_TO_JUDGE = 20
 """Most trials try another script, so fewer passes than this say little even about a frequent failure."""
-_Recorded = TypeVar("_Recorded", Scenario, store.TestRecord)
 
 
 def find_script_search_input(path: Path) -> Path | None:
@@ -335,30 +333,6 @@ def apply_replay_options(options: argparse.Namespace, recorded: Scenario) -> Sce
         script = msgspec.structs.replace(recorded.script, symptom=options.symptom, runs=0, failures=0)
         recorded = msgspec.structs.replace(recorded, script=script)
     return apply_agent_and_settings(options, recorded)
-
-
-def apply_agent_and_settings(options: argparse.Namespace, recorded: _Recorded) -> _Recorded:
-    extra = dict(recorded.extra)
-    given: list[str] = [f"--agent={options.agent}", *(f"--setting={one}" for one in options.setting)]
-    note_secrets(redaction.list_option_secrets(recorded) + redaction.list_argument_secrets(given))
-    for setting in options.setting:
-        name, _, value = setting.partition("=")
-        if not is_setting(setting):
-            raise WrongOption(f"--setting={setting}: must be NAME=VALUE, or NAME= to remove it")
-        if not value:
-            if extra.pop(name, None) is None:
-                raise WrongOption(
-                    f"--setting={setting}: the scenario has {', '.join(extra) or 'no settings'}"
-                )
-        elif why := get_unknown_setting_error(registry.create_system(recorded.system), setting):
-            raise WrongOption(f"--setting={setting}: {why}")
-        else:
-            extra[name] = value
-    if options.agent is None:
-        return msgspec.structs.replace(recorded, extra=extra)
-    if get_world_traits(options.world or recorded.world).is_simulated:
-        raise WrongOption("--agent: the simulator runs no program; add --world=netns")
-    return msgspec.structs.replace(recorded, extra=extra, agent=shlex.split(options.agent) or None, bug="")
 
 
 def print_other_failures(runs: Iterable[store.Results]) -> None:

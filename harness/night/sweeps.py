@@ -142,4 +142,4 @@ def _shrink_failed_run(runs: EntryRuns, folder: Path) -> None:
         pass  # keep the smallest scenario so far
     scenario.write(smallest, folder / night.SMALL)
     (folder / night.SCRIPT).write_text(formatting.format_timeline(smallest) + "\n")
-    (folder / night.TEST).write_text(formatting.format_as_pytest_test(smallest))
+    (folder / night.TEST).write_text(formatting.format_as_pytest_test(smallest, folder / night.TEST))

@@ -13,7 +13,7 @@ Rules
 Modules: `run_files` loads the run, and `embedded_run` packs it into the page. `formatting` formats text.
 `findings` and `divergence` locate the failures, and `explanation` relates them to `fault_spans`, `roles` and
 `leaders`. `story` tells a failure with `expectations` and `key_faults`. `run_page` puts the parts together,
-and `issue` writes issue.md with `key_log_lines` and `markdown`.
+and `issue` writes issue.md with `issue_files`, `reproduction`, `key_log_lines` and `markdown`.
 `evidence`, `linearization` and `cycle` lay out the diagrams of violations. `protocol` and `log_events`
 prepare the protocol view, `series` and `charts` the Bokeh charts, and `run_logs`, `logs` and `log_times` the
 log viewer. The templates and scripts are page.html, pictures.html, page.css, page.js, logs.js and

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 
+from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.spec import IDLE
@@ -36,16 +39,24 @@ _ACTIVITIES: Mapping[str, str] = {
     "counter": "add to one counter, and read it",
     "ids": "ask for unique IDs",
     "gossip": "ask each node for its list of members",
-    "invariant": "send the application's requests, each with a new `{id}`",
+    "invariant": "send the application's requests, each with a new number as `{id}`",
 }
 """What the clients of each workload do. The names of the operations describe the other workloads."""
 
 
-def describe_load(test: TestRecord, results: Results) -> str:
+def is_unsupported(completion: Op) -> bool:
+    """Return whether a workload tried an operation that the client lacks. It never reached the system."""
+    return completion.type == "fail" and completion.error_code == ErrorCode.UNSUPPORTED
+
+
+def describe_load(test: TestRecord, results: Results, history: History | None = None) -> str:
     """Return the instruction to start the run's clients, or "" if it had none."""
     if test.workload == IDLE or not results.operations:
         return ""
-    counts = ", ".join(f"{sum(ends.values()):,} `{name}`" for name, ends in results.counts.items())
+    sent = Counter({name: sum(ends.values()) for name, ends in results.counts.items()})
+    if history is not None:
+        sent -= Counter(event.f for event in history.ops if is_unsupported(event))
+    counts = ", ".join(f"{count:,} `{name}`" for name, count in sent.items())
     if test.workload == "invariant":  # its functions' names are the harness's
         counts = pluralize(sum(results.counts.get("submit", {}).values()), "request")
     reads = f" Reads use the mode `{test.reads}`." * (test.reads != "consistent")

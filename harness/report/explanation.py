@@ -132,6 +132,11 @@ def list_findings(run: StoredRun) -> list[Finding]:
     )
 
 
+def has_routing_clients(run: StoredRun) -> bool:
+    """Return whether the clients choose their servers, so that the history does not show which answered."""
+    return _get_leadership(run).has_routing_clients
+
+
 def _get_leadership(run: StoredRun) -> Leadership:
     return get_leadership(find_adapter_class(run.system, may_import=False))
 

@@ -21,21 +21,25 @@ from splitbrain.harness.report.issue_files import DIRECTORY, map_issue_paths
 from splitbrain.harness.report.issue_files import FILE as FILE
 from splitbrain.harness.report.key_log_lines import choose_key_lines
 from splitbrain.harness.report.markdown import Document
+from splitbrain.harness.report.operation_table import OperationRow, list_nearest_rows
+from splitbrain.harness.report.reproduction import describe_client, list_injection_hints
 from splitbrain.harness.report.run_files import StoredRun, read_config_files
-from splitbrain.harness.report.story import Analysis, Story, analyze
-from splitbrain.harness.store import FAILED, TestRecord, redaction
+from splitbrain.harness.report.story import Analysis, Story, analyze, describe_restart
+from splitbrain.harness.store import FAILED, Results, TestRecord, read_results, redaction
 from splitbrain.harness.store.failure_kinds import format_title, is_key
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.former_names import list_matching_keys
-from splitbrain.harness.store.setup_record import SetupRecord
+from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
 from splitbrain.harness.store.software_versions import CHECKOUT
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _LENGTH_MAX = 55_000
-"""No further configuration file is added from this length on. GitHub accepts 65,536 characters."""
+"""No file is added that would exceed this length. GitHub accepts 65,536 characters."""
 _OTHER_FAULTS_MAX = 20
 _ERRORS_MAX = 2
 _ISSUES_MAX = 6
+_FILE_LENGTH_MAX = 20_000
+_STEP_LENGTH_MAX = 600
 _VARIANTS_MAX = 20
 _LOG_LINE_MAX = 350
 _PLACES = {
@@ -65,11 +69,13 @@ def write_issues(analysis: Analysis) -> None:
     """Replace the run's issues with one for each of its failures. Raises OSError."""
     run = analysis.run
     shutil.rmtree(run.directory / DIRECTORY, ignore_errors=True)
-    if _write_file(analysis, Path(FILE)) is None or run.results is None:
+    if run.test is None or run.results is None or run.results.outcome not in FAILED:
         (run.directory / FILE).unlink(missing_ok=True)  # a new check may have changed the verdict
         return
-    for key, path in [*map_issue_paths(run.results, run.repeats).items()][1:_ISSUES_MAX]:
-        _write_file(analyze(run.select_failure(key)), path)
+    # The analysis may have relabelled some evidence, but links use the stored keys.
+    paths = map_issue_paths(read_results(run.directory), run.repeats)
+    for key, path in [*paths.items()][:_ISSUES_MAX]:
+        _write_file(analysis if len(paths) == 1 else analyze(run.select_failure(key)), path)
 
 
 def _write_file(analysis: Analysis, path: Path, variants: Sequence[str] = ()) -> Path | None:
@@ -101,6 +107,8 @@ def render_issue(analysis: Analysis, variants: Sequence[str] = ()) -> str | None
     text.add_paragraph(story.expected)
     text.add_heading("What happened")
     _add_proof(text, story)
+    _add_nearest_operations(text, run, story)
+    _add_other_exits(text, run.results, story)
     _add_variants(text, story, variants)
     text.add_heading("How often it repeats")
     text.add_paragraph(
@@ -148,14 +156,15 @@ def _add_steps(text: Document, run: StoredRun, story: Story, setup: SetupRecord)
     assert run.test is not None and run.results is not None
     start = "Start the nodes" + " with the commands below" * bool(setup.nodes)
     steps = [
-        f"{start}, and wait until they serve. Times count from then.",
-        describe_load(run.test, run.results),
+        *_list_setup_steps(start, setup),
+        describe_load(run.test, run.results, run.history),
         *map(str, story.steps),
     ]
     if story.steps and (story.explanation is None or story.explanation.finding.window):
         steps.append("End all faults, wait for the system to recover, and read its data.")
     text.add_list(steps, is_numbered=True)
     text.add_paragraph(story.basis)
+    text.add_paragraph(*list_injection_hints(story))
     if others := story.other_steps:
         with text.fold(f"The run's {pluralize(len(others), 'other fault')}"):
             at = story.steps[0].at if story.steps else 0.0
@@ -165,22 +174,57 @@ def _add_steps(text: Document, run: StoredRun, story: Story, setup: SetupRecord)
     if requests := setup.requests or {name: [line] for name, line in run.test.requests.items()}:
         text.add_paragraph("The clients' requests, with braces around the parts that vary:")
         text.add_code("\n".join(f"{name}: {line}" for name, lines in requests.items() for line in lines))
+    if setup.client:
+        explanation, examples = describe_client(run, setup)
+        text.add_paragraph(explanation)
+        if examples:
+            text.add_code("\n".join(examples))
+
+
+def _list_setup_steps(start: str, setup: SetupRecord) -> list[str]:
+    if any(node.preparations for node in setup.nodes.values()):
+        start += ", in their order, including the set-up commands that run only once"
+    if not setup.steps:
+        return [f"{start}, and wait until they serve. Times count from then."]
+    steps = [
+        f"Set up once, on {node}: " + (f"`{line}`" if _fits_in_sentence(line) else "see the commands below.")
+        for node, line in setup.steps
+    ]
+    return [f"{start}.", *steps, "Wait until the system serves. Times count from then."]
+
+
+def _fits_in_sentence(command: str) -> bool:
+    return len(command) <= _STEP_LENGTH_MAX and "`" not in command and command == " ".join(command.split())
+
+
+def _add_operations(text: Document, rows: Sequence[OperationRow]) -> None:
+    text.add_table(
+        ("sent", "ended", "sent to", "operation", "outcome", "status and response"),
+        [
+            (
+                format_seconds(row.sent),
+                "never" if row.ended is None else format_seconds(row.ended),
+                *(row.node, row.text, row.outcome, row.response),
+            )
+            for row in rows
+        ],
+    )
+
+
+def _add_nearest_operations(text: Document, run: StoredRun, story: Story) -> None:
+    if run.history is None or (main := story.explanation) is None:
+        return
+    rows = list_nearest_rows(run.history, main.finding)
+    if {row.sent for row in rows} - {row.sent for row in main.operations}:
+        text.add_paragraph("The nearest operations, with the nearest successful ones before and after:")
+        _add_operations(text, rows)
 
 
 def _add_proof(text: Document, story: Story) -> None:
-    text.add_paragraph(*story.proof)
+    text.add_paragraph(story.proof[0])
+    text.add_paragraph(*story.proof[1:])
     if main := story.explanation:
-        text.add_table(
-            ("sent", "ended", "sent to", "operation", "outcome", "status and response"),
-            [
-                (
-                    format_seconds(row.sent),
-                    "never" if row.ended is None else format_seconds(row.ended),
-                    *(row.node, row.text, row.outcome, row.response),
-                )
-                for row in main.operations
-            ],
-        )
+        _add_operations(text, main.operations)
         if main.operations:
             text.add_paragraph(
                 "A numbered process is a client." * any("process " in one for one in story.proof)
@@ -200,6 +244,18 @@ def _add_proof(text: Document, story: Story) -> None:
             text.add_table(("at", "from", "to", "message"), rows)
 
 
+def _add_other_exits(text: Document, results: Results, story: Story) -> None:
+    told = story.explanation.finding.at if story.explanation else None
+    exits = [
+        f"At {format_seconds(crash.at)}, {crash.node} exited ({crash.status}). {describe_restart(crash)}"
+        for crash in results.problems
+        if crash.kind == "crash" and crash.status and crash.at is not None and crash.at != told
+    ]
+    if exits:
+        text.add_paragraph("In the same run, these nodes exited by themselves:")
+        text.add_list(exits[:_VARIANTS_MAX])
+
+
 def _add_variants(text: Document, story: Story, variants: Sequence[str]) -> None:
     titles = [*dict.fromkeys(format_title(name) if is_key(name) else name for name in variants)]
     if titles:
@@ -215,7 +271,7 @@ def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:
     survived = analysis.run.results.log_findings if analysis.run.results else []
     fatal = [one.error for one in analysis.run.results.problems if one.error] if analysis.run.results else []
     errors: dict[str, LoggedError] = {}
-    for error in (one for one in (*story.errors, *fatal, *survived) if one.excerpt):
+    for error in (one for one in (story.errors or (*fatal, *survived)) if one.excerpt):
         errors.setdefault(error.name, error)
     for error in [*errors.values()][:_ERRORS_MAX]:
         text.add_paragraph(f"{error.node} logged" + ", without failing the run" * (error in survived) + ":")
@@ -232,21 +288,48 @@ def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:
 def _add_configuration(text: Document, run: StoredRun, setup: SetupRecord) -> None:
     if not setup.nodes:
         text.add_paragraph("The commands were not recorded.")
+    elif setup.system_file and run.test is not None and get_world_traits(run.test.world).is_local:
+        text.add_paragraph(
+            "Each node ran in its own directory `./NAME`, with an empty `data`. Its name was a host name.",
+            "In the commands, make `.` the absolute path of the directory with those and the files below.",
+        )
     names_by_commands: dict[tuple[str, ...], list[str]] = {}
     for name, node in setup.nodes.items():
-        later = ["# at later starts", node.starts[1]] if node.starts[1:] else []
-        names_by_commands.setdefault((node.image, *node.preparations, *node.starts[:1], *later), []).append(
-            name
-        )
+        names_by_commands.setdefault((node.image, *_list_node_commands(node)), []).append(name)
     for (image, *commands), names in names_by_commands.items():
         lines = [f"# {', '.join(names)}" + f", in the image {image}" * bool(image), *commands]
         if len(str(text)) >= _LENGTH_MAX:
             text.add_paragraph("The other nodes' commands are left out for their length.")
             break
         text.add_code("\n".join(lines), "sh")
+    for host, line in setup.steps:
+        if not _fits_in_sentence(line):
+            text.add_code(f"# once, on {host}\n{line}", "sh")
     files = read_config_files(run)
     if setup.system_file:
-        files[f"{Path(run.system).name}, the description from which the test was run"] = setup.system_file
+        files = {
+            f"{Path(run.system).name}, the description from which the test was run": setup.system_file
+        } | files
     for name, content in files.items():
+        has_room = len(str(text)) + min(len(content), _FILE_LENGTH_MAX) < _LENGTH_MAX
         with text.fold(name):
-            text.add_code(content if len(str(text)) < _LENGTH_MAX else "(left out for its length)")
+            text.add_code(content if has_room else "(left out for its length)", length_max=_FILE_LENGTH_MAX)
+
+
+def _list_node_commands(node: NodeSetup) -> list[str]:
+    lines = [f"# as the user {node.user}"] if node.user else []
+    sections = {
+        "only once": node.preparations,
+        f"to start it, under the restart policy {node.restart}"
+        if node.restart
+        else "to start it": node.starts[:1],
+        "at later starts": node.starts[1:2],
+        "it is ready when this succeeds": node.ready,
+        "after each start": node.after_start,
+    }
+    if not node.restart and sum(map(len, sections.values())) == len(node.starts[:1]):
+        return lines + node.starts
+    for title, commands in sections.items():
+        if commands:
+            lines += [f"# {title}", *commands]
+    return lines

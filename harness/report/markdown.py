@@ -48,9 +48,11 @@ class Document:
             cells.insert(1, ["---"] * len(used))
             self._blocks.append("\n".join(f"| {' | '.join(row)} |" for row in cells))
 
-    def add_code(self, text: str, language: str = "text", *, line_max: int = _BLOCK_MAX) -> None:
+    def add_code(
+        self, text: str, language: str = "text", *, line_max: int = _BLOCK_MAX, length_max: int = _BLOCK_MAX
+    ) -> None:
         lines = self._clean(_COLOUR.sub("", text)).strip("\n").splitlines()
-        text = make_lines_printable(_shorten("\n".join(_shorten(one, line_max) for one in lines), _BLOCK_MAX))
+        text = make_lines_printable(_shorten("\n".join(_shorten(one, line_max) for one in lines), length_max))
         fence = "`" * max([3, *(len(run) + 1 for run in re.findall("`+", text))])
         self._blocks.append(f"{fence}{language}\n{text}\n{fence}")
 

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import NamedTuple
 
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.report.evidence import list_operation_indices
+from splitbrain.harness.report.expectations import is_unsupported
 from splitbrain.harness.report.findings import Finding, is_about_final_check
 from splitbrain.harness.report.formatting import format_operation, format_value
 from splitbrain.harness.verdict import Evidence
 
 ROWS_MAX = 6
+_NEIGHBOURS = 3
 _OUTCOMES = {OK: "succeeded", FAIL: "failed"}
 
 
@@ -44,6 +47,35 @@ def list_rows(history: History, finding: Finding) -> tuple[list[OperationRow], i
     shown = sorted(sorted(places, key=lambda place: abs(place - own))[:ROWS_MAX])
     rows = [_build_row(history, place, is_marked=place == own) for place in shown]
     return rows, len(places) - len(shown)
+
+
+def list_nearest_rows(history: History, finding: Finding) -> list[OperationRow]:
+    """Return the operations just before and after a finding: those on its key, or else on a crashed node.
+
+    They include each function's nearest success on both sides, which many failures could hide.
+    """
+    event = None if finding.event is None else history.ops[finding.event]
+    ends = {
+        place: history.ops[index]
+        for place, index in enumerate(history.operations.complete.tolist())
+        if index >= 0 and not is_unsupported(history.ops[index])
+    }
+    related = [
+        place for place, end in ends.items() if (end.key == event.key if event else end.node in finding.nodes)
+    ]
+    places = sorted(related or ends, key=lambda place: ends[place].index)
+    chosen: set[int] = set()
+    for at in {finding.at, finding.detected_at if finding.is_loss else finding.at}:
+        middle = bisect_left(places, at, key=lambda place: ends[place].time / 1e9)
+        chosen.update(places[max(middle - _NEIGHBOURS, 0) : middle + _NEIGHBOURS + 1])
+        for side in (places[:middle], places[:middle:-1]):
+            nearest = {ends[place].f: place for place in side if ends[place].type == "ok"}
+            chosen.update([*nearest.values()][:_NEIGHBOURS])
+    rows = {place: _build_row(history, place, is_marked=ends[place] == event) for place in sorted(chosen)}
+    return [
+        row if row.identifier is None else row._replace(text=f"{ends[place].key} {row.identifier}")
+        for place, row in rows.items()
+    ]
 
 
 def list_rows_with_responses(history: History, evidence: Evidence) -> list[OperationRow]:

@@ -20,9 +20,11 @@ from splitbrain.harness.report.run_files import (
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.coverage import list_untested
+from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.public_files import PublicFiles
 from splitbrain.harness.store.signatures import list_symptom_keys
+from splitbrain.harness.store.standings import is_open
 
 if TYPE_CHECKING:
     import numpy as np
@@ -64,6 +66,8 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
     data, shown = _build_report_content(analysis)
     bokeh = figures.read_bokeh_script() if "charts" in data else ""
     word, tone, why = formatting.build_headline(run.subject)
+    if run.results is not None and is_open(run.results.standings):
+        tone = "doubt" if any(standing.doubt for standing in run.results.standings) else "kept"
     scripts = {
         name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "logs", "protocol")
     }
@@ -78,6 +82,7 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
         failure_keys=list_symptom_keys(run.results) if run.results else [],
         story=analysis.story,
         has_issue=has_issue,
+        standings=[(kept, format_title(kept.key)) for kept in run.results.standings] if run.results else [],
         word=word,
         tone=tone,
         why=why,

@@ -20,13 +20,15 @@ from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.formatting import build_headline, format_seconds, pluralize
 from splitbrain.harness.report.key_faults import choose_key_faults, get_fault_time
 from splitbrain.harness.report.logs import Log
+from splitbrain.harness.report.returns import NodeReturns
 from splitbrain.harness.report.roles import LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
-from splitbrain.harness.store import FAILED, Results
+from splitbrain.harness.store import FAILED, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, rank_anomalies
 from splitbrain.harness.store.calls import Call
 from splitbrain.harness.store.signatures import choose_title, list_keys
 from splitbrain.harness.terminal import make_printable
+from splitbrain.harness.verdict import ADVICE
 
 TERMINAL_LINES_MAX = 10
 _LINE_LENGTH_MAX = 400
@@ -40,6 +42,7 @@ class Step(NamedTuple):
     text: str
     rank: int = 0
     """0 for the most relevant."""
+    span: FaultSpan | None = None
 
     def __str__(self) -> str:
         return f"At {format_seconds(self.at)}, {self.text}"
@@ -131,13 +134,13 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
     spans = list_fault_spans(run.history, run.nodes) if run.history is not None and len(run.history) else []
     spans = [_place_at_call(one, run.calls) for one in spans]
     carrying = call_diagram.list_carrying_calls(run.calls, main.operations) if main else []
-    chosen = choose_key_faults(spans, finding, carrying, run.repeats)
+    chosen = choose_key_faults(spans, _add_dependencies(run, finding), carrying, run.repeats)
     roles = explanation.build_role_timeline(run, spans, logs)
     until = finding.detected_at if finding else results.seconds
     headline, _, why = build_headline(results)
     errors = [
         one.error
-        for one in list_deciding_problems(results)
+        for one in sorted(list_deciding_problems(results), key=lambda problem: problem.at != until)
         if one.error and one.kind in ("crash", "violation")
     ]
     if results.outcome == "crashed" and errors:
@@ -148,24 +151,32 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
         one for one in list_deciding_problems(results) if one.error and one.at == finding.at and one.status
     ]:
         proof = [f"{finding.text[:-1]} ({one.status}): {one.error.title}" for one in crashes if one.error]
+        proof.append(describe_restart(crashes[0]))
     elif finding.evidence is None:
         proof = [why, finding.text]
     else:
         proof = [finding.reason, finding.text] if finding.has_short_reason else [finding.text, finding.reason]
+        if (advice := str(finding.evidence.details.get(ADVICE, ""))) in proof[0]:
+            proof[1] = proof[1].replace(advice, "").strip()
         proof += [
             main.summary if main else "",
             "" if finding.reason else finding.evidence.summary,
             why,
         ]
+    returns = NodeReturns(None if explanation.has_routing_clients(run) else run.history)
     own = list_keys(results)
     return Story(
         headline,
         describe_expectation(run.test, results),
-        _list_steps(chosen.spans, roles, until, carrying),
+        _list_steps(chosen.spans, roles, until, carrying, returns),
         "The faults are unknown, because the history cannot be read."
         if run.history is None
         else chosen.basis,
-        [Step(one.begin, f"{one.sentence}.") for one in spans if one not in chosen.spans],
+        [
+            Step(one.begin, f"{one.sentence}. {returns.describe(one)}".rstrip())
+            for one in spans
+            if one not in chosen.spans
+        ],
         [*dict.fromkeys(filter(None, proof))] or [results.summary],
         main,
         errors,
@@ -173,6 +184,32 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
         [choose_title(one, "") for one in list_keys(run.results) if one not in own],
         ", ".join(f"{name}={value}" for name, value in run.test.extra.items()) if run.test else "",
     )
+
+
+def describe_restart(crash: ProblemRecord) -> str:
+    """Say why a node that can have a restart policy stayed down, or return ""."""
+    if not crash.exits:
+        return ""
+    if not crash.exits[-1].is_covered:
+        return f"No restart policy of {crash.node} covers this exit."
+    return (
+        ""
+        if crash.exits[-1].has_come_back
+        else f"{crash.node} did not come back, despite its restart policy."
+    )
+
+
+def _add_dependencies(run: StoredRun, finding: Finding | None) -> Finding | None:
+    """Add the other services to the nodes of an exit that followed a fault of something that it uses."""
+    if finding is None or run.test is None or run.results is None:
+        return finding
+    if not any(
+        crash.at == finding.at and crash.exits and crash.exits[0].disturbance
+        for crash in run.results.problems
+    ):
+        return finding
+    others = (hosts for hosts in run.test.roles.services.values() if {*hosts}.isdisjoint(finding.nodes))
+    return replace(finding, nodes=(*finding.nodes, *(host for hosts in others for host in hosts)))
 
 
 def _locate_forbidden_line(results: Results, logs: Sequence[Log]) -> Finding | None:
@@ -195,7 +232,11 @@ def _place_at_call(span: FaultSpan, calls: Sequence[Call]) -> FaultSpan:
 
 
 def _list_steps(
-    spans: Sequence[FaultSpan], roles: RoleTimeline, until: float, carrying: Sequence[Call]
+    spans: Sequence[FaultSpan],
+    roles: RoleTimeline,
+    until: float,
+    carrying: Sequence[Call],
+    returns: NodeReturns,
 ) -> list[Step]:
     """Put ranked faults in order, with what the logs add about the leader up to the time `until`."""
     steps, told = [], list[str]()
@@ -209,7 +250,8 @@ def _list_steps(
             if is_news and len(leaders) == 1 < len(roles.datacenters):
                 note = f"The leader before it was {leaders[0]}."
             told = leaders
-        steps.append(Step(span.begin, f"{span.sentence}. {note}".rstrip(), rank))
+        sentences = f"{span.sentence}.", note, returns.describe(span)
+        steps.append(Step(span.begin, " ".join(filter(None, sentences)), rank, span))
     return steps
 
 

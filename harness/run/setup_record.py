@@ -4,22 +4,43 @@ from __future__ import annotations
 
 import re
 import shlex
+import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness import store
+from splitbrain.harness.run.named_files import SETUP_SUFFIXES, SOURCE_SUFFIXES, collect_named_files
 from splitbrain.harness.secrecy import Secrets
+from splitbrain.harness.secrecy.code import hide_in_code
 from splitbrain.harness.store import redaction, setup_record
 from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
+from splitbrain.harness.systems.described.actions import Action
 from splitbrain.harness.systems.described.description import Description
-from splitbrain.harness.systems.described.outline import format_requests
+from splitbrain.harness.systems.described.outline import format_action, format_requests
+from splitbrain.harness.systems.described.service import Service
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.real.launches import FILE_BYTES_MAX, Launch, LaunchLog
 
-_SUFFIXES = redaction.CONFIG_SUFFIXES | {".sh", ".sql"}
+_KEYS_WITHOUT_FILES = frozenset(
+    {
+        "name",
+        "request",
+        "body",
+        "value",
+        "manifests",
+        "share",
+        "tls",
+        "client",
+        "settings",
+        "logs",
+        "hunt",
+        "save",
+    }
+)
+"""The keys of a system file that name nothing to publish. The client comes from the run's options."""
 _SECRET_FILE = re.compile(r"secret|credential|passw|(?<![a-z])(?:tokens?|keys?|keyring)\.", re.IGNORECASE)
 
 
@@ -40,16 +61,39 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
             return
         log = LaunchLog()
     here = _get_directory(description)
-    files = collect_files(log, description, directory)
+    client = [*map(str, test.options.client or ())]
+    commands = [" ".join(client), *(_list_commands(log, description) if here else ())]
+    if client and here is None:
+        here = Path.cwd()
+    named = collect_named_files(here, commands) if here else {}
+    files = {**named, **collect_files(log, description, directory)}
     requests = format_requests(test.system, test.workload.name)
 
-    def clean(text: str) -> str:
-        text = secrets.hide_source(text).encode(errors="replace").decode()
+    def clean(text: str, name: str = "") -> str:
+        text = (
+            hide_in_code(text, secrets) if Path(name).suffix in SOURCE_SUFFIXES else secrets.hide_source(text)
+        )
+        text = text.encode(errors="replace").decode()
         return redaction.shorten_paths(text, [directory.resolve() / "nodes", *filter(None, [here])])
+
+    def describe_action(action: Action, node: str) -> str:
+        return clean(format_action(action, _list_values(test, cluster, node)))
+
+    def describe_step(action: Action) -> tuple[str, str]:
+        node = action.service or test.options.client_nodes[0]
+        return node, describe_action(action, node)
 
     def describe_node(node: str, launches: Sequence[Launch]) -> NodeSetup:
         lines = [(one.is_preparation, clean(_format_command(one, secrets))) for one in launches]
+        services = (
+            service for service in description.start_order if node in service.hosts or not service.name
+        )
+        service = max(services, key=lambda found: found.name, default=Service())
         return NodeSetup(
+            user=service.user or "",
+            restart=service.restart.condition if service.restart else "",
+            ready=[describe_action(action, node) for action in service.ready],
+            after_start=[describe_action(action, node) for action in service.after_start],
             address=_find_address(cluster, node),
             image=launches[-1].image,
             preparations=[line for is_preparation, line in lines if is_preparation],
@@ -60,10 +104,27 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
         program=str(test.system.name),
         nodes={node: describe_node(node, launches) for node, launches in log.by_node.items()},
         system_file=clean(description.text),
-        files={name: clean(text) for name, text in files.items() if not _SECRET_FILE.search(Path(name).name)},
-        requests={name: [*map(clean, lines)] for name, lines in requests.items() if not test.options.client},
+        files={
+            name: clean(text, name)
+            for name, text in files.items()
+            if not _SECRET_FILE.search(Path(name).name)
+        },
+        requests={
+            name: [*map(clean, lines)]
+            for name, lines in requests.items()
+            if not client or test.workload.name == "invariant"
+        },
+        steps=[*map(describe_step, description.setup)],
+        client=clean(_format_command(Launch(client, {}), secrets)),
     )
     store.write(directory / setup_record.FILE, record)
+
+
+def _list_values(test: Test, cluster: Cluster, node: str) -> Mapping[str, object]:
+    if isinstance(test.system, DescribedSystem):
+        with suppress(SetupError, KeyError, ValueError):  # the node may never have existed
+            return test.system.get_context(cluster, test.options).list_values(node)
+    return {}
 
 
 def _get_directory(description: Description) -> Path | None:
@@ -89,20 +150,25 @@ def collect_files(
 ) -> Mapping[str, str]:
     """Return the Compose files, those beside the system file that a command names, and the nodes' own."""
     here, homes, found = _get_directory(description), run / "nodes", dict[str, bytes]()
-    for path in [*log.project_files, *(_list_named_files(log, here) if here else ())]:
+    for path in log.project_files:
         if data := _read_small_file(path):
             found[str(path.relative_to(here)) if here and path.is_relative_to(here) else path.name] = data
+    if here is not None:
+        named = collect_named_files(here, _list_commands(log, description))
+        found.update({name: text.encode() for name, text in named.items()})
     written = {**log.files}
     for node in log.by_node:  # a command may have generated them
         for path in (homes / node).glob("*"):
-            if path.suffix in _SUFFIXES and not path.is_symlink() and (data := _read_small_file(path)):
+            if path.suffix in SETUP_SUFFIXES and not path.is_symlink() and (data := _read_small_file(path)):
                 written.setdefault((node, path.name), data)
     owners: dict[str, str] = {}
     for (node, name), data in sorted(written.items()):
         if of_all_nodes or owners.setdefault(name, node) == node:  # the replicas' files differ little
             found[f"nodes/{node}/{name}"] = data
     return {
-        name: data.decode(errors="replace") for name, data in found.items() if Path(name).suffix in _SUFFIXES
+        name: data.decode(errors="replace")
+        for name, data in found.items()
+        if Path(name).suffix in SETUP_SUFFIXES
     }
 
 
@@ -113,9 +179,20 @@ def _read_small_file(path: Path) -> bytes:
     return b""
 
 
-def _list_named_files(log: LaunchLog, here: Path) -> Iterator[Path]:
+def _list_commands(log: LaunchLog, description: Description) -> Iterator[str]:
+    yield from _list_written_commands(tomllib.loads(description.text))
     for launch in (one for launches in log.by_node.values() for one in launches):
-        for word in map(str, (*launch.argv, *launch.env.values())):
-            for name in re.findall(rf"{re.escape(str(here))}/([^\s,;:'\"]+)", word):
-                if Path(name).suffix in _SUFFIXES and {"..", "nodes"}.isdisjoint(Path(name).parts):
-                    yield here / name
+        yield " ".join([*(f"{name}={value}" for name, value in launch.env.items()), *map(str, launch.argv)])
+
+
+def _list_written_commands(value: object) -> Iterator[str]:
+    """Yield the commands in a part of a system file. The launch log lacks those after a node's start."""
+    if isinstance(value, dict):
+        for name, item in value.items():
+            if name not in _KEYS_WITHOUT_FILES:
+                yield from _list_written_commands(item)
+    elif isinstance(value, list):
+        for item in value:
+            yield from _list_written_commands(item)
+    elif isinstance(value, str):
+        yield value

@@ -39,8 +39,8 @@ CALLS = 2
 """calls.json. Format 1 has no IDs or pushed messages, and has "ok" in place of "answered"."""
 REPEATS = 2
 """repeats.json. Format 1 has an English name in place of a key."""
-SETUP = 1
-"""setup.json."""
+SETUP = 2
+"""setup.json. Format 1 has no `client` or `steps`, and only the commands of each node."""
 SECRET_INDEX = 1
 """A line of redactions.jsonl."""
 PRIVATE_OPTIONS = 1

@@ -19,6 +19,7 @@ import shlex
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +43,8 @@ PROJECT, PYTHON, VENV = "{project}", "{python}", "{venv}"
 _PROJECT_PATH = re.compile(r"\{project\}((?:/\.\.(?![^/]))*)")
 _PLACEHOLDER = re.compile(r"\{(project|python|venv)((?:\|literal)*)\}")
 _ABSOLUTE_PATH = re.compile(r"(?:^|(?<=[\s=,'\"]))/[^\s,:'\"]+")
+_FIRST_WITH_ORIGIN = {"version": 8, "format": 5}
+"""The versions of scenarios and of test.json from which a missing origin means that none is needed."""
 _IMPLIED = ("client", "assertions", "compose", "manifests", "image", "services", "share", "egress", "tls")
 
 
@@ -56,7 +59,7 @@ def make_portable(spec: AnySpec, directory: Path) -> AnySpec:
     modules = [os.path.relpath(path, writer.project) for path in _find_module_directories(spec, writer)]
     if not modules and not any(_has_placeholder(text) for text, _ in list_texts(stored)):
         return replace(spec, origin=None)
-    link = os.path.relpath(writer.project, directory.resolve())
+    link = os.path.relpath(writer.project, _find_final_place(directory.resolve()))
     return replace(stored, origin=Origin(project=link, modules=modules))
 
 
@@ -144,6 +147,14 @@ class _Writer:
 
     def _format(self, path: Path) -> str:
         return f"{PROJECT}/{os.path.relpath(path, self.project)}".removesuffix("/.")
+
+
+def _find_final_place(directory: Path) -> Path:
+    """Return the run whose scratch space has `directory`, if any. What is kept of it moves to that depth."""
+    for parent in reversed(directory.parents):
+        if os.path.isfile(parent / "test.json") and os.path.isfile(parent / "history.jsonl"):
+            return parent
+    return directory
 
 
 def _is_local_path(text: str, role: Role) -> bool:
@@ -261,7 +272,10 @@ def _read_implied_fields(system: str, chosen: dict[str, Any]) -> dict[str, Any]:
 def _resolve_without_origin(spec: AnySpec, directory: Path) -> AnySpec:
     """Look for the system file around the file, and replace the directory in which the run found it."""
     if not is_system_file(spec.system):
-        return spec
+        fields = get_fields(spec)
+        is_old = any(fields.get(name, first) < first for name, first in _FIRST_WITH_ORIGIN.items())
+        move = next(_guess_moves(spec, directory), None) if is_old else None
+        return _apply_move(spec, *move) if move else spec
     system = Path(spec.system)
     if system.is_absolute():
         link = str(system.parent)
@@ -279,6 +293,11 @@ def _resolve_without_origin(spec: AnySpec, directory: Path) -> AnySpec:
         return spec
     if "client" in list_implied_fields(replace(spec, system=str(former / system.name))):
         spec = replace(spec, client=_read_implied_fields(str(project / system.name), {}).get("client"))
+    return _apply_move(spec, former, project)
+
+
+def _apply_move(spec: AnySpec, former: Path, project: Path) -> AnySpec:
+    checkouts.report_project(project)
     if project.is_relative_to(former):
         spec = convert_paths(spec, lambda text, _: replace_directory(text, project, str(former)))
     return convert_paths(spec, lambda text, _: replace_directory(text, former, str(project)))
@@ -293,6 +312,18 @@ def _guess_former_projects(spec: BaseSpec, project: Path) -> Iterator[Path]:
             has_moved = not os.path.exists(parent) and os.path.exists(project / path.relative_to(parent))
             if has_moved or os.path.isfile(parent / Path(spec.system).name):
                 yield parent
+
+
+def _guess_moves(spec: BaseSpec, directory: Path) -> Iterator[tuple[Path, Path]]:
+    """Yield (former, project) if a program exists around the file, and its directory is gone or a twin."""
+    paths = [Path(text) for text, role in list_texts(spec) if role != "text" and os.path.isabs(text)]
+    for project, path in product(checkouts.iter_enclosing(directory), paths):
+        if path.is_relative_to(project):
+            continue
+        for former in path.parents:
+            is_twin = project != directory and os.path.isdir(former / directory.relative_to(project))
+            if os.path.isfile(project / path.relative_to(former)) and (is_twin or not os.path.exists(former)):
+                yield former, project
 
 
 def _join_if_present(start: Path, text: str, role: Role) -> str:

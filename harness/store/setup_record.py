@@ -29,6 +29,11 @@ class NodeSetup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     preparations: list[str] = []
     starts: list[str] = []
     """The first command, and the later ones that differ, as after an upgrade."""
+    user: str = ""
+    restart: str = ""
+    """The restart policy, as a Compose file spells it."""
+    ready: list[str] = []
+    after_start: list[str] = []
 
 
 class SecretPosition(msgspec.Struct, frozen=True, array_like=True):
@@ -52,11 +57,15 @@ class SetupRecord(msgspec.Struct, frozen=True, kw_only=True):
     system_file: str = ""
     """The text of the system file."""
     files: dict[str, str] = {}
-    """The text of each configuration file, by its name."""
+    """The text of each script, client program and configuration file, by its name."""
     requests: dict[str, list[str]] = {}
     """The requests or commands behind each of a system file's operations and checks."""
     secrets: list[SecretPosition] = []
     """Only in runs of release 0.4.0. Later ones have `secret_index`."""
+    steps: list[tuple[str, str]] = []
+    """The node and the text of each command or request that ran once, before the load."""
+    client: str = ""
+    """The command of the client program."""
 
 
 def list_quotable_files(directory: Path) -> dict[str, Path]:

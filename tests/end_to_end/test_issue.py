@@ -57,6 +57,10 @@ def test_the_issue_has_the_whole_setup_and_no_secret(tmp_path):
         "--save '' --requirepass (hidden)",
         "n1 was killed",
         "sadd ids",
+        "Set up once, on n1: `sh ./login.sh`",
+        "<summary>login.sh",
+        "appendonly no",
+        "n1 served again at",
         "ERROR resumed (hidden) for (hidden) with (hidden)",
     ):
         assert part in text

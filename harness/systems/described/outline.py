@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -10,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.described.actions import Action, Call, Command, Request
 from splitbrain.harness.systems.described.system import DescribedSystem
+from splitbrain.harness.systems.described.templates import fill_placeholders, list_placeholders
 from splitbrain.harness.systems.described.traffic import REQUESTS_BY_WORKLOAD
 
 _PLAIN_SEGMENT = re.compile(r"[a-z_-]{0,16}|v\d|\{[\w|]+\}")
@@ -21,16 +23,15 @@ def outline_requests(system: System, workload: str) -> dict[str, str]:
 
 
 def format_requests(system: System, workload: str) -> dict[str, list[str]]:
-    """Return the whole requests of the set-up, the workload and its checks. They may have secrets."""
+    """Return the whole requests of the workload and its checks. They may have secrets."""
     if not isinstance(system, DescribedSystem):
         return {}
     checks = system.invariant.checks if workload == "invariant" and system.invariant else {}
     named = {
-        "before the load": system.description.setup,
         **_select_actions(system, workload),
         **{f"the check “{name}”": check.actions for name, check in checks.items()},
     }
-    return {name: [*map(_format_action, some)] for name, some in named.items() if some}
+    return {name: [*map(_format_with_service, some)] for name, some in named.items() if some}
 
 
 def _select_actions(system: System, workload: str) -> Mapping[str, Sequence[Action]]:
@@ -42,13 +43,24 @@ def _select_actions(system: System, workload: str) -> Mapping[str, Sequence[Acti
     return {name: some for name, some in system.description.requests.items() if name in needed}
 
 
-def _format_action(action: Action) -> str:
-    text = _outline(action)
-    if isinstance(action, Command):
-        text = shlex.join(map(action.credentials.hide, action.words))
-    elif isinstance(action, Request):
-        text = f"{action.method} {action.path} {action.body}".rstrip()
+def _format_with_service(action: Action) -> str:
+    text = format_action(action, {})
     return f"{text} (at {action.service})" if action.service else text
+
+
+def format_action(action: Action, values: Mapping[str, object]) -> str:
+    """Return a whole request, command or call. Texts whose placeholders are all in `values` are filled."""
+
+    def fill(text: str) -> str:
+        is_known = all(not match[1] and match[2] in values for match in list_placeholders(text))
+        return action.credentials.hide(fill_placeholders(text, values) if is_known else text)
+
+    if isinstance(action, Command):
+        return shlex.join(map(fill, action.words))
+    if isinstance(action, Call):
+        return json.dumps({"f": action.function, **action.arguments}, ensure_ascii=False, default=str)
+    assert isinstance(action, Request)
+    return f"{action.method} {fill(action.path)} {fill(action.body)}".rstrip()
 
 
 def _outline(request: Action) -> str:

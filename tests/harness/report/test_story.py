@@ -7,15 +7,18 @@ from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
 from splitbrain.checkers.catalogue import build_checker_by_name
-from splitbrain.harness import report
+from splitbrain.harness import report, store
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report import run_files
-from splitbrain.harness.report.issue import render_issue
+from splitbrain.harness.report.issue import render_issue, write_issue
+from splitbrain.harness.report.issue_files import find_issue
 from splitbrain.harness.report.markdown import Document
 from splitbrain.harness.report.story import analyze, read_terminal_lines
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import repeats
 from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.suite.run import explain_failure
 from tests.harness.report.stories import Story
 from tests.support.pages import text_of
@@ -112,6 +115,55 @@ def test_the_story_is_about_the_symptom_that_was_rerun(lost):
     assert "n2 logged:\n\n```text\npanic: EOF\n" in text
     assert f"The run also showed: {LOST}." in text
     assert "add 43" in " ".join(read_terminal_lines(lost.directory, symptom=LOST))
+
+
+def test_each_exit_has_its_own_issue_with_the_faults_before_it(lost):
+    def crash(name, at, status):
+        error = LoggedError(kind="panic", name=name, message=name, node="n2", excerpt=f"trace of {name}")
+        return Problem("crash", "n2 ended", at=at, code="exit", node="n2", error=error, status=status)
+
+    check(lost, crash("early", 1.2, "exit status 1"), crash("late", 8.9, "exit status 0"))
+    report.write(lost.directory)
+    early, late, loss = (
+        find_issue(lost.directory, key).read_text() for key in ("crash:early", "crash:late", "lost-write")
+    )
+    assert "exit status 1" in early and "lost power" not in early.partition("<details>")[0]
+    assert "exit status 0" in late and "lost power" in late.partition("<details>")[0]
+    assert "trace of early" not in late
+    assert loss.startswith(f"# proconsul: {LOST}")
+    assert (
+        "problem:\n\n- A node crashed: early\n"
+        in write_issue(lost.directory, "crash:late", ["crash:early"]).read_text()
+    )
+    assert write_issue(lost.directory, "stale-read") is None
+
+
+def test_an_issue_has_the_nearest_operations_and_only_those_that_were_sent(synthetic, tmp_path):
+    story = Story(synthetic(10, 3, members=False), tmp_path)
+    story.inject("kill", 1, 2, nodes=["n2"])
+    story.call(7, "n2", "read", None, 2, key="r1")
+    story.run.add(8, "invoke", 900, "cas", node="n1", key="r1", value=[2, 3])
+    story.run.add(
+        8.1, "fail", 900, "cas", node="n1", key="r1", value=[2, 3], error="no", code=ErrorCode.UNSUPPORTED
+    )
+    story.read_stale_value(9, "n3")
+    story.call(9.1, "n1", "read", None, 2, key="r1")
+    story.explain()
+    text = render_issue(analyze(run_files.load(tmp_path)))
+    assert "n2 served again at 7.000 s" in text
+    assert "| 7.000 s | n2 | read 2" in text and "| 9.100 s | n1 | read 2" in text
+    assert "`cas`" not in text and "compare-and-set" not in text
+
+
+@pytest.mark.parametrize(
+    ("status", "words"), [("open", "not make the run red"), ("back again", "marked as fixed")]
+)
+def test_the_page_says_that_a_failure_is_kept(lost, status, words):
+    results = check(lost).run.results
+    results.standings = [Standing(key="lost-write", status=status, name="failover", reason="<b>ticket 412")]
+    store.write_results(lost.directory, results)
+    text = text_of(report.write(lost.directory))
+    assert all(part in text for part in (f"{status.capitalize()}:", words, "<b>ticket 412"))
 
 
 def test_a_failure_to_recover_has_a_story_and_a_pass_has_none(synthetic, tmp_path):

@@ -119,6 +119,13 @@ def test_a_script_of_an_earlier_release_follows_its_project(old, relocate, is_ab
     assert (found.system, found.client[1]) == (f"{new}/app.toml", f"{new}/client.py")
 
 
+def test_the_agent_in_a_script_of_an_earlier_release_follows_its_project(old, relocate):
+    script = make_script(version=7, system="etcd", client=None, agent=[f"{old}/bin/server"])
+    Path("tests/s.json").write_bytes(encode(script))
+    new = relocate("/")
+    assert read(new / "tests/s.json").agent == [f"{new}/bin/server"]
+
+
 def test_a_generated_test_runs_its_own_checkout(old, relocate, monkeypatch):
     source = format_script_as_pytest_test(make_script(), old / "tests/test_it.py")
     assert str(old) not in source

@@ -11,11 +11,15 @@ from splitbrain.harness.store.errors import NewerFormat
 from splitbrain.harness.store.setup_record import FILE, SecretPosition, SetupRecord, read_secrets
 
 
-def test_the_sample_opens_whole_and_a_newer_format_is_refused(tmp_path):
-    sample = Path(__file__).with_name("setup-format-1.json").read_text()
+@pytest.mark.parametrize("version", [1, 2])
+def test_the_sample_opens_whole_and_a_newer_format_is_refused(tmp_path, version):
+    sample = Path(__file__).with_name(f"setup-format-{version}.json").read_text()
     (tmp_path / FILE).write_text(sample)
-    assert msgspec.to_builtins(run_files.load(tmp_path).setup) == json.loads(sample)
-    (tmp_path / FILE).write_text('{"format": 2}')
+    assert json.loads(msgspec.json.encode(run_files.load(tmp_path).setup)) == {
+        "steps": [],
+        "client": "",
+    } | json.loads(sample)
+    (tmp_path / FILE).write_text('{"format": 3}')
     with pytest.raises(NewerFormat):
         run_files.load(tmp_path)
 
