@@ -408,8 +408,10 @@ def test_a_trusted_scenario_finds_its_adapter_beside_it(file, ran, capsys, here)
     assert not ran.exists()
     main(["replay", "--trust", file])
     assert ran.exists()
-    env, path, *_ = store.read_test_record(Path("store/latest")).command
-    assert env == "env" and path.startswith("PYTHONPATH=") and path.endswith(str(here / "theirs"))
+    ran.unlink()
+    program, *arguments = store.read_test_record(Path("store/latest")).command
+    main(arguments)  # the stored scenario leads to the adapter
+    assert program == "splitbrain" and ran.exists()
 
 
 def test_an_own_workload_judges_a_run_whose_adapter_is_absent(ran):
@@ -433,9 +435,8 @@ def test_the_hint_after_a_run_has_trust_only_if_it_needs_it(fields, flag):
     run = Path(stored_run(RUN))
     file = scenario(run / "scenario.json", **fields)
     results = msgspec.structs.replace(store.read_results(run), outcome="invalid")
-    assert explain_failure(store.read_test_record(run), run, results).endswith(
-        f"shrink: splitbrain shrink {flag}{file}"
-    )
+    lines = explain_failure(store.read_test_record(run), run, results).splitlines()
+    assert f"shrink: splitbrain shrink {flag}{file}" in lines
 
 
 @pytest.mark.parametrize(("file", "flag"), [("failures/s.json", []), ("s.json", ["--trust"])])
