@@ -240,7 +240,6 @@ def _format_night_resume_hint(writer: NightRecordWriter, root: Path) -> str:
 def _run_night_and_print_outcomes(
     scheduler: Scheduler, writer: NightRecordWriter, root: Path, run_hunts: Callable[[], list[Outcome]]
 ) -> int:
-    from splitbrain.harness.index.night_summary import format_night_summary
     from splitbrain.harness.run.checking import pick_most_severe_outcome
 
     entries = scheduler.record.entries
@@ -253,6 +252,7 @@ def _run_night_and_print_outcomes(
         for entry in scheduler.run_entries():
             print_line(format_entry_outcome(entry))
     except KeyboardInterrupt:
+        _print_summary(root, writer.folder)
         print_error(f"stopped by Ctrl-C: {_format_night_resume_hint(writer, root)}")
         return INTERRUPTED
     except StoreError as error:
@@ -260,10 +260,7 @@ def _run_night_and_print_outcomes(
             f"{error}; {_format_night_resume_hint(writer, root)}", EXIT_CODES["setup failed"]
         ) from error
     records = [scheduler.record, *record.read_hunts(writer.folder)]
-    if view := _read_night_view(root, writer.folder):
-        summary = format_night_summary(view, partial(_list_trust_flags, view))
-        for line in ["", *summary, "", f"Index: {writer.folder / 'index.html'}"]:
-            print_line(line)
+    _print_summary(root, writer.folder)
     _print_fallback_notices(records)
     missing = record.find_missing_world(records)
     if not of_hunts and all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
@@ -275,6 +272,15 @@ def _run_night_and_print_outcomes(
     if not has_verdict or missing is not None or any(entry.state == "interrupted" for entry in entries):
         outcomes.append("unknown")
     return EXIT_CODES[pick_most_severe_outcome(["valid", *outcomes])]
+
+
+def _print_summary(root: Path, folder: Path) -> None:
+    from splitbrain.harness.index.night_summary import format_night_summary
+
+    if view := _read_night_view(root, folder):
+        summary = format_night_summary(view, partial(_list_trust_flags, view))
+        for line in ["", *summary, "", f"Index: {folder / 'index.html'}"]:
+            print_line(line)
 
 
 def add_failures(document: machine_output.Document, root: Path, folder: Path) -> None:

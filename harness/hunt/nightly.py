@@ -129,8 +129,7 @@ def _run_hunt(
         writer.save()
         if not summarize(record).conclusive_trial_count:
             return
-    for line in session.format_hunt_summary(record, root):
-        print_line(line)
+    print_line(summarize(record).headline)  # the night's summary has the failures
 
 
 def format_hunt_options(record: NightRecord) -> str:

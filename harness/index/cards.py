@@ -65,9 +65,9 @@ def is_old_fix(view: NightView, bug: Bug) -> bool:
 
 def _build_failure_card(view: NightView, failure: ListedFailure) -> Card:
     root, group, history = view.store.root, failure.group, failure.history
-    # A history follows a key: it says nothing about a failure that differs from an open one by its faults.
-    is_comparable = history and history.status == "new" and group is None
-    if not (is_comparable or failure.is_unresolved or (history and history.status == "back")):
+    # A hunt's trials all differ, so a failure that is new in one has no earlier runs to compare with.
+    is_new_in_plan = history and history.status == "new" and group is None
+    if not (is_new_in_plan or failure.is_unresolved or (history and history.status == "back")):
         history = None
     paragraphs = [failure.describe_standing([tally.kept for tally in view.kept]), failure.describe_runs()]
     if failure.status == "open":

@@ -152,6 +152,13 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
     unproven |= {standing.cross_check_run for standing in standings if standing.cross_check == "no verdict"}
     bugs = collect_bugs_with_status(shown)
     summaries = [*map(hunt.summarize, hunts)]
+    groups = [group for summary in summaries for group in summary.failures]
+    kept = tally_kept_failures([*filter(None, [planned]), *planned_hunts])
+    # A history follows a key, so it says nothing about a new failure that shares its key with an open one.
+    shared = {
+        (tally.kept.system, key) for tally in kept for key in tally.kept.keys if tally.kept.status == "open"
+    }
+    histories = [bug for bug in bugs if (bug.system, bug.symptom) not in shared]
     return NightView(
         store=snapshot,
         nights=shown,
@@ -165,10 +172,8 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         hunts=summaries,
         planned_hunts=planned_hunts,
         unproven_trials=unproven,
-        failures=list_night_failures(
-            snapshot.root, runs, [group for summary in summaries for group in summary.failures], bugs
-        ),
-        kept=tally_kept_failures([*filter(None, [planned]), *planned_hunts]),
+        failures=list_night_failures(snapshot.root, runs, groups, histories),
+        kept=kept,
     )
 
 
