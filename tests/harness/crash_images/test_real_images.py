@@ -85,7 +85,7 @@ def test_one_trial_reports_two_bugs_with_the_same_symptom(tmp_path):
         assert "the failure returned" in again.stdout, again.stderr
         warnings.add(warning)
     assert warnings == {"compaction", "backup"}
-    assert "After a log line like" in (tmp_path / "store/nights/latest/index.html").read_text()
+    assert "after a log line like" in (tmp_path / "store/nights/latest/index.html").read_text()
 
 
 @pytest.mark.nightly
