@@ -73,6 +73,7 @@ nav:
       - reference/hunt.md
       - reference/requests.md
       - reference/disks.md
+      - reference/power-cuts.md
       - reference/crash-images.md
       - reference/clocks.md
       - reference/simulator.md
