@@ -93,6 +93,9 @@ def _keep(options: argparse.Namespace, problem: Problem) -> None:
         entry = writing.add_route(target.directory, options.reason or "", route, experiment)
     _add_to_document(options, entry, entry.routes[-1], "route" if target else "entry")
     _print_result(entry, entry.routes[-1])
+    for key, labels in problem.shown.items():
+        if match_failure([entry, *entries], system, key, labels).standing == "new":
+            print_line(f"The run has another failure, which stays red. Keep it with --key={shlex.quote(key)}")
 
 
 def _find_target(name: str, entries: list[KeptFailure], system: str) -> KeptFailure:
@@ -190,6 +193,8 @@ def _print_result(entry: KeptFailure, route: Route) -> None:
         print_line(
             "For a better proof, delete it, and keep it with a larger --budget or after `splitbrain shrink`."
         )
+    if any(len(needs) > 1 for needs in route.needs):
+        print_line("Fewer faults may be enough. If you know that, remove the others from `needs`.")
     if not all(entry.needs):
         print_line("It needs no fault, so it hides every other failure with these keys.")
     if entry.is_open:

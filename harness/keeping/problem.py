@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import product
@@ -42,6 +42,8 @@ class Problem:
     without_faults: ControlResult = "not run"
     symptoms: list[str] = field(default_factory=list)
     """Those of `keys` that are known to have the same cause as the first."""
+    shown: Mapping[str, Labels] = field(default_factory=dict)
+    """All failures of the run that the user has named, each with the faults before it."""
 
     @property
     def key(self) -> str:
@@ -84,7 +86,7 @@ def read_problem(path: Path, chosen_keys: Sequence[str] = ()) -> Problem:
         keys += [failure.symptom for failure in failures if failure.follows in keys]
     else:
         keys = sorted(shown, key=lambda key: repeated is None or key != repeated.record.symptom)
-    problem = Problem(directory, record, [*dict.fromkeys(keys)], shown[keys[0]])
+    problem = Problem(directory, record, [*dict.fromkeys(keys)], shown[keys[0]], shown=shown)
     problem.symptoms = [failure.symptom for failure in failures if failure.follows == problem.key]
     _add_hunt(problem, [directory, repeated.original] if repeated else [directory])
     problem.foreign_keys |= shown.keys() - {*problem.keys}

@@ -159,9 +159,7 @@ def _judge_failures(
         return Proof(
             "other failure", f"A run showed another failure ({new[0]}): {format_title(new[0])}", seen
         )
-    return (
-        Proof("returned", f"The failure returned ({own[0]}): {format_title(own[0])}", seen) if own else None
-    )
+    return Proof("returned", f"The failure returned: {format_title(own[0])}", seen) if own else None
 
 
 def _conclude(route: Route, passes: int, required: int | None, uncounted: Sequence[Observation]) -> Proof:
