@@ -33,7 +33,7 @@ from splitbrain.harness.store import Results, TestRecord, formats
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import list_keys
 
-_POINTS_AT_PLACE = 3
+_POINTS_AT_PLACE = 4
 _POINTS_NEARBY = 8
 
 
@@ -104,7 +104,8 @@ class ImageExperiment:
 def choose_points(crash: CrashImageRecord, points: Sequence[Point]) -> list[Point]:
     """Return the first points at a crash's place, or else one for each place at its files."""
     is_power_cut = crash.lost not in (None, "mapped")
-    alike = [point for point in points if point.is_power_cut == is_power_cut]
+    is_posix = bool(crash.is_posix_only)
+    alike = [point._replace(is_posix=is_posix) for point in points if point.is_power_cut == is_power_cut]
     if same := [point for point in alike if _describe_place(point) == _describe_place(crash)]:
         return same[:_POINTS_AT_PLACE]
     files = _list_files(crash)

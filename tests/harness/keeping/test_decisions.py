@@ -102,3 +102,5 @@ def test_an_image_is_tried_at_its_place_or_else_at_its_files():
     assert choose_points(crash, [*others, near, same]) == [same]
     assert choose_points(crash, [*others, near]) == [near]
     assert choose_points(crash, others) == []
+    cut = CrashImageRecord(last=crash.last, following=crash.following, lost="all", is_posix_only=True)
+    assert choose_points(cut, [same, *others]) == [others[0]._replace(is_posix=True)]
