@@ -132,6 +132,7 @@ def add_failures(
         }
         for failure in view.failures
     ]
+    document["portability"] = [*map(describe, view.portability_findings)]
     document["kept"] = [
         {
             **{name: getattr(tally.kept, name) for name in ("name", "status", "keys", "needs")},

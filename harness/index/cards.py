@@ -56,6 +56,7 @@ def build_sections(view: NightView) -> dict[str, list[Card]]:
     for bug in view.absent_failures:
         if not is_old_fix(view, bug):
             sections[FIXED if bug.status == "fixed" else NOT_SEEN].append(_build_absent_card(view, bug))
+    sections["Portability"] = [_build_portability_card(view, found) for found in view.portability_findings]
     return {heading: cards for heading, cards in sections.items() if cards}
 
 
@@ -139,6 +140,16 @@ def _build_absent_card(view: NightView, bug: Bug) -> Card:
         [words.describe_bug_history(bug)],
         _link_report(view, last.run, "Its last report"),
         history=bug,
+    )
+
+
+def _build_portability_card(view: NightView, finding: Sighting) -> Card:
+    return Card(
+        finding.title,
+        "not red",
+        read_story_lines(view.store.root, finding, may_be_slow=view.has_ended),
+        ["It needs a state of the disk that POSIX permits, but neither ext4 nor XFS produces."],
+        _list_links(view, finding, "Start with this report"),
     )
 
 

@@ -19,7 +19,7 @@ from splitbrain.harness.index.failures import (
 )
 from splitbrain.harness.index.failures import FailureGroup as FailureGroup
 from splitbrain.harness.index.failures import format_duration as format_duration
-from splitbrain.harness.index.listing import build_hunt_failure
+from splitbrain.harness.index.listing import build_hunt_failure, list_portability_findings
 from splitbrain.harness.index.problems import list_problems
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.run.checking import pick_most_severe_outcome
@@ -78,6 +78,7 @@ class HuntSummary:
     images: Sequence[ImageStatistics] = ()
     needed_share: str | None = None
     kept: Sequence[KeptTally] = ()
+    run_directories: Sequence[str] = ()
 
     @property
     def red_failures(self) -> list[FailureGroup]:
@@ -267,6 +268,7 @@ def summarize(record: NightRecord) -> HuntSummary:
         ],
         needed_share=find_needed_share(record),
         kept=tally_kept_failures([record]),
+        run_directories=sorted(record.list_runs()),
     )
 
 
@@ -283,6 +285,8 @@ def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) 
         for group in summary.red_failures
     ]
     topics = [terminal.list_kept_notes(summary.kept), *list_terminal_topics(summary, root)]
+    findings = list_portability_findings(root, summary.run_directories)
+    topics.append(terminal.list_portability_notes(root, findings))
     return terminal.format_screen(summary.format_head(), blocks, topics)
 
 

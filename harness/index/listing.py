@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.failures import FailureGroup
 from splitbrain.harness.index.problems import list_cause_standings, rank_problem
 from splitbrain.harness.report.formatting import pluralize
-from splitbrain.harness.store import FAILED
+from splitbrain.harness.store import FAILED, StoreError, repeats
 from splitbrain.harness.store.commands import shorten_path
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.signatures import choose_title
@@ -136,6 +137,18 @@ def list_night_failures(
         system = next((run.system for run in failure.runs), failure.system)
         failure.history = histories.get((system, failure.main.key))
     return sorted(listed, key=lambda failure: rank_problem(failure.status, failure.keys))
+
+
+def list_portability_findings(root: Path, runs: Iterable[str]) -> list[Sighting]:
+    """Return the first finding with each key that these runs hold. Such a finding is not red."""
+    findings: dict[str, Sighting] = {}
+    for run in (f"{run}/portability" for run in runs):
+        with suppress(StoreError, OSError):
+            if (root / run).is_dir() and (record := repeats.read(root / run)):
+                findings.setdefault(
+                    record.symptom, Sighting(record.symptom, format_title(record.symptom), run)
+                )
+    return [*findings.values()]
 
 
 def _add_run(listed: list[ListedFailure], run: RunSummary, cause: Standing) -> None:

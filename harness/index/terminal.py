@@ -8,7 +8,7 @@ from itertools import zip_longest
 from pathlib import Path
 
 from splitbrain.harness.index import kept_notes
-from splitbrain.harness.index.listing import ListedFailure
+from splitbrain.harness.index.listing import ListedFailure, Sighting
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.kept_tally import KeptTally
 
@@ -98,6 +98,13 @@ def list_kept_notes(tallies: Sequence[KeptTally]) -> list[Note]:
             3,
         )
         for tally in ordered
+    ]
+
+
+def list_portability_notes(root: Path, findings: Sequence[Sighting]) -> list[Note]:
+    return [
+        [*wrap(f"PORTABILITY: {finding.title}"), f"  issue:  {root / finding.run / 'issue.md'}"]
+        for finding in findings
     ]
 
 

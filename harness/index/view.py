@@ -16,7 +16,12 @@ from splitbrain.harness.index.failures import FailureGroup, LogFindingGroup
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import OutcomeGrid
 from splitbrain.harness.index.hunt import HuntSummary
-from splitbrain.harness.index.listing import ListedFailure, list_night_failures
+from splitbrain.harness.index.listing import (
+    ListedFailure,
+    Sighting,
+    list_night_failures,
+    list_portability_findings,
+)
 from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedRun
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
@@ -68,6 +73,10 @@ class NightView:
     def has_ended(self) -> bool:
         """Whether the night had a plan or was a hunt, and no further run will be added."""
         return self.planned is not None and not self.is_running
+
+    @property
+    def portability_findings(self) -> list[Sighting]:
+        return list_portability_findings(self.store.root, (run.run for run in self.runs))
 
     @property
     def doubts(self) -> list[Bug]:

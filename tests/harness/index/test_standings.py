@@ -9,6 +9,7 @@ from splitbrain.harness.index import digests
 from splitbrain.harness.index.night_summary import format_night_summary
 from splitbrain.harness.index.nights import read_store
 from splitbrain.harness.index.view import build_night_view
+from splitbrain.harness.store import repeats
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.store.standings import Standing
@@ -45,3 +46,12 @@ def test_every_output_follows_a_standing_that_came_after_the_verdict(nights, fie
     ]
     index.update(root)
     assert len((root / digests.FILE).read_text().splitlines()) == 2
+
+
+def test_a_portability_finding_is_listed_once_and_is_not_red(nights):
+    for minute in (0, 1):
+        (finding := nights.run(("set", "none", ""), "1.0", minute) / "portability").mkdir()
+        repeats.write(finding, repeats.Repeats(symptom="stale-read", fault_count=1))
+    page = text_of(index.update(nights.root))
+    assert "All promises were kept" in page and page.count("Stale reads not red") == 1
+    assert "PORTABILITY: Stale reads" in format_night_summary(build_night_view(read_store(nights.root)), list)
