@@ -31,6 +31,7 @@ from splitbrain.harness.store import TestRecord
 from splitbrain.harness.store.kept_tally import sum_open_seconds, sum_run_seconds
 from splitbrain.harness.store.night import EntryRecord, NightRecord, read_plan
 from splitbrain.harness.store.standings import KeptRecord
+from splitbrain.nemesis.schedule import CONSTANT
 
 TIME_SHARE = 0.1
 
@@ -132,7 +133,7 @@ def _copy_without(trial: Trial, record: TestRecord, needs: set[str]) -> Trial | 
             faults = tuple(PlannedFault(kind, is_optional=True) for kind in kinds)
             plan = FaultPlan(faults, moment=plan.moment, images=plan.images)
         rest = remove_faults(plan, needs, record)
-        if rest.is_empty and rest.images is None:
+        if all(CONSTANT in fault.words for fault in rest.faults) and rest.images is None:
             return None
         moment = trial.options.moment if rest.moment else ""
         options = dataclasses.replace(trial.options, nemesis=format_plan(rest), moment=moment)

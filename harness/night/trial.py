@@ -25,6 +25,8 @@ from splitbrain.harness.verdict import LATE
 
 _RECORDS = ("test.json", "verdicts.json")
 """The files that the index needs to list a run."""
+_FINDINGS = (UNCONFIRMED_IMAGE, "portability")
+"""What the crash images of a run that passes may have found."""
 
 
 def collect_statistics(directory: Path, results: Results, events: Mapping[str, str]) -> TrialRecord:
@@ -108,11 +110,13 @@ def _find_whether_nodes_wrote(directory: Path, history: History) -> bool | None:
 
 
 def delete_run_files_except_records(directory: Path) -> None:
-    """Delete everything in a run's directory, except test.json and verdicts.json, which the index needs."""
+    """Delete everything in a run's directory, except its records and its findings."""
     for path in directory.iterdir():
+        if path.name in (*_RECORDS, *_FINDINGS):
+            continue
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path, ignore_errors=True)
-        elif path.name not in (*_RECORDS, UNCONFIRMED_IMAGE):
+        else:
             path.unlink(missing_ok=True)
 
 
