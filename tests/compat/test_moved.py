@@ -22,6 +22,7 @@ from tests.support.imports import sources
 pytestmark = pytest.mark.filterwarnings(r"ignore:splitbrain\.:DeprecationWarning")
 
 UNRELATED = {
+    "impl.server.requests.Standing",
     "checkers.elle._findings.KEPT",
     "checkers.elle._graph.Rows",
     "checkers.elle._guarantees.Observed",
