@@ -24,7 +24,8 @@ class Project:
 
     def test(self, nemesis):
         options = "--system=tally.toml", "--time-limit=3", "--rate=50", "--concurrency=2"
-        return get_only_run(run_test(self.path, *options, f"--nemesis={nemesis}"))
+        document = run_test(self.path, *options, f"--nemesis={nemesis}")
+        return get_only_run(document) | {"exit_code": document["exit_code"]}
 
     def splitbrain(self, *arguments):
         return run([*SPLITBRAIN, *map(str, arguments)], self.path)

@@ -54,11 +54,15 @@ def test_a_second_route_and_the_changes_of_an_open_failure(project):
     project.test(KILL)
     name = project.keep("--reason=x", "--runs=1")["name"]
     assert project.keep("--reason=x")["added"] == "nothing"
-    project.test(PAUSE)
+    assert project.test(KILL)["exit_code"] == 0
+    assert project.test(PAUSE)["exit_code"] == 1
     assert project.keep(f"--into={name}", "--runs=1")["needs"] == [["kill"], ["pause"]]
     replace_in(project.path / "kept-failures" / name / "failure.toml", "[1, 1]", str(CERTAIN))
     project.plant(EXITS_AT_RESTART=True)
-    output = project.pytest()
+    shutil.copy(project.path / "tally.py", other := project.path / "other.py")
+    project.plant()
+    output = project.pytest(f"--agent=python3 {other} {{data}}", "--seed=1")
+    assert "--seed has no effect" in output
     assert "1 failed, 1 xfailed" in output
     assert f"{name} (open): A run showed another failure (crash:" in output
     assert f"{name}-route-2 (open): It has stopped failing" in output
