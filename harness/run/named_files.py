@@ -28,7 +28,7 @@ SOURCE_SUFFIXES = frozenset(
 
 _FILES_MAX = 20
 _DEPTH_MAX = 2
-_FOREIGN_DIRECTORIES = frozenset({"nodes", "node_modules", "site-packages"})
+_SKIPPED_DIRECTORIES = frozenset({"nodes", "node_modules", "site-packages", "secrets", "credentials"})
 _PATH = re.compile(r"[\w./+-]+")
 _DIRECTORY_VARIABLE = re.compile(r"""(?:[)}]|\$\w+)["']?/""")
 """The end of `{here}/`, `$DIR/` or `$(dirname "$0")/`."""
@@ -106,7 +106,7 @@ def _is_own_file(path: Path, project: Path) -> bool:
     if not (os.path.isfile(path) and path.resolve().is_relative_to(project)):
         return False
     parts = path.resolve().relative_to(project).parts
-    return not any(part.startswith(".") or part in _FOREIGN_DIRECTORIES for part in parts)
+    return not any(part.startswith(".") or part in _SKIPPED_DIRECTORIES for part in parts)
 
 
 def _read_text(path: Path) -> str:

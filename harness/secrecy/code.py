@@ -8,14 +8,24 @@ from splitbrain.harness.secrecy import context
 from splitbrain.harness.secrecy.known import Secrets
 
 _LITERAL = re.compile(
-    r"""(?P<comment>(?:\#|//\s).*)
-    | (?: (?P<login>(?i:auth|login|credentials)\s*=?\s*\(\s*["'][^"'\n]*["'],\s*)
-        | \(["'](?P<variable>[A-Z_]++)["'],\s*
-        | (?P<mark>["']?)\b(?P<name>\w++)(?P=mark)[ ]*[:=][ ]* )?
-      (?P<quote>"{3}|'{3}|["'`]) (?P<text>(?s:\\.|[^\\])*?) (?P=quote)""",
+    r"""(?P<comment>(?:\#|//\s).* | /\*(?s:.*?)\*/)
+    | (?:\b[br])? (?P<quote>"{3}|'{3}|["'`]) (?P<text>(?s:\\.|[^\\])*?) (?P=quote)""",
     re.VERBOSE,
 )
-"""A comment, or a string with what names it: a login, a variable whose default it is, or an assignment."""
+_NAMINGS = (
+    r"""\b(\w++)["']?[\])]?[ ]*(?::=|=>?|:|\|\||\?\?|\bor)[ ]*\Z""",  # an assignment or a fallback
+    r"\b(\w++):?[ ]+(?i:str|string|bytes)[ ]*=[ ]*\Z",  # a declaration with a type
+    r"""(?:\(["']|["']--)([\w.-]++)["'],\s*(?:default=)?\Z""",  # a variable's default, or a flag's value
+    r"\b((?i:set|with)\w++)\(\s*\Z",
+)
+"""The code before a string that gives it a name."""
+_LOGIN = re.compile(
+    r"""(?: (?i:auth|login|credentials)\s*=?\s*\([^(),\n]+, | \.(?i:auth)\( | ["']AUTH["'],(?:[^(),\n]+,)?
+        | getConnection\((?:[^(),]+,){2} | (?:redis|valkey)-cli["'][^\]]*["']-a["'], ) \s*\Z""",
+    re.VERBOSE,
+)
+"""The code before a password that has only a position."""
+_CONTEXT_LENGTH = 200
 
 
 def hide_in_code(text: str, secrets: Secrets) -> str:
@@ -24,14 +34,16 @@ def hide_in_code(text: str, secrets: Secrets) -> str:
     def hide_literal(match: re.Match[str]) -> str:
         if match["comment"]:
             return secrets.hide_source(match[0])
-        name = match["name"] or match["variable"] or ""
-        is_secret = (
-            match["login"]
-            or context.is_password_name(name)
-            or (name.isupper() and context.has_secret_name(name))
-        )
+        is_secret = _announces_secret(match.string[max(0, match.start() - _CONTEXT_LENGTH) : match.start()])
         content = context.HIDDEN if is_secret and match["text"] else secrets.hide_source(match["text"])
         return f"{match[0][: match.start('text') - match.start()]}{content}{match['quote']}"
 
     text = Secrets(context.list_quoted_secrets(text)).hide_values(secrets.hide_values(text))
     return _LITERAL.sub(hide_literal, text)
+
+
+def _announces_secret(code: str) -> bool:
+    names = (name for pattern in _NAMINGS for name in re.findall(pattern, code))
+    return _LOGIN.search(code) is not None or any(
+        context.is_password_name(name) or (name.isupper() and context.has_secret_name(name)) for name in names
+    )
