@@ -159,6 +159,13 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
     )
     standings = (standing for run in runs for standing in run.standings)
     unproven |= {standing.cross_check_run for standing in standings if standing.cross_check == "no verdict"}
+    unproven |= {  # a standing names only the last attempt
+        str(run.folder)
+        for night in filter(None, [planned, *planned_hunts])
+        for entry in night.entries
+        for run in entry.runs
+        if run.role == "cross-check" and run.counted_outcome not in store.KEPT | store.FAILED
+    }
     bugs = collect_bugs_with_status(shown)
     summaries = [*map(hunt.summarize, hunts)]
     groups = [group for summary in summaries for group in summary.failures]

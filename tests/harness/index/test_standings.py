@@ -3,6 +3,7 @@
 from xml.etree import ElementTree
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.harness import index, store
 from splitbrain.harness.index import digests
@@ -46,6 +47,23 @@ def test_every_output_follows_a_standing_that_came_after_the_verdict(nights, fie
     ]
     index.update(root)
     assert len((root / digests.FILE).read_text().splitlines()) == 2
+
+
+def test_a_cross_checks_first_attempt_without_a_verdict_is_no_error(nights):
+    wrongs = enumerate(("loses writes", "", ""))
+    failed, vain, passed = (nights.run(("set", "none", wrong), "1.0", minute) for minute, wrong in wrongs)
+    store.write_results(vain, replace(store.read_results(vain), outcome="unknown"))
+    keys = list_keys(store.read_results(failed))
+    standings = [Standing(key=key, status="open", name="old", cross_check="passed") for key in keys]
+    runs = [
+        RunRecord(folder=f"set-none/{failed.name}", outcome="invalid", standings=standings),
+        RunRecord(folder=f"set-none/{vain.name}", outcome="unknown", role="cross-check"),
+        RunRecord(folder=f"set-none/{passed.name}", outcome="valid", role="cross-check"),
+    ]
+    plan(nights, planned := entry("set", state="done", runs=runs))
+    page = text_of(index.update(nights.root))
+    assert not planned.failures and not ElementTree.parse(nights.root / "junit.xml").findall(".//error")
+    assert "No new failure, 1 open" in page
 
 
 def test_a_portability_finding_is_listed_once_and_is_not_red(nights):
