@@ -107,7 +107,7 @@ def _build_kept_card(tally: KeptTally) -> Card:
     kept = tally.kept
     return Card(
         format_title(next(iter(kept.keys), kept.name)),
-        "stopped failing" if kept_notes.has_stopped_failing(tally) else f"marked as {kept.status}",
+        "may have stopped failing" if kept_notes.has_stopped_failing(tally) else f"marked as {kept.status}",
         paragraphs=[
             f"Kept as {kept.name}: {kept.reason}",
             kept_notes.describe_results(tally),

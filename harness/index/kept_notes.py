@@ -11,7 +11,10 @@ from splitbrain.harness.store.kept_tally import KeptTally
 
 
 def has_stopped_failing(tally: KeptTally) -> bool:
-    """Return whether an open failure's faults have passed too often for chance."""
+    """Return whether an open failure's faults have passed as often as its script would have to.
+
+    That is only a hint, because other runs with those faults may fail much less often than the script.
+    """
     required = count_required_runs(*tally.kept.repeats) if tally.kept.repeats else None
     is_quiet = tally.kept.status == "open" and not tally.failed
     return is_quiet and required is not None and tally.passes >= required
@@ -28,7 +31,7 @@ def describe_results(tally: KeptTally) -> str:
         return f"It is marked as fixed, and {passed}."
     if has_stopped_failing(tally):
         directory = shlex.quote(f"kept-failures/{tally.kept.name}")
-        return f"It has stopped failing: {passed}. Check it with `pytest {directory}`."
+        return f"It may have stopped failing: {passed}. Check it with `pytest {directory}`."
     return f"It did not fail: {passed}, too few to call it fixed."
 
 

@@ -97,7 +97,9 @@ def test_only_red_runs_decide_the_outcome_whatever_their_role():
     assert summarize(make_hunt([known, further])).outcome == "crashed"
 
 
-@pytest.mark.parametrize(("passes", "words"), [(0, "not looked for"), (4, "too few"), (5, "stopped failing")])
+@pytest.mark.parametrize(
+    ("passes", "words"), [(0, "not looked for"), (4, "too few"), (5, "may have stopped failing")]
+)
 def test_the_summary_says_what_became_of_an_open_failure(passes, words):
     trials = ([make_run(outcome="valid", withstood=["old"])] for _ in range(passes))
     summary = read_summary(make_hunt(*trials, kept=[make_kept()]))
