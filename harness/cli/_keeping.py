@@ -23,16 +23,16 @@ from splitbrain.harness.cli._output import (
 from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.keeping import writing
 from splitbrain.harness.keeping.candidates import NoScript, build_candidates
-from splitbrain.harness.keeping.experiments import Experiment, check_trust
+from splitbrain.harness.keeping.experiments import Experiment, check_trust, read_experiment
 from splitbrain.harness.keeping.images import ImageExperiment
 from splitbrain.harness.keeping.pool import ExperimentPool
 from splitbrain.harness.keeping.problem import Problem, read_problem
+from splitbrain.harness.keeping.proving import count_proof_runs
 from splitbrain.harness.keeping.search import RerunsCannotStart, RouteSearch
 from splitbrain.harness.kept import DIRECTORY, FILE
 from splitbrain.harness.kept.entries import RUNS_MAX, KeptFailure, Route, load_entries
 from splitbrain.harness.kept.matching import match_failure
 from splitbrain.harness.kept.needs import format_needs
-from splitbrain.harness.kept.proof import count_required_runs
 from splitbrain.harness.limits import LimitExceeded
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.report.formatting import pluralize
@@ -171,6 +171,11 @@ def _warn_about_contents(experiment: Experiment) -> None:
         print_error(f"warning: {path} is outside the project, so other machines need it at the same place.")
 
 
+def _count_required_runs(route: Route) -> int | None:
+    script = read_experiment(route.file) if route.file and route.file.suffix == ".json" else None
+    return count_proof_runs(route, script)
+
+
 def _add_to_document(options: argparse.Namespace, entry: KeptFailure, route: Route, added: str) -> None:
     fields = ("name", "directory", "status", "reason", "keys", "needs")
     options.document["kept"] = {
@@ -178,12 +183,12 @@ def _add_to_document(options: argparse.Namespace, entry: KeptFailure, route: Rou
         "added": added,
         "file": route.file,
         "repeats": route.repeats,
-        "required_runs": count_required_runs(*route.repeats),
+        "required_runs": _count_required_runs(route),
     }
 
 
 def _print_result(entry: KeptFailure, route: Route) -> None:
-    required, (failures, runs) = count_required_runs(*route.repeats), route.repeats
+    required, (failures, runs) = _count_required_runs(route), route.repeats
     print_line(f"kept: {os.path.relpath(entry.directory)}")
     print_line(f"  keys:    {', '.join(entry.keys)}")
     print_line(f"  needs:   {format_needs(entry.needs)}")

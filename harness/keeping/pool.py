@@ -15,7 +15,7 @@ from splitbrain.harness.execution import MissingDependency
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.history import History
 from splitbrain.harness.keeping.experiments import Experiment
-from splitbrain.harness.kept.needs import list_fault_labels
+from splitbrain.harness.kept.needs import list_fault_labels, list_labels_before
 from splitbrain.harness.night.trial import delete_node_data
 from splitbrain.harness.secrecy import hide_recent_secrets
 from splitbrain.harness.store import Results, paths
@@ -40,17 +40,22 @@ class Observation:
     directory: Path | None = None
     is_complete: bool = False
     """Whether all its faults fired and all checkers decided, so that it rules out the keys that it lacks."""
+    faults: Labels = frozenset()
+    """The labels of all faults that took effect, if it has a verdict."""
 
     @staticmethod
     def of_run(directory: Path, results: Results) -> Observation:
         """Raises StoreError, BrokenHistory and OSError."""
-        if results.outcome not in store.FAILED:
-            return Observation(results.outcome, results.summary, {}, directory, results.outcome in store.KEPT)
+        if results.outcome not in store.KEPT | store.FAILED:
+            return Observation(results.outcome, results.summary, {}, directory)
         history = History.read(paths.require_safe_path(directory / "history.jsonl"))
         roles = store.read_test_record(directory).roles
         labels = {key: list_fault_labels(history, results, key, roles) for key in list_keys(results)}
-        is_complete = not results.problems and all(verdict.valid != "unknown" for verdict in results.verdicts)
-        return Observation(results.outcome, results.summary, labels, directory, is_complete)
+        is_complete = results.outcome in store.KEPT or (
+            not results.problems and all(verdict.valid != "unknown" for verdict in results.verdicts)
+        )
+        faults = list_labels_before(history, roles)
+        return Observation(results.outcome, results.summary, labels, directory, is_complete, faults)
 
     @property
     def has_verdict(self) -> bool:

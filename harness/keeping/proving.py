@@ -2,39 +2,48 @@
 
 Rules
 -----
-1. A run counts only if all its faults fired, and all its checkers decided.
+1. A run counts only if all its faults fired, they meet the route's needs, and all its checkers decided.
 2. A failure that neither this entry nor another open one covers ends the proof.
 3. No more runs start than are still needed, so a slow run that fails is never overtaken by quick passes.
+4. A simulated scenario repeats exactly, so its rate says nothing once a change of the program has shifted its
+   timing. Each run after the first gets other entropy, and the rate is assumed to be low.
 """
 
 from __future__ import annotations
 
+import itertools
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
 
+import msgspec
+
 from splitbrain.harness import registry
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.keeping.experiments import (
     Experiment,
+    ScriptExperiment,
     allow_project_imports,
     check_trust,
     read_experiment,
 )
+from splitbrain.harness.keeping.images import ImageExperiment
 from splitbrain.harness.keeping.pool import ExperimentPool, Observation
 from splitbrain.harness.kept import FILE
 from splitbrain.harness.kept.entries import KeptFailure, Route, identify_system
 from splitbrain.harness.kept.matching import match_failure
-from splitbrain.harness.kept.proof import FIX_ERROR, count_required_runs
+from splitbrain.harness.kept.needs import are_needs_met, format_needs
+from splitbrain.harness.kept.proof import FIX_ERROR, count_required_runs, count_runs_at_rate
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.shrinking.script_runs import compute_default_parallelism
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store.failure_kinds import format_title, is_same_family
+from splitbrain.harness.worlds.catalogue import get_world_traits
 
 RUNS_DIRECTORY = "kept"
 """The part of a store that has the runs of proofs. The index leaves them out."""
@@ -42,6 +51,8 @@ RUNS_DIRECTORY = "kept"
 Result = Literal["returned", "other failure", "gone", "too few runs", "no verdict"]
 
 _RUNS_WITHOUT_RATE = 3
+_SIMULATED_RATE = 0.1
+"""The assumed share of a scenario's timings that show its failure. Its faults name nodes, and not roles."""
 _UNCOUNTED_PER_PASS = 3
 """How many runs may fail to count, for each one that has passed and for the next."""
 
@@ -118,13 +129,13 @@ def repeat_until_proved(
     others: Sequence[KeptFailure],
     options: ProofOptions,
 ) -> Proof:
-    required = count_required_runs(*route.repeats, options.error)
+    required, runs = count_proof_runs(route, experiment, options.error), _iter_runs(experiment)
     wanted, deadline = required or _RUNS_WITHOUT_RATE, time.monotonic() + options.budget
     if options.expects_failure and required:
         pool.slots = min(pool.slots, round(route.repeats[1] / route.repeats[0]))
     passes, uncounted = 0, list[Observation]()
     options.say(f"up to {pluralize(wanted, 'run')}, {min(pool.slots, wanted)} at a time")
-    pool.start(experiment)
+    pool.start(next(runs))
     while True:
         is_hopeless = len(uncounted) >= _UNCOUNTED_PER_PASS * (passes + 1)
         while (
@@ -133,17 +144,46 @@ def repeat_until_proved(
             and time.monotonic() < deadline
             and not is_hopeless
         ):
-            pool.start(experiment)
+            pool.start(next(runs))
         if not pool.running:
-            return _conclude(route, passes, required, uncounted)
+            return _conclude(route, experiment, passes, required, uncounted)
         for ended in pool.wait():
             options.say(f"run {passes + len(uncounted) + 1}: {ended.seen.describe()}")
             if (proof := _judge_failures(ended.seen, entry, others, options.expects_failure)) is not None:
                 return proof
-            if ended.seen.is_complete:
+            if _is_evidence(ended.seen, route, experiment):
                 passes += 1
             else:
                 uncounted.append(ended.seen)
+
+
+def count_proof_runs(route: Route, experiment: Experiment | None, error: float = FIX_ERROR) -> int | None:
+    """Return how many runs of a route must pass, or None if no number is enough."""
+    required = count_required_runs(*route.repeats, error)
+    if required is not None and _is_simulated(experiment):
+        return count_runs_at_rate(_SIMULATED_RATE, error)
+    return required
+
+
+def _is_simulated(experiment: Experiment | None) -> bool:
+    return isinstance(experiment, ScriptExperiment) and get_world_traits(experiment.spec.world).is_simulated
+
+
+def _iter_runs(experiment: Experiment) -> Iterator[Experiment]:
+    if not (isinstance(experiment, ScriptExperiment) and _is_simulated(experiment)):
+        return itertools.repeat(experiment)
+    spec = experiment.spec
+    return (
+        ScriptExperiment(msgspec.structs.replace(spec, entropy=entropy))
+        for entropy in itertools.count(spec.entropy)
+    )
+
+
+def _is_evidence(seen: Observation, route: Route, experiment: Experiment) -> bool:
+    """Return whether a run without the route's failure could have shown it."""
+    if seen.labels and isinstance(experiment, ImageExperiment):  # another failure has left images untried
+        return False
+    return seen.is_complete and any(are_needs_met(needs, seen.faults) for needs in route.needs)
 
 
 def _judge_failures(
@@ -162,12 +202,13 @@ def _judge_failures(
     return Proof("returned", f"The failure returned: {format_title(own[0])}", seen) if own else None
 
 
-def _conclude(route: Route, passes: int, required: int | None, uncounted: Sequence[Observation]) -> Proof:
+def _conclude(
+    route: Route, experiment: Experiment, passes: int, required: int | None, uncounted: Sequence[Observation]
+) -> Proof:
     if not passes:
         result: Result = "too few runs" if any(seen.has_verdict for seen in uncounted) else "no verdict"
-        return Proof(
-            result, "It is unknown whether the failure returns, because no run counted.", uncounted[-1]
-        )
+        why = f"no run counted. A run must pass after {format_needs(route.needs)}"
+        return Proof(result, f"It is unknown whether the failure returns, because {why}.", uncounted[-1])
     passed = f"The failure did not return in {pluralize(passes, 'run')}"
     if required is None:
         remedy = "Keep it again from the unfixed program with a larger --budget, or delete the entry"
@@ -175,6 +216,8 @@ def _conclude(route: Route, passes: int, required: int | None, uncounted: Sequen
             "too few runs", f"{passed}, but its script has never failed, so that proves nothing. {remedy}."
         )
     before = f"It showed in {route.repeats[0]} of {route.repeats[1]} before"
+    if _is_simulated(experiment):
+        before = "Each had different timing"
     if passes >= required:
         return Proof("gone", f"{passed}. {before}, so chance is unlikely to explain that.")
     last = uncounted[-1] if uncounted else None

@@ -16,7 +16,12 @@ def count_required_runs(failures: int, runs: int, error: float = FIX_ERROR) -> i
     """
     if failures <= 0:
         return None
-    return math.floor(math.log(error) / math.log1p(-compute_lower_bound(failures, runs))) + 1
+    return count_runs_at_rate(compute_lower_bound(failures, runs), error)
+
+
+def count_runs_at_rate(rate: float, error: float) -> int:
+    """Return how many runs all miss a failure of this rate with a chance of less than `error`."""
+    return math.floor(math.log(error) / math.log1p(-rate)) + 1
 
 
 def compute_lower_bound(failures: int, runs: int) -> float:

@@ -8,20 +8,23 @@ import pytest
 from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange
 from splitbrain.harness.keeping.candidates import Candidates
-from splitbrain.harness.keeping.images import choose_points
+from splitbrain.harness.keeping.experiments import ScriptExperiment
+from splitbrain.harness.keeping.images import ImageExperiment, choose_points
 from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Observation
 from splitbrain.harness.keeping.problem import Problem
 from splitbrain.harness.keeping.proving import ProofOptions, repeat_until_proved
 from splitbrain.harness.keeping.search import RerunsCannotStart, RouteSearch
 from splitbrain.harness.kept.entries import parse_entry
+from splitbrain.harness.scenarios.scenario import Scenario
 
-PASSED = Observation("valid", "", is_complete=True)
+PASSED = Observation("valid", "", is_complete=True, faults=frozenset(["kill"]))
 MISSED = Observation("unknown", "a fault never fired")
 BROKEN = Observation("setup failed", "no such program")
 
 
 def fail(*keys, labels=("kill",)):
-    return Observation("invalid", "", dict.fromkeys(keys, frozenset(labels)), is_complete=True)
+    faults = frozenset(labels)
+    return Observation("invalid", "", dict.fromkeys(keys, faults), is_complete=True, faults=faults)
 
 
 class PlannedPool(ExperimentPool):
@@ -78,6 +81,7 @@ def test_a_system_that_never_starts_ends_the_search():
         ([5, 5], [PASSED] * 3, 1e9, "too few runs"),
         ([5, 5], [PASSED] * 4, 0, "too few runs"),
         ([0, 5], [PASSED] * 99, 1e9, "too few runs"),
+        ([5, 5], [Observation("valid", "", is_complete=True)] * 99, 1e9, "too few runs"),
         ([5, 5], [], 1e9, "no verdict"),
         ([5, 5], [PASSED] * 3 + [fail("lost-write")], 1e9, "returned"),
         ([5, 5], [fail("diverged")], 1e9, "other failure"),
@@ -86,12 +90,28 @@ def test_a_system_that_never_starts_ends_the_search():
     ],
 )
 def test_only_enough_runs_whose_faults_fired_are_a_proof(repeats, runs, budget, result):
+    results = chain(runs, repeat(MISSED))
+    assert prove(None, lambda _: next(results), repeats, budget) == result
+
+
+def prove(experiment, observe, repeats="[12, 12]", budget=1e9):
     shared = f"reason = 'x'\nsystem = 'etcd'\nneeds = ['kill']\nrepeats = {repeats}\n"
     entry = parse_entry(f"{shared}status = 'fixed'\nkeys = ['lost-write']", Path("lost"))
     other = parse_entry(f"{shared}status = 'open'\nkeys = ['stale-read']", Path("stale"))
-    results, options = chain(runs, repeat(MISSED)), ProofOptions(Path(), print, budget=budget)
-    pool = PlannedPool(lambda _: next(results))
-    assert repeat_until_proved(pool, None, entry, entry.routes[0], [entry, other], options).result == result
+    pool, options = PlannedPool(observe), ProofOptions(Path(), print, budget=budget)
+    return repeat_until_proved(pool, experiment, entry, entry.routes[0], [entry, other], options).result
+
+
+@pytest.mark.parametrize(("entropy", "result"), [(7, "returned"), (20, "returned"), (None, "gone")])
+def test_a_shift_in_a_simulations_timing_is_no_fix(entropy, result):
+    exact = ScriptExperiment(Scenario(workload="set", time_limit=1.0, entropy=7))
+    assert prove(exact, lambda run: fail("lost-write") if run.spec.entropy == entropy else PASSED) == result
+
+
+def test_a_recording_that_ends_in_an_open_failure_says_nothing_of_its_images():
+    image = ImageExperiment(None, CrashImageRecord(), Path())
+    assert prove(image, lambda _: fail("stale-read")) == "too few runs"
+    assert prove(image, lambda _: PASSED) == "gone"
 
 
 def test_an_image_is_tried_at_its_place_or_else_at_its_files():
