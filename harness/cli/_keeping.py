@@ -82,8 +82,7 @@ def _keep(options: argparse.Namespace, problem: Problem) -> None:
             f"note: {entry.name} has the same key after {format_needs(entry.needs)}. If this is another "
             f"route to that problem, use --into={shlex.quote(entry.name)} in place of a new entry."
         )
-    # The reruns may also show problems that are kept already.
-    problem.foreign_keys |= {key for entry in entries if entry != target for key in entry.keys}
+    problem.exclude_kept(entry for entry in entries if entry != target)
     experiment, repeats = _rerun(options, problem)
     route = Route(tuple(problem.keys), problem.list_needs(), repeats)
     if target is None:
@@ -138,7 +137,7 @@ def _rerun(options: argparse.Namespace, problem: Problem) -> tuple[Experiment | 
         return None, (0, 0)
     if not options.trust:
         for experiment in filter(None, [*candidates.whole, candidates.build(frozenset(candidates.suspects))]):
-            check_trust(experiment, problem.directory)
+            check_trust(experiment, problem.directory / "test.json")
     _warn_about_contents(candidates.whole[0])
     began, jobs = time.monotonic(), options.jobs or compute_default_parallelism()
     runs = min(options.runs or max(_RUNS_MIN, round(options.budget / _SECONDS_PER_RUN)), RUNS_MAX)

@@ -13,6 +13,7 @@ from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.index.problems import find_problem, list_problems
 from splitbrain.harness.keeping.pool import Labels, Observation
+from splitbrain.harness.kept.entries import KeptFailure
 from splitbrain.harness.kept.needs import are_needs_met
 from splitbrain.harness.night import causes
 from splitbrain.harness.options import WrongOption
@@ -52,6 +53,12 @@ class Problem:
     def add_keys(self, keys: Iterable[str]) -> None:
         self.keys += [key for key in dict.fromkeys(keys) if key not in (*self.keys, *self.foreign_keys)]
 
+    def exclude_kept(self, entries: Iterable[KeptFailure]) -> None:
+        """Leave their keys to the entries that the reruns may provoke too."""
+        for entry in entries:
+            if any(are_needs_met(needs, self.labels) for needs in entry.needs):
+                self.foreign_keys.update(entry.keys)
+
     def find_labels(self, seen: Observation) -> Labels | None:
         """Return the faults that came before the problem in a run, or None if the run does not show it."""
         for key, shown in product((self.key, *self.symptoms), seen.labels):
@@ -71,7 +78,7 @@ def is_fewer(labels: Labels, other: Labels) -> bool:
 
 
 def read_problem(path: Path, chosen_keys: Sequence[str] = ()) -> Problem:
-    """Read a run's directory. Without `chosen_keys`, all its failures are one problem.
+    """Read a run's directory. Without `chosen_keys`, all its red failures are one problem.
 
     Raises WrongOption if the run cannot be kept, and StoreError, BrokenHistory or OSError if it is damaged.
     """
@@ -85,7 +92,9 @@ def read_problem(path: Path, chosen_keys: Sequence[str] = ()) -> Problem:
     if keys:
         keys += [failure.symptom for failure in failures if failure.follows in keys]
     else:
-        keys = sorted(shown, key=lambda key: repeated is None or key != repeated.record.symptom)
+        red = [standing.key for standing in results.standings if standing.status != "open"]
+        keys = [key for key in shown if key in red] or [*shown]
+        keys.sort(key=lambda key: repeated is None or key != repeated.record.symptom)
     problem = Problem(directory, record, [*dict.fromkeys(keys)], shown[keys[0]], shown=shown)
     problem.symptoms = [failure.symptom for failure in failures if failure.follows == problem.key]
     _add_hunt(problem, [directory, repeated.original] if repeated else [directory])
