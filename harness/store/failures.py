@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 NAME_MAX = 120
 """The greatest length of a subject that comes from free text."""
 
+_SUCCESS = "exit status 0"
+
 _NAMED_BY_USER = ("script", "assertions")
 """The checkers whose evidence has the name of a test or an assertion in `details["kind"]`."""
 
@@ -161,6 +163,9 @@ def _identify_problem(problem: ProblemRecord) -> tuple[str, str] | None:
     if problem.kind == "recovery":
         return NOT_RECOVERED, ""
     if problem.kind == "crash":
+        if _has_chosen_to_end(problem):
+            service = re.sub(r"^n\d+$|-?\d+$", "", problem.node or "")
+            return CRASH, f"{_SUCCESS} of {service}" if service else _SUCCESS
         if problem.error is not None:
             return CRASH, problem.error.name
         text = ", ".join(filter(None, (problem.status, problem.detail)))
@@ -173,6 +178,11 @@ def _identify_problem(problem: ProblemRecord) -> tuple[str, str] | None:
     return (
         identify_online_anomaly(name) if problem.code == "anomaly" else ("broken-invariant", capitalize(name))
     )
+
+
+def _has_chosen_to_end(crash: ProblemRecord) -> bool:
+    """Return whether a node has handled whatever it logged last. That error differs from fault to fault."""
+    return crash.status == _SUCCESS and bool(crash.exits) and all(ended.is_orderly for ended in crash.exits)
 
 
 def strip_run_specific_details(text: str, nodes: Collection[str] = ()) -> str:

@@ -106,9 +106,9 @@ def list_former_names(failure: Failure) -> list[str]:
     """Return the name that release 0.4.0 has for a failure, and any other under which it reported it."""
     source, details = failure.source, failure.evidence.details if failure.evidence else {}
     error = source.error if failure.kind == kinds.CRASH and isinstance(source, ProblemRecord) else None
-    if error is not None and error.previous_name:
-        keys = failure.key, kinds.join_key(kinds.CRASH, error.previous_name)
-        return [*map(_guess_former_name, keys)]
+    if error is not None:
+        names = filter(None, (error.name, error.previous_name))
+        return [_guess_former_name(kinds.join_key(kinds.CRASH, name)) for name in names]
     if failure.kind in _PATTERNS or source is None:
         return [_guess_former_name(failure.key)]
     if not isinstance(source, Verdict):

@@ -14,6 +14,7 @@ from splitbrain.harness.cli import machine_output
 from splitbrain.harness.index import digests
 from splitbrain.harness.index.bugs import collect_bugs_with_status
 from splitbrain.harness.index.nights import read_store
+from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report.formatting import build_headline
 from splitbrain.harness.scenarios.replay import describe_replay_outcome, replay
 from splitbrain.harness.scenarios.scenario import VERSION, Scenario, read, simulate
@@ -21,6 +22,7 @@ from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.shrinking.repeat_records import identify_fault_set
 from splitbrain.harness.shrinking.shrink import shrink
 from splitbrain.harness.store import ProblemRecord, Results, formats, repeats, signatures
+from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.failure_kinds import KINDS, KINDS_BY_SOURCE, format_title, get_rank, is_key
 from splitbrain.harness.store.former_names import translate_name
 from splitbrain.harness.systems.known import KnownResult
@@ -183,3 +185,22 @@ def test_the_report_shows_each_excuse(books, tmp_path):
     report.write(directory)
     page = (directory / "report.html").read_text()
     assert "The promise ends at &lt;a crash&gt;." in page and DOUBT.reason in page
+
+
+@pytest.mark.parametrize(
+    ("node", "status", "is_orderly", "key"),
+    [
+        ("worker-2", "exit status 0", True, "crash:exit status 0 of worker"),
+        ("n2", "exit status 0", True, "crash:exit status 0"),
+        ("worker-2", "exit status 1", True, "crash:PoolTimeout in fetch"),
+        ("worker-2", "exit status 0", False, "crash:PoolTimeout in fetch"),
+    ],
+)
+def test_an_error_that_a_node_has_handled_does_not_name_its_exit(node, status, is_orderly, key):
+    error = LoggedError(kind="exception", name="PoolTimeout in fetch", message="", node=node)
+    problem = crash(node=node, error=error, exits=(ExitRecord(at=1, is_orderly=is_orderly),))
+    results = build_results(msgspec.structs.replace(problem, status=status), outcome="crashed")
+    assert signatures.list_keys(results) == [key]
+    (released_name,) = signatures.list_failure_signatures(results)
+    assert released_name == "An agent crashed: PoolTimeout in fetch"
+    assert signatures.shows_symptom(results, released_name)
