@@ -29,7 +29,7 @@ LAYERS = {
         /nemesis /workloads
         registry.py test.py
         /checkers
-        judge kept
+        confirmation.py judge kept
         store
         systems
         faults

@@ -31,6 +31,7 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from splitbrain.harness import store
+from splitbrain.harness.confirmation import Repetition, RerunResult, judge_rerun
 from splitbrain.harness.crash_images import thorough
 from splitbrain.harness.crash_images.mapped_pages import GUESSES, Guess
 from splitbrain.harness.crash_images.points import NodeLoss, Point
@@ -69,10 +70,7 @@ class Failure:
     neighbor: Point | None = None
     """The image that has yet to show whether the sign belongs to the symptom."""
     tried_neighbors: list[Point] = field(default_factory=list)
-    ended: int = 0
-    runs: int = 0
-    """How many repeats came to a verdict."""
-    failures: int = 0
+    repeats: Repetition = field(default_factory=Repetition)
     earlier_tries: int = 0
     is_genuine: bool = False
     """Whether an earlier image or a real restart has shown that the crash is to blame, and not the image."""
@@ -80,6 +78,14 @@ class Failure:
     has_ordinary_pass: bool = False
     guesses: list[bool] = field(default_factory=list)
     """For each of `GUESSES` so far, whether the failure remained."""
+
+    @property
+    def runs(self) -> int:
+        return self.repeats.runs
+
+    @property
+    def failures(self) -> int:
+        return self.repeats.failures
 
     @property
     def is_posix_only(self) -> bool:
@@ -130,6 +136,11 @@ class Observation(NamedTuple):
 
     def has_recovered(self) -> bool:
         return self.results is not None and thorough.has_recovered(self.results)
+
+    def judge(self, symptom: str) -> RerunResult:
+        """Return what the check says about a symptom. A recovery passes, however short its history is."""
+        outcome = self.outcome if self.symptoms else "valid" if self.has_recovered() else None
+        return judge_rerun(outcome, has_key=symptom in self.symptoms)
 
     def to_failure(self, point: Point) -> Failure:
         assert self.results is not None
@@ -248,7 +259,8 @@ class Triage:
         point = failure.point
         if point.is_power_cut:
             point = point._replace(losses=failure.reduction.losses)
-        return Check("repeat", point, failure) if failure.ended + roles.count("repeat") < REPEATS else None
+        started = failure.repeats.attempts + roles.count("repeat")
+        return Check("repeat", point, failure) if started < REPEATS else None
 
     def _choose_earlier_check(self, failure: Failure, guess: Guess | None = None) -> Check:
         if failure.earlier_tries == len(_EARLIER_SHARES):
@@ -346,12 +358,10 @@ class Triage:
             failure.is_genuine = seen.has_recovered() or has_other_bug
             failure.earlier_tries += 1
         else:
-            failure.ended += 1
-            failure.runs += seen.has_recovered() or bool(seen.symptoms)
-            failure.failures += failure.symptom in seen.symptoms
+            failure.repeats.results.append(seen.judge(failure.symptom))
             if check.point != failure.point:
                 self._adopt_run(failure, check.point, seen)
-        if failure and failure.is_genuine and failure.ended == REPEATS:
+        if failure and failure.is_genuine and failure.repeats.attempts == REPEATS:
             self._conclude(failure)
 
     def _learn_first(self, point: Point, seen: Observation) -> None:

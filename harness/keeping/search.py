@@ -3,7 +3,7 @@
 Rules
 -----
 1. *Trials* choose the script, in the first half of the budget: no fault, each kind of fault alone, all of
-   them, and all but one. The failed trial with the fewest kinds wins. A pass rules nothing out.
+   them, and all but one. `harness.confirmation` gives them their turns, and chooses the winner.
 2. The rate comes only from *measurements*: further runs of the winner, which have no say in its choice. The
    run that made a script win has failed by definition, so it would make every script look more reliable.
 3. The measurements do not stop because of their results, and each one that starts is awaited. A failure may
@@ -15,8 +15,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from splitbrain.harness.confirmation import Narrowing, Repetition, RerunResult, judge_rerun
 from splitbrain.harness.keeping.candidates import Candidates
 from splitbrain.harness.keeping.experiments import Experiment
 from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Labels, Observation
@@ -34,11 +35,17 @@ class RerunsCannotStart(Exception):
     """No rerun got its cluster started. The message says why."""
 
 
+@dataclass(frozen=True)
+class _Candidate:
+    experiment: Experiment
+    faults: Labels = field(compare=False)
+    """The suspects that it has."""
+    attempts_max: int = field(default=_TRIES_MAX, compare=False)
+
+
 @dataclass
 class _Run:
-    experiment: Experiment
-    labels: Labels
-    """The suspects that it has."""
+    candidate: _Candidate
     is_measurement: bool = False
     seen: Observation | None = None
 
@@ -48,8 +55,9 @@ class RouteSearch:
 
     def __init__(self, problem: Problem, candidates: Candidates, say: Callable[[str], None]) -> None:
         self._problem, self._candidates, self._say = problem, candidates, say
-        self._best = _Run(candidates.whole[0], frozenset(candidates.suspects))
-        self._has_failed = candidates.has_failed
+        whole, *others = (_Candidate(script, frozenset(candidates.suspects)) for script in candidates.whole)
+        first = [whole, *self._iter_smaller(whole), *others]
+        self._narrowing = Narrowing(first, self._iter_smaller, whole if candidates.has_failed else None)
         self._runs: dict[int, _Run] = {}
         self._run_seconds = 0.0
 
@@ -60,8 +68,8 @@ class RouteSearch:
     @property
     def repeats(self) -> tuple[int, int]:
         """How many measurements of `experiment` have failed, and how many had a verdict."""
-        judged = [run.seen for run in self._list_measurements() if run.seen and run.seen.has_verdict]
-        return sum(self._problem.find_labels(seen) is not None for seen in judged), len(judged)
+        measured = Repetition([self._judge(run.seen) for run in self._list_measurements() if run.seen])
+        return measured.failures, measured.runs
 
     def run(self, pool: ExperimentPool, budget: float, runs_max: int) -> None:
         """Spend about `budget` seconds, with up to `runs_max` measurements. Raises RerunsCannotStart."""
@@ -75,7 +83,7 @@ class RouteSearch:
                 run = run or self._choose_measurement(runs_max if end < budget else min(runs_max, pool.slots))
                 if run is None:
                     break
-                self._runs[pool.start(run.experiment)] = run
+                self._runs[pool.start(run.candidate.experiment)] = run
             if not pool.running:
                 break
             for ended in pool.wait(1.0):
@@ -89,39 +97,32 @@ class RouteSearch:
         for run in self._list_measurements():
             self._problem.add_keys(run.seen.labels if run.seen else ())
 
+    @property
+    def _best(self) -> _Candidate:
+        return self._narrowing.best or self._narrowing.first[0]
+
     def _list_measurements(self) -> list[_Run]:
-        return [
-            run for run in self._runs.values() if run.is_measurement and run.experiment == self.experiment
-        ]
+        return [run for run in self._runs.values() if run.is_measurement and run.candidate == self._best]
 
     def _choose_measurement(self, runs_max: int) -> _Run | None:
         is_trying = any(run.seen is None and not run.is_measurement for run in self._runs.values())
-        if len(self._list_measurements()) >= runs_max or (is_trying and not self._has_failed):
+        if len(self._list_measurements()) >= runs_max or (is_trying and self._narrowing.best is None):
             return None
-        return _Run(self.experiment, self._best.labels, is_measurement=True)
+        return _Run(self._best, is_measurement=True)
 
     def _choose_trial(self) -> _Run | None:
-        due = []
-        for experiment, labels, tries_max in self._iter_trials():
-            tries = [run for run in self._runs.values() if run.experiment == experiment]
-            if experiment is not None and len(tries) < tries_max and all(run.seen for run in tries):
-                due.append((len(tries), _Run(experiment, labels)))
-        return min(due, key=lambda pair: pair[0])[1] if due else None
+        running = [run.candidate for run in self._runs.values() if run.seen is None]
+        return next(map(_Run, self._narrowing.iter_due(running)), None)
 
-    def _iter_trials(self) -> Iterator[tuple[Experiment | None, Labels, int]]:
-        candidates, best = self._candidates, self._best.labels
-        suspects = [label for label in candidates.suspects if label in best]
-        subsets = [frozenset([label]) for label in suspects] + [
-            best - {label} for label in reversed(suspects)
-        ]
-        subsets = [labels for labels in dict.fromkeys(subsets) if labels and labels != best]
-        if not self._has_failed:
-            yield candidates.whole[0], best, _TRIES_MAX
-        if best and self._problem.without_faults != "passed":
-            yield candidates.build(frozenset()), frozenset(), 1
-        yield from ((candidates.build(labels), labels, _TRIES_MAX) for labels in subsets)
-        if not self._has_failed:
-            yield from ((experiment, best, _TRIES_MAX) for experiment in candidates.whole[1:])
+    def _iter_smaller(self, failed: _Candidate) -> Iterator[_Candidate]:
+        alone = [frozenset([label]) for label in self._candidates.suspects if label in failed.faults]
+        for labels in dict.fromkeys([Labels(), *alone, *(failed.faults - left for left in reversed(alone))]):
+            is_known = labels == failed.faults or (not labels and self._problem.without_faults == "passed")
+            if not is_known and (experiment := self._candidates.build(labels)) is not None:
+                yield _Candidate(experiment, labels, _TRIES_MAX if labels else 1)
+
+    def _judge(self, seen: Observation) -> RerunResult:
+        return judge_rerun(seen.outcome, has_key=self._problem.find_labels(seen) is not None)
 
     def _learn(self, ended: Ended) -> None:
         run = self._runs[ended.number]
@@ -129,9 +130,9 @@ class RouteSearch:
         if (labels := self._problem.find_labels(ended.seen)) is not None:
             self._problem.add_keys(ended.seen.labels)
             self._problem.sightings.append(labels)
-            if not run.is_measurement and (not self._has_failed or len(run.labels) < len(self._best.labels)):
-                self._best, self._has_failed = run, True
-        faults = format_needs([sorted(run.labels | self._candidates.constant)])
+        if not run.is_measurement:
+            self._narrowing.learn(run.candidate, self._judge(ended.seen))
+        faults = format_needs([sorted(run.candidate.faults | self._candidates.constant)])
         self._say(f"{'measuring' if run.is_measurement else 'trying'} {faults}: {ended.seen.describe()}")
 
     def _check_starts(self, least: int) -> None:

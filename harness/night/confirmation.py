@@ -1,4 +1,4 @@
-"""Confirms a failure: repeats it, tries it without faults, and narrows down the faults that it needs.
+"""Performs the runs that confirm a failure of a hunt or a night (`harness.confirmation`), one at a time.
 
 Rules
 -----
@@ -16,9 +16,10 @@ import dataclasses
 from collections.abc import Callable, Sequence
 
 from splitbrain.harness import store
+from splitbrain.harness.confirmation import add_result, judge_rerun
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.index.reruns import has_symptom
+from splitbrain.harness.index.reruns import judge_run
 from splitbrain.harness.night import reruns
 from splitbrain.harness.night.runs import EntryRuns, RunRequest
 from splitbrain.harness.scenarios import scenario
@@ -64,7 +65,7 @@ class Confirmation:
         if not night.read_plan(entry).is_empty and seconds < self.runs.seconds_left:
             control = self.runs.perform(RunRequest("control"))
             entry.unfinished_causes = [
-                key for key in entry.unfinished_causes if not has_symptom(control, key)
+                key for key in entry.unfinished_causes if judge_run(control, key) != "same failure"
             ]
 
     def _narrow(self) -> None:
@@ -82,14 +83,15 @@ def repeat_seed(runs: EntryRuns, first: RunRecord) -> None:
     """Repeat a night's run, and record whether its failure has returned."""
     again, original = runs.cross_check(runs.perform(RunRequest())), runs.root / str(first.folder)
     # A crash image has counted its own reruns.
-    if not first.is_red or again.outcome not in store.KEPT | store.FAILED or repeats.read(original):
+    if not first.is_red or repeats.read(original):
         return
     key = _read_red_keys(runs, first)[0]
     count = len(list_effective_faults(History.read(original / "history.jsonl")))
-    record = repeats.Repeats(symptom=key, fault_count=count).add_run(
-        FaultSet(size=count, key=repeats.SEED), has_failed=key in _read_red_keys(runs, again)
-    )
-    RepeatedFailure(record, original).write()
+    result = judge_rerun(again.outcome, has_key=again.is_red and key in _read_red_keys(runs, again))
+    record = repeats.Repeats(symptom=key, fault_count=count)
+    record = add_result(record, FaultSet(size=count, key=repeats.SEED), result)
+    if record.sets:
+        RepeatedFailure(record, original).write()
 
 
 def _read_red_keys(runs: EntryRuns, run: RunRecord) -> list[str]:

@@ -3,7 +3,7 @@
 Rules
 -----
 1. Until a rerun fails, short guesses take turns with long scripts. After that, each rerun has only some of
-   the faults of the smallest one that failed (`harness.shrinking.narrowing`).
+   the faults of the smallest one that failed (`harness.confirmation`, `harness.shrinking.narrowing`).
 2. All reruns of a hunt share `BUDGET_SHARE` of its workers' time. A rerun begins only if it is expected to
    fit into that share and into the hunt's budget. One that is too long gives way to a shorter one.
 3. A cause leaves up to a third of the remaining share to later causes, and less as the hunt nears its end.
@@ -22,8 +22,9 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness import store
+from splitbrain.harness.confirmation import Narrowing
 from splitbrain.harness.history import History
-from splitbrain.harness.index.reruns import count_repeats, has_symptom
+from splitbrain.harness.index.reruns import count_repeats, judge_run
 from splitbrain.harness.night import causes
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.shrinking.narrowing import list_subsets
@@ -76,13 +77,13 @@ class FaultSearch:
 
     def narrow(self, cause: str) -> bool:
         """Rerun the trial with ever fewer faults. Return False if the time ran out first."""
-        builder, spent_before = self._create_builder(cause), self.entry.rerun_seconds
-        if builder is not None:
-            self.entry.fault_count = len(builder.suspects)
+        narrowing, spent_before = self._create_narrowing(cause), self.entry.rerun_seconds
+        for rerun, run in self._done:
+            narrowing.learn(rerun, judge_run(run, cause))
         for _ in range(_RUNS_MAX):
             spent, is_finished = self.entry.rerun_seconds, True
             limit = self.read_budget().compute_limit(spent, spent - spent_before)
-            for rerun in filter(self._is_worth_running, self._iter_reruns(builder, cause)):
+            for rerun in filter(self._can_run, narrowing.iter_due()):
                 if self._estimate_seconds(rerun) < limit:
                     break
                 is_finished = False
@@ -91,28 +92,28 @@ class FaultSearch:
             self._done.append((rerun, run := self.run(rerun.scenario, self._describe_faults(rerun))))
             if run.trial is None:
                 break
+            narrowing.learn(rerun, judge_run(run, cause))
         return False
 
     @property
     def _is_simulated(self) -> bool:
         return get_world_traits(self.entry.world).is_simulated
 
-    def _iter_reruns(self, builder: RerunBuilder | None, cause: str) -> Iterator[Rerun]:
-        failed = [rerun for rerun, run in self._done if has_symptom(run, cause)]
+    def _create_narrowing(self, cause: str) -> Narrowing[Rerun]:
+        builder = self._create_builder(cause)
         if builder is None:
-            attempts = 0 if failed else 1 if self._is_simulated else RERUNS
-            yield from (Rerun((), None, attempt) for attempt in range(attempts))
-        elif not failed:
-            yield from builder.list_first_reruns()
-        else:
-            best = min(failed, key=lambda one: len(one.faults))
-            passed = [rerun.faults for rerun, run in self._done if not has_symptom(run, cause)]
-            ranked = tuple(one for one in builder.suspects if one in best.faults)
-            yield from (builder.build_rerun(kept, best) for kept in list_subsets(ranked, passed))
+            return Narrowing([Rerun((), None, attempts_max=1 if self._is_simulated else RERUNS)])
+        self.entry.fault_count = len(builder.suspects)
 
-    def _is_worth_running(self, rerun: Rerun) -> bool:
-        if any((rerun.scenario, rerun.attempt) == (one.scenario, one.attempt) for one, _ in self._done):
-            return False
+        def iter_smaller(failed: Rerun) -> Iterator[Rerun]:
+            ranked = tuple(fault for fault in builder.suspects if fault in failed.faults)
+            passed = [rerun.faults for rerun in narrowing.list_passed()]
+            return (builder.build_rerun(kept, failed) for kept in list_subsets(ranked, passed))
+
+        narrowing = Narrowing(builder.list_first_reruns(), iter_smaller)
+        return narrowing
+
+    def _can_run(self, rerun: Rerun) -> bool:
         if rerun.scenario is None or self._is_simulated:
             return True
         try:
@@ -156,9 +157,7 @@ class FaultSearch:
         except scenario.BrokenScenario:
             return None
         # A script cannot express a user's own faults.
-        return (
-            builder if self._done or self._is_worth_running(builder.build_rerun(builder.suspects)) else None
-        )
+        return builder if self._done or self._can_run(builder.build_rerun(builder.suspects)) else None
 
 
 def _find_hit_time(directory: Path, history: History, cause: str) -> float | None:

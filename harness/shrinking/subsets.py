@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -26,13 +26,14 @@ _REST_SECONDS_MIN, _REST_SECONDS_MAX = 0.5, 4.0
 
 @dataclass(frozen=True, slots=True)
 class Rerun:
-    """One attempt to repeat a failure."""
+    """One way to repeat a failure, as a `harness.confirmation.Candidate`."""
 
-    faults: Suspects
+    faults: Suspects = field(compare=False)
     scenario: Scenario | None
     """None if the run is repeated from its seed."""
     attempt: int = 0
     """Tells equal reruns apart."""
+    attempts_max: int = field(default=1, compare=False)
 
 
 class RerunBuilder(Protocol):
