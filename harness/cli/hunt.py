@@ -13,6 +13,7 @@ from splitbrain.harness.cli import machine_output, night
 from splitbrain.harness.cli._output import INTERRUPTED, CommandError, print_error, print_line
 from splitbrain.harness.cli._trust import add_trust_option
 from splitbrain.harness.night import plan
+from splitbrain.harness.night.creation import read_kept_failures
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
     RunOptions,
@@ -115,6 +116,7 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Night
         if not options.trust:
             _check_hunt_is_trusted(writer)
         space = build_trial_space(hunt.options, is_local=options.on is None)
+        stored.kept = read_kept_failures([space.given.system])
         if budget is not None:
             stored.budget_seconds = stored.spent_seconds + plan.parse_duration(budget)
         if options.trials is not None or stored.finished is not None:

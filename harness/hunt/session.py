@@ -63,8 +63,6 @@ def run_hunt(
     """
     record, hunt = writer.record, writer.record.hunt
     assert hunt is not None
-    if record.entries:  # the hunt is being resumed
-        record.kept = read_kept_failures([space.given.system])
     hunt.events = dict(space.events)
     images = ImageShare(space, record)
     _record_choices(record, space, images)

@@ -142,7 +142,8 @@ class PromiseTestRun:
         decisive = cross_check(first, gate, rerun)
         if decisive is None and self._record.stop_on_violation and is_cut_short(results):
             whole = rerun(first.record, "to its end")
-            decisive = None if whole.results.counted_outcome in store.KEPT else whole
+            is_excused = whole.results.counted_outcome in store.KEPT
+            decisive = cross_check(whole, gate, rerun) if is_excused else whole
         if decisive is None:
             return directory, results
         record_outcome(self._properties, self._record.name, directory, results)
