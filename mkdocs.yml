@@ -43,6 +43,7 @@ nav:
       - tutorials/simulation.md
       - tutorials/raft.md
       - tutorials/challenges.md
+      - tutorials/every-night.md
   - How to:
       - how-to/choose.md
       - how-to/hunt.md
