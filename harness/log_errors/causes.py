@@ -5,7 +5,7 @@ Rules
 1. A report that ends a process with the observed status comes first, because a long dump may follow it.
 2. Otherwise the most severe of the last entries counts: first a programming error or a critical line, then
    any other error, then a warning. Among equals the last one wins, unless an earlier one led to it.
-3. An entry includes its stack and its causes. A line without a level is an error if its words say so.
+3. An entry includes its stack, causes and hints. A line without a level is an error if its words say so.
 4. A routine line or a usage text explains nothing, and the lines of a node's other processes come last.
 5. A signal handler's lines only follow from the crash. The entry before them gives the message, and their
    stack gives the frame.
@@ -22,7 +22,7 @@ from typing import BinaryIO, Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.harness.log_errors.entries import Entry, read_last_entries
+from splitbrain.harness.log_errors.entries import Entry, join_supplements, read_last_entries
 from splitbrain.harness.log_errors.formats import EXPECTED, GO_RUNTIME, search
 from splitbrain.harness.log_errors.former_names import name_crash_as_before
 from splitbrain.harness.log_errors.handlers import HandlerReport, find_handler_report
@@ -40,6 +40,7 @@ _DUMP_BYTES = 8 << 20
 _TRACES_MAX = 50
 _RECENT_ENTRIES = 30
 _CASCADE_ERRORS = 3
+_QUOTED_ENTRIES = 6
 _BUG_ENTRIES = 5
 """A process that logs so many entries after a programming error may have survived it."""
 
@@ -92,6 +93,38 @@ def find_cause(
     begin = begin if begin <= size else 0  # the log was shortened
     traces = deque(find_traces(file, max(begin, size - _DUMP_BYTES)), _TRACES_MAX)
     entries, last_line = read_last_entries(file, max(begin, size - _DUMP_BYTES), traces)
+    plain = _to_record(_choose_entry(entries, traces, status, is_sidecar), status, node, nodes)  # as in 0.4.0
+    entries = join_supplements(entries)
+    best = _choose_entry(entries, traces, status, is_sidecar)
+    own = [entry for entry in entries if not is_sidecar(entry.lines[0].raw)]
+    handler = find_handler_report(own)
+    if handler and _is_cause_of_exit(handler, best, status):
+        best = best if best and best.trace else _find_entry_before(handler, status)
+        error = _add_handler_report(_to_record(best, status, node, nodes, keeps_quote=True), handler)
+    else:
+        error = _to_record(best, status, node, nodes, keeps_quote=True)
+    if plain.name != error.name:
+        error = replace(error, previous_name=plain.name)
+    if (former := name_crash_as_before(file, begin, status, nodes, is_sidecar)) != error.name:
+        error = replace(error, former_name=former)
+    ending = build_record(
+        "message", "", "", node, [entry.lines[0] for entry in own[-_QUOTED_ENTRIES:]]
+    ).excerpt
+    if ending.rpartition("\n")[2] not in error.excerpt:
+        error = replace(error, last_entries=ending)
+    trace = best.trace if best else None
+    return Cause(
+        error,
+        last_line[:400].strip(),
+        is_go_runtime_failure=trace is not None and trace.format is GO_RUNTIME,
+        is_finding=trace is not None and trace.is_finding(),
+        severity=_find_severity(best, status) if best else None,
+    )
+
+
+def _choose_entry(
+    entries: Sequence[Entry], traces: Sequence[Trace], status: str, is_sidecar: Callable[[str], bool]
+) -> Entry | None:
     candidates = [*_rank_entries(entries, status, is_sidecar)]
     candidates += [
         (_Rank.CRITICAL if search(_CONSEQUENCE, one.message) else _Rank.FATAL, Entry(one.lines, "", one))
@@ -106,26 +139,7 @@ def find_cause(
             if (rank == _Rank.FATAL and "SIGKILL" not in status)
             or (is_trap and rank == _Rank.CRITICAL and one.level == "critical")
         ]
-    best = max(candidates, key=lambda one: one[0])[1] if candidates else None
-    plain = _to_record(best, status, node, nodes)
-    handler = find_handler_report([one for one in entries if not is_sidecar(one.lines[0].raw)])
-    if handler and _is_cause_of_exit(handler, best, status):
-        best = best if best and best.trace else _find_entry_before(handler, status)
-        error = _add_handler_report(_to_record(best, status, node, nodes, keeps_quote=True), handler)
-    else:
-        error = _to_record(best, status, node, nodes, keeps_quote=True)
-    if plain.name != error.name:
-        error = replace(error, previous_name=plain.name)
-    if (former := name_crash_as_before(file, begin, status, nodes, is_sidecar)) != error.name:
-        error = replace(error, former_name=former)
-    trace = best.trace if best else None
-    return Cause(
-        error,
-        last_line[:400].strip(),
-        is_go_runtime_failure=trace is not None and trace.format is GO_RUNTIME,
-        is_finding=trace is not None and trace.is_finding(),
-        severity=_find_severity(best, status) if best else None,
-    )
+    return max(candidates, key=lambda one: one[0])[1] if candidates else None
 
 
 def _is_cause_of_exit(handler: HandlerReport, best: Entry | None, status: str) -> bool:

@@ -31,6 +31,7 @@ _CONTINUATION = (
     r"^(?:\s|$|goroutine \d|created by |[\w./*()\[\]%-]+\(.*\)$|\S+\.\S+$|[\])}])"
     r"|(?i:^(?:caused by|location):|(?:stack|back) ?trace:?[ *]*$)"
 )
+_SUPPLEMENT = r"\b(?:DETAIL|HINT|QUERY|CONTEXT|LOCATION|STATEMENT):  |^(?:[\w-]+: )?(?i:detail|hint): "
 _USAGE = r"(?i)usage(?: of \S+)?:"
 _USAGE_HEADING = rf'{_USAGE}|[a-z ]{{1,30}}:\s*$|use ".*--help"'
 
@@ -66,6 +67,19 @@ def read_last_entries(file: BinaryIO, begin: int, traces: Collection[Trace]) -> 
     """Return the entries at the end of the log, but after the offset `begin`, and the log's last line."""
     tail = _read_tail(file, max(begin, file.seek(0, 2) - _TAIL_BYTES))
     return _group_entries(_skip_goroutine_dump(file, begin, tail), traces), tail[-1].raw if tail else ""
+
+
+def join_supplements(entries: Sequence[Entry]) -> list[Entry]:
+    """Make each hint or detail a part of the entry before it, although it has a prefix of its own."""
+    joined = [*entries[:1]]
+    for entry in entries[1:]:
+        text, last = entry.lines[0].text, joined[-1]
+        label = search(_SUPPLEMENT, text)
+        if label and not entry.trace and not parse_level(text[: label.start()])[0]:
+            joined[-1] = Entry([*last.lines, *entry.lines], last.level, last.trace)
+        else:
+            joined.append(entry)
+    return joined
 
 
 def _read_tail(file: BinaryIO, begin: int) -> list[LogLine]:

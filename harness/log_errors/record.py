@@ -31,6 +31,8 @@ class LoggedError(msgspec.Struct, kw_only=True, frozen=True):
     """The name that release 0.3.0 gave to this crash, if it was another one."""
     previous_name: str = ""
     """The same for release 0.4.0."""
+    last_entries: str = ""
+    """For an exit, the first line of each of the last log entries, unless `excerpt` has the last."""
 
     @property
     def names(self) -> list[str]:

@@ -156,3 +156,11 @@ def test_the_index_follows_a_crash_across_releases(tmp_path):
     shutil.copy(STORED / "runs.jsonl", tmp_path)
     [bug] = collect_bugs_with_status(read_store(tmp_path).nights)
     assert (bug.symptom, len(bug.runs)) == (f"crash:{NAMES['klog-fatal'][1]}", 2)
+
+
+def test_a_hint_belongs_to_the_error_before_it():
+    lines = 'FATAL:  lock file "a.pid" is empty', "HINT:  It is the remnant of a crash.", "LOG:  shut down"
+    error = explain("".join(f"2027-01-01 10:45:48.637 UTC [2] {line}\n" for line in lines), "exit status 1")
+    assert error.name == "exit status 1, lock file is empty"
+    assert error.previous_name == "exit status 1, HINT: It is the remnant of a crash"
+    assert "HINT" in error.excerpt and error.last_entries.endswith("shut down")
