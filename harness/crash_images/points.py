@@ -23,7 +23,7 @@ from typing import NamedTuple
 from splitbrain.harness.crash_images.mapped_pages import Guess
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.faults.kinds import POWER
-from splitbrain.harness.faults.kinds.images import DiskChange, LostChange
+from splitbrain.harness.faults.kinds.images import DamagedFile, DiskChange, LostChange
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.store.places import PLACES_MAX
 from splitbrain.harness.worlds.disk.cuts import Loss, PowerCut
@@ -50,10 +50,12 @@ class NodeLoss(NamedTuple):
         loss, path = self.loss, clean_path(self.loss.path)
         offset, size = (0, loss.span.start) if loss.kind == Kind.RESIZE else (loss.span.start, len(loss.span))
         change = DiskChange(_CALLS[loss.kind], path, clean_path(loss.to), offset, size)
-        if loss.survivor is None:
-            return LostChange(self.node, change)
-        survivor = DiskChange("write", path, offset=loss.survivor.start, size=len(loss.survivor))
-        return LostChange(self.node, change, survivor)
+        survivor, file = None, None
+        if loss.survivor is not None:
+            survivor = DiskChange("write", path, offset=loss.survivor.start, size=len(loss.survivor))
+        if (left := loss.remnant) is not None:
+            file = DamagedFile(clean_path(left.path), left.size, left.written_size, left.is_zeroed)
+        return LostChange(self.node, change, survivor, file)
 
 
 class Point(NamedTuple):

@@ -2,7 +2,8 @@
 
 It tries to spare a group of losses, and halves the group if the failure then disappears. Operations go first,
 and the oldest of them first, because an undone operation takes all later ones with it, and later appends too.
-So an operation remains only if the failure needs that very one.
+So an operation remains only if the failure needs that very one. Before all that, it tries the losses of the
+failed node alone.
 """
 
 from __future__ import annotations
@@ -22,13 +23,16 @@ _Key = tuple[LossKey, str]
 class Reduction:
     """The search for one image's smallest set of losses."""
 
-    def __init__(self, losses: Sequence[NodeLoss] = ()) -> None:
+    def __init__(self, losses: Sequence[NodeLoss] = (), failed_node: str | None = None) -> None:
         self.losses = tuple(sorted(losses, key=_get_key))
         """The fewest losses that have shown the failure."""
         writes = [_get_key(lost) for lost in self.losses if lost.loss.kind == Kind.WRITE]
         operations = [_get_key(lost) for lost in self.losses if lost.loss.kind != Kind.WRITE]
         self._groups = [writes, operations]
         """A stack of the groups to spare."""
+        self._elsewhere = [_get_key(lost) for lost in self.losses if lost.node != failed_node]
+        if len(self._elsewhere) < len(self.losses):
+            self._groups.append(self._elsewhere)
         self._harmless: list[set[_Key]] = []
         self._checks, self._seconds = 0, 0.0
 
@@ -54,6 +58,8 @@ class Reduction:
             self.losses = tuple(sorted(losses, key=_get_key))
         else:
             self._harmless.append({*map(_get_key, self.losses)}.difference(self._groups[-1]))
+            if self._groups[-1] is self._elsewhere:  # the other groups cover its parts
+                self._groups.pop()
 
     def _halve_group(self) -> None:
         group = sorted({*map(_get_key, self.losses)}.intersection(self._groups.pop()))

@@ -42,7 +42,7 @@ from splitbrain.harness.judge.doubts import has_missed_time_bound
 from splitbrain.harness.judge.images import is_portability_required
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.store import Results
-from splitbrain.harness.store.anomalies import list_deciding_verdicts
+from splitbrain.harness.store.anomalies import list_deciding_problems, list_deciding_verdicts
 from splitbrain.harness.store.failure_kinds import format_title, get_kind
 from splitbrain.harness.store.signatures import NOT_RECOVERED, list_keys
 from splitbrain.harness.store.standings import Standing
@@ -144,13 +144,14 @@ class Observation(NamedTuple):
 
     def to_failure(self, point: Point) -> Failure:
         assert self.results is not None
+        nodes = (problem.node for problem in list_deciding_problems(self.results) if problem.node)
         return Failure(
             point,
             self.directory,
             self.results,
             self.logged,
             self.symptoms[0],
-            reduction=Reduction(self.losses),
+            reduction=Reduction(self.losses, next(nodes, None)),
         )
 
 

@@ -23,6 +23,10 @@ _READ = re.compile(
 """Requests that seldom change data. The numbered turns of an unknown protocol are mostly its handshake."""
 
 
+def is_transaction_end(name: str) -> bool:
+    return name in ("COMMIT", "END", "ROLLBACK", "EXEC")
+
+
 def shorten_request_name(name: str) -> str:
     """Return only the method of a gRPC call, and any other name as it is."""
     return name.rpartition("/")[2] if name.startswith("gRPC /") else name

@@ -25,8 +25,8 @@ _EVENTS = {
 class FaultNarrator:
     """The source of the sentences for the faults of one history."""
 
-    def __init__(self, history: History, nodes: Sequence[str]) -> None:
-        self._nodes = nodes
+    def __init__(self, history: History, nodes: Sequence[str], failed_nodes: Sequence[str] = ()) -> None:
+        self._nodes, self._failed_nodes = nodes, failed_nodes
         self._waits: dict[int, Op] = {}
         """The completion of the wait before each start, by the index of the start's invocation."""
         latest: dict[object, Op] = {}
@@ -43,7 +43,9 @@ class FaultNarrator:
                 f"{victims[0]}, the leader, was killed (SIGKILL) and restarted at once, to cause an election"
             )
         seconds = max(0, fault.end_ns - fault.begin_ns) / 1e9 if fault.stop else None
-        narration = Narration(self._nodes, _find_leader(fault, victims), seconds, _list_revived(fault))
+        narration = Narration(
+            self._nodes, _find_leader(fault, victims), seconds, _list_revived(fault), self._failed_nodes
+        )
         trigger = self._describe_trigger(fault.record, fault.start)
         return trigger + fault.kind_definition.narrate(fault.record, narration)
 

@@ -85,12 +85,14 @@ class FaultSpan:
         return max(self.requested - at, at - self.end, 0.0)
 
 
-def list_fault_spans(history: History, nodes: Sequence[str], *, with_missed: bool = False) -> list[FaultSpan]:
+def list_fault_spans(
+    history: History, nodes: Sequence[str], *, with_missed: bool = False, failed_nodes: Sequence[str] = ()
+) -> list[FaultSpan]:
     """Return the faults and operator actions that took effect, in the order in which they began.
 
-    `with_missed` adds those that had no effect.
+    `with_missed` adds those that had no effect. The sentences tell of `failed_nodes` first.
     """
-    spans, narrator = [], FaultNarrator(history, nodes)
+    spans, narrator = [], FaultNarrator(history, nodes, failed_nodes)
     for fault in (
         *timeline.list_injected_faults(history),
         *timeline.find_kills_that_forced_elections(history),

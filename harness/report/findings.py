@@ -78,6 +78,10 @@ class Finding:
     """The index of that event, if it belongs to a client's operation."""
 
     @property
+    def is_exit(self) -> bool:
+        return self.headline == _CRASH
+
+    @property
     def is_uncertain(self) -> bool:
         """Whether another operation of the evidence may be the wrong one."""
         return self.title == ANOMALY

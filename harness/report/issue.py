@@ -13,6 +13,8 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
+import msgspec
+
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report import pages, run_files
 from splitbrain.harness.report.expectations import describe_load
@@ -24,13 +26,16 @@ from splitbrain.harness.report.markdown import Document
 from splitbrain.harness.report.operation_table import OperationRow, list_nearest_rows
 from splitbrain.harness.report.reproduction import describe_client, list_injection_hints
 from splitbrain.harness.report.run_files import StoredRun, read_config_files
+from splitbrain.harness.report.services import FailedService, find_failed_service
 from splitbrain.harness.report.story import Analysis, Story, analyze, describe_restart
-from splitbrain.harness.store import FAILED, Results, TestRecord, read_results, redaction
+from splitbrain.harness.store import FAILED, Results, StoreError, TestRecord, read_results, redaction
 from splitbrain.harness.store.failure_kinds import format_title, is_key
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.former_names import list_matching_keys
 from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
 from splitbrain.harness.store.software_versions import CHECKOUT
+from splitbrain.harness.store.variants import read_variants, write_variants
+from splitbrain.harness.worlds.capabilities import FIXED_HOMES_PATH
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _LENGTH_MAX = 55_000
@@ -54,7 +59,8 @@ _PLACES = {
 def write_issue(directory: Path, key: str, variants: Sequence[str] = ()) -> Path | None:
     """Write the issue about the run's failure `key`, and return its path, or None if the run lacks it.
 
-    `variants` are the other forms of the same problem, as keys or sentences. Raises OSError and StoreError.
+    `variants` are the other forms of the same problem, as keys or sentences. The run keeps them.
+    Raises OSError and StoreError.
     """
     run = run_files.load(directory)
     if run.results is None:
@@ -62,7 +68,11 @@ def write_issue(directory: Path, key: str, variants: Sequence[str] = ()) -> Path
     key = list_matching_keys(run.results, key)[0]
     if (path := map_issue_paths(run.results, run.repeats).get(key)) is None:
         return None
-    return _write_file(analyze(run.select_failure(key)), path, [name for name in variants if name != key])
+    stored = _read_variants(directory)
+    if others := [run.secrets.hide(name) for name in variants if name != key]:
+        stored[key] = others
+        write_variants(directory, stored)
+    return _write_file(analyze(run.select_failure(key)), path, stored.get(key, ()))
 
 
 def write_issues(analysis: Analysis) -> None:
@@ -74,8 +84,18 @@ def write_issues(analysis: Analysis) -> None:
         return
     # The analysis may have relabelled some evidence, but links use the stored keys.
     paths = map_issue_paths(read_results(run.directory), run.repeats)
-    for key, path in [*paths.items()][:_ISSUES_MAX]:
-        _write_file(analysis if len(paths) == 1 else analyze(run.select_failure(key)), path)
+    variants = _read_variants(run.directory)
+    for position, (key, path) in enumerate(paths.items()):
+        if position < _ISSUES_MAX or key in variants:
+            own = analysis if len(paths) == 1 else analyze(run.select_failure(key))
+            _write_file(own, path, variants.get(key, ()))
+
+
+def _read_variants(directory: Path) -> dict[str, list[str]]:
+    try:
+        return read_variants(directory)
+    except (StoreError, msgspec.MsgspecError, UnicodeError):  # an issue is of use without them
+        return {}
 
 
 def _write_file(analysis: Analysis, path: Path, variants: Sequence[str] = ()) -> Path | None:
@@ -96,11 +116,13 @@ def render_issue(analysis: Analysis, variants: Sequence[str] = ()) -> str | None
     if story is None or run.test is None or run.results is None or run.results.outcome not in FAILED:
         return None
     setup = run.setup or SetupRecord()
-    places = [run.directory.resolve() / "nodes", run.directory.resolve()]
+    places = [run.directory.resolve() / "nodes", run.directory.resolve(), Path(FIXED_HOMES_PATH)]
     text = Document(lambda words: redaction.shorten_paths(run.secrets.hide(words), places))
     program = setup.program or Path(run.system).stem
+    if service := find_failed_service(run, story):
+        program += f", service {service}"
     text.add_heading(f"{program}: {story.headline}", 1)
-    text.add_list(_list_environment(run.test, setup))
+    text.add_list(_list_environment(run.test, setup, service))
     text.add_heading("Steps to reproduce")
     _add_steps(text, run, story, setup)
     text.add_heading("What was expected")
@@ -118,7 +140,7 @@ def render_issue(analysis: Analysis, variants: Sequence[str] = ()) -> str | None
         rows = [
             (str(one.size), ", ".join(one.kinds), f"{one.failures} of {one.runs}") for one in run.repeats.sets
         ]
-        text.add_table(("faults", "of the kinds", "reruns that failed"), rows[:_OTHER_FAULTS_MAX])
+        text.add_table(("number of faults", "their kinds", "reruns that failed"), rows[:_OTHER_FAULTS_MAX])
     text.add_heading("Logs")
     _add_logs(text, analysis, story)
     text.add_heading("Commands and configuration")
@@ -128,11 +150,13 @@ def render_issue(analysis: Analysis, variants: Sequence[str] = ()) -> str | None
     return str(text)
 
 
-def _list_environment(test: TestRecord, setup: SetupRecord) -> list[str]:
+def _list_environment(test: TestRecord, setup: SetupRecord, service: FailedService | None) -> list[str]:
     images = ", ".join(f"`{one}`" for one in sorted({node.image for node in setup.nodes.values()} - {""}))
     version = test.versions.get(test.system) or (images and f"the images {images}")
     if not version and (commit := test.versions.get(CHECKOUT)):
         version = f"not reported; the test was started in a checkout of the commit {commit}"
+    if version and service and not (service.program and service.program.lower() in version.lower()):
+        version += f" (of the application; if {service.name} runs other software, add its version)"
     kernel = (
         f", on Linux {test.versions['kernel']}"
         if get_world_traits(test.world).is_local and "kernel" in test.versions
@@ -142,6 +166,7 @@ def _list_environment(test: TestRecord, setup: SetupRecord) -> list[str]:
     names = dict.fromkeys([*test.nodes, *(name for name, one in setup.nodes.items() if one.starts)])
     settings = ", ".join(f"`{name}={value}`" for name, value in test.extra.items())
     return [
+        f"Failed service: {service}" if service else "",
         f"Version: {version or 'not recorded; add it before you file this'}",
         f"Nodes: {', '.join(name + addresses.get(name, '') for name in names)}",
         f"Environment: {_PLACES.get(test.world, test.world)}{kernel}",
@@ -212,7 +237,7 @@ def _add_operations(text: Document, rows: Sequence[OperationRow]) -> None:
 
 
 def _add_nearest_operations(text: Document, run: StoredRun, story: Story) -> None:
-    if run.history is None or (main := story.explanation) is None:
+    if run.history is None or (main := story.explanation) is None or main.finding.is_exit:
         return
     rows = list_nearest_rows(run.history, main.finding)
     if {row.sent for row in rows} - {row.sent for row in main.operations}:
@@ -276,6 +301,9 @@ def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:
     for error in [*errors.values()][:_ERRORS_MAX]:
         text.add_paragraph(f"{error.node} logged" + ", without failing the run" * (error in survived) + ":")
         text.add_code(error.excerpt)
+    if story.errors and (first := story.errors[0]).last_entries:
+        text.add_paragraph(f"The last entries that {first.node} logged before it exited, one line of each:")
+        text.add_code(first.last_entries, line_max=_LOG_LINE_MAX)
     if lines := choose_key_lines(analysis.logs, story):
         text.add_paragraph("Selected lines from the time of the faults and the failure, one of each kind:")
         times = ["" if one.at is None else f" at {format_seconds(one.at)}" for one in lines]

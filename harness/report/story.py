@@ -11,6 +11,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
 
+from splitbrain.harness.faults.kinds.narration import join_words, quote
+from splitbrain.harness.faults.requests import is_transaction_end
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report import call_diagram, divergence, explanation, run_files, run_logs
 from splitbrain.harness.report.expectations import describe_expectation
@@ -33,6 +35,7 @@ from splitbrain.harness.verdict import ADVICE
 TERMINAL_LINES_MAX = 10
 _LINE_LENGTH_MAX = 400
 _REPORT_SECONDS_MAX = 2.0
+_EARLIER_CALLS_MAX = 3
 
 
 class Step(NamedTuple):
@@ -131,7 +134,9 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
     results = run.subject
     assert results is not None and run.results is not None
     finding = main.finding if main else _locate_forbidden_line(results, logs)
-    spans = list_fault_spans(run.history, run.nodes) if run.history is not None and len(run.history) else []
+    spans: list[FaultSpan] = []
+    if run.history is not None and len(run.history):
+        spans = list_fault_spans(run.history, run.nodes, failed_nodes=finding.nodes if finding else ())
     spans = [_place_at_call(one, run.calls) for one in spans]
     carrying = call_diagram.list_carrying_calls(run.calls, main.operations) if main else []
     chosen = choose_key_faults(spans, _add_dependencies(run, finding), carrying, run.repeats)
@@ -163,12 +168,12 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
             "" if finding.reason else finding.evidence.summary,
             why,
         ]
-    returns = NodeReturns(None if explanation.has_routing_clients(run) else run.history)
+    returns = NodeReturns(None if explanation.has_routing_clients(run) else run.history, spans)
     own = list_keys(results)
     return Story(
         headline,
         describe_expectation(run.test, results),
-        _list_steps(chosen.spans, roles, until, carrying, returns),
+        _list_steps(chosen.spans, roles, until, run.calls, carrying, returns),
         "The faults are unknown, because the history cannot be read."
         if run.history is None
         else chosen.basis,
@@ -231,10 +236,29 @@ def _place_at_call(span: FaultSpan, calls: Sequence[Call]) -> FaultSpan:
     return replace(span, requested=at, begin=at) if abs(at - span.begin) < _REPORT_SECONDS_MAX else span
 
 
+def _describe_transaction(span: FaultSpan, calls: Sequence[Call]) -> str:
+    """Say what preceded the end of a transaction that a fault hit. The record has no connections."""
+    hit = next((call for call in calls if call.fault and get_fault_time(call) == span.begin), None)
+    if hit is None or not is_transaction_end(hit.request):
+        return ""
+    earlier = [
+        call.request
+        for call in calls
+        if (call.caller, call.callee) == (hit.caller, hit.callee)
+        and call.sent < hit.sent
+        and call.outcome != "pushed"
+    ]
+    names = join_words([*map(quote, earlier[-_EARLIER_CALLS_MAX:])])
+    return (
+        f"It followed {names} between the same hosts, though perhaps on another connection." if names else ""
+    )
+
+
 def _list_steps(
     spans: Sequence[FaultSpan],
     roles: RoleTimeline,
     until: float,
+    calls: Sequence[Call],
     carrying: Sequence[Call],
     returns: NodeReturns,
 ) -> list[Step]:
@@ -245,6 +269,8 @@ def _list_steps(
         note = roles.describe_succession(span, until)
         if span.is_at_request and any(one.fault and get_fault_time(one) == span.begin for one in carrying):
             note = "That call carried the failed request's ID."
+        elif span.is_at_request:
+            note = _describe_transaction(span, calls) or note
         if not (span.is_ambient or span.is_at_request):
             is_news = not (note or span.was_aimed_at_leader) and leaders != told
             if is_news and len(leaders) == 1 < len(roles.datacenters):

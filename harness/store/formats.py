@@ -35,6 +35,8 @@ Format 1 has no `causes` or `former_names`, format 2 names crashes as release 0.
 NIGHT = 5
 """night.json. Format 1 has no hunts, format 2 no codes, format 3 no `--egress` or `role`, and format 4 no
 `fallback` or `symptom_names`, and English names in place of keys."""
+VARIANTS = 1
+"""The version of variants.json."""
 CALLS = 2
 """calls.json. Format 1 has no IDs or pushed messages, and has "ok" in place of "answered"."""
 REPEATS = 2

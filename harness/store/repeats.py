@@ -87,7 +87,7 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
         return replace(self, sets=sets, smallest=sets.index(best) if best else None)
 
     def describe(self) -> list[str]:
-        """Return up to three sentences on the reruns, for a reader who does not know splitbrain."""
+        """Return up to three short texts on the reruns, for a reader who does not know splitbrain."""
         sentences = self.describe_smallest(), self.describe_others(), _CONTROLS[self.without_faults]
         return [one for one in sentences if one]
 
@@ -96,8 +96,12 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
         best, runs = self.smallest_set, sum(one.runs for one in self.sets)
         if best is None and runs:
             partial = sum(one.runs for one in self.sets if one.size < self.fault_count and not self.is_image)
-            doubt = f"of which {partial} had only some of the faults" if partial else "so it may be rare"
-            return f"The failure did not repeat in {_count(runs, 'rerun')}, {doubt}."
+            missed = f"The failure did not repeat in {_count(runs, 'rerun')}"
+            if not partial:
+                return f"{missed}, so it may be rare."
+            if partial == runs:
+                return f"{missed} with only some of the faults."
+            return f"{missed}. {partial} of them had only some of the faults."
         if best is None:
             return "" if self.without_faults == "same failure" else "No rerun has come to a verdict."
         counts = f"The failure repeated in {best.failures} of {_count(best.runs, 'rerun')}"
@@ -109,9 +113,12 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
             return f"{counts} with faults drawn as in the original run, which does not show which are needed."
         if best.size > self.fault_count:
             return f"{counts} with {_count(best.size, 'fault')} ({', '.join(best.kinds)})."
-        kinds = f" ({', '.join(best.kinds)})" * bool(best.kinds) + ", injected in a loop" * best.is_looped
-        share = f"only {best.size} of " * (best.size < self.fault_count)
-        return f"{counts} with {share}the original run's {_count(self.fault_count, 'fault')}{kinds}."
+        kinds = f" ({', '.join(best.kinds)})" if best.kinds else ""
+        loop = ", injected again and again" if best.is_looped else ""
+        faults = f"{_count(best.size, 'fault')}{kinds}{loop}"
+        if best.size < self.fault_count:
+            return f"{counts} with only {faults}. The original run had {self.fault_count} faults."
+        return f"{counts} with the original run's {faults}."
 
     def describe_others(self) -> str:
         """Say what the reruns with other faults have shown, and what is still unknown."""
@@ -124,12 +131,12 @@ class Repeats(msgspec.Struct, frozen=True, kw_only=True):
         others, parts = [one for one in self.sets if one is not best], []
         if runs := sum(one.runs for one in others):
             failures = sum(one.failures for one in others)
-            has_doubt = failures < runs and best.size > 0 and not self.is_simulated
-            doubt = ", and a pass rules no fault out" * has_doubt
-            parts.append(f"it showed in {failures} of {_count(runs, 'other rerun')}{doubt}")
+            parts.append(f"With other sets of faults, it repeated in {failures} of {_count(runs, 'rerun')}.")
+            if failures < runs and best.size > 0 and not self.is_simulated:
+                parts.append("A rerun can pass by chance.")
         if self.is_out_of_time and best.size > 1:
-            parts.append("the time ran out, so fewer faults may be enough")
-        return f"{'; '.join(parts).capitalize()}." if parts else ""
+            parts.append("The time ran out, so fewer faults may be enough.")
+        return " ".join(parts)
 
 
 _CONTROLS: dict[ControlResult, str] = {

@@ -7,6 +7,8 @@ from collections.abc import Mapping
 GOROUTINE_HOLD = "goroutine hold"
 REQUEST_FAULTS = "request faults"
 DISK_JOURNAL = "disk journal"
+FIXED_HOMES_PATH = "/run/splitbrain-nodes"
+"""Where nodes see their homes if another run will use their files, which may contain absolute paths."""
 FIXED_HOMES = "fixed homes"
 """Asks `netns` to give each node the same home directory in every run. `DISK_JOURNAL` implies it."""
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import msgspec
 
 from splitbrain.harness.faults.kinds.base import FaultKind
-from splitbrain.harness.faults.kinds.narration import Narration, join_words, quote_path
+from splitbrain.harness.faults.kinds.narration import Narration, quote_path
 from splitbrain.harness.faults.kinds.record import FaultRecord
 
 DEFAULT_SECONDS = 45.0
@@ -62,6 +62,27 @@ class DiskChange(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return f"the {_NOUNS.get(self.call, self.call)} of {quote_path(self.path)}"
 
 
+class DamagedFile(msgspec.Struct, frozen=True):
+    """A file as a power cut has left it."""
+
+    path: str
+    size: int
+    written_size: int
+    is_zeroed: bool
+
+    def describe(self, first_lost: DiskChange) -> str:
+        """Return a clause from which a reader can put the file into this state."""
+        path = quote_path(self.path)
+        if not self.size:
+            return f"{path} was left empty"
+        if self.is_zeroed:
+            return f"{path} was left as {self.size:,} NUL bytes"
+        if self.size <= first_lost.offset:
+            return f"{path} was cut to {self.size:,} of its {self.written_size:,} bytes"
+        write = f"the write of {first_lost.size:,} bytes at offset {first_lost.offset:,}"
+        return f"{path} was left {self.size:,} bytes long, and lost data beginning with {write}"
+
+
 class LostChange(msgspec.Struct, frozen=True, omit_defaults=True):
     """A change that a power cut has taken. Later changes of its kind may be lost with it."""
 
@@ -69,24 +90,33 @@ class LostChange(msgspec.Struct, frozen=True, omit_defaults=True):
     change: DiskChange
     survivor: DiskChange | None = None
     """A later write to the same file that has reached the disk."""
+    file: DamagedFile | None = None
+    """What is left of the file of a lost write."""
 
     def describe(self, *, names_node: bool) -> str:
-        """Return a phrase for the change, and for the sync that would have saved it."""
+        """Return a sentence on the state, and one on the missing sync, without the last full stop."""
+        if self.file:
+            state = self.file.describe(self.change)
+        elif self.change.call == "write":
+            state = f"data was lost, beginning with {self.change}"
+        else:
+            state = f"{self.change} was undone"
+        state = f"On {self.node}, {state}" if names_node else state[0].upper() + state[1:]
+        return f"{state}. {self._describe_missing_sync()}"
+
+    def _describe_missing_sync(self) -> str:
         change, path = self.change, quote_path(self.change.path)
         if change.call == "write" and change.to:
-            missing = f"no sync of {path} preceded its rename over {quote_path(change.to)}"
-            missing += "; ext4 mostly hides this, and XFS does not"
-        elif self.survivor:
+            caveat = "ext4 mostly hides this, and XFS does not"
+            return f"No sync of {path} preceded its rename over {quote_path(change.to)}; {caveat}"
+        if self.survivor:
             later = f"the later write at offset {self.survivor.offset:,}, which survived"
-            missing = f"no sync of {path} separates it from {later}"
-        elif change.call in _DIRECTORY_CALLS:
+            return f"No sync of {path} separates the lost data from {later}"
+        if change.call in _DIRECTORY_CALLS:
             directory = (change.to or change.path).rpartition("/")[0]
             name = f"directory {quote_path(directory)}" if directory else "data directory"
-            missing = f"no sync of the {name} had followed"
-        else:
-            missing = f"no sync of {path} had followed"
-        what = f"data beginning with {change}" if change.call == "write" else str(change)
-        return f"{what} ({self.node}: {missing})" if names_node else f"{what} ({missing})"
+            return f"No sync of the {name} had followed"
+        return f"No sync of {path} had followed"
 
 
 class CrashImageRecord(FaultRecord, frozen=True, kw_only=True):
@@ -111,25 +141,34 @@ class CrashImageRecord(FaultRecord, frozen=True, kw_only=True):
         else:
             text = f"{narration.name_passive(nodes)} killed (SIGKILL)"
         text += " at once" * (len(nodes) > 1)
+        instant = ""
         if self.last and self.following:
             where = f" on {self.node}" * (len(nodes) > 1)
-            text += f" after {self.last}{where} and before {self.following}"
+            instant = f" after {self.last}{where} and before {self.following}"
+        if self.needed:
+            sentences = [f"{text}, and restarted", *self._describe_losses(self.needed, narration)]
+            return ". ".join([*sentences, f"The power failed{instant}"] if instant else sentences)
+        text += instant
         if self.needed is not None:
-            return f"{text}, and restarted; {self._describe_needed_losses(self.needed)}"
+            return f"{text}, and restarted; the failure also occurs if all recorded changes survive"
         text += ", and restarted" + (f"; {_LOSSES[self.lost]}" if self.lost in _LOSSES else "")
         if self.damaged:
             text += f", including data of {', '.join(map(quote_path, self.damaged[:_FILES_SHOWN]))}"
             text += f" and {len(self.damaged) - _FILES_SHOWN} more" * (len(self.damaged) > _FILES_SHOWN)
         return text
 
-    def _describe_needed_losses(self, needed: tuple[LostChange, ...]) -> str:
-        if not needed:
-            return "the failure also occurs if all recorded changes survive"
-        phrases = [lost.describe(names_node=len(self.aimed_nodes) > 1) for lost in needed[:_FILES_SHOWN]]
-        text = f"it is enough to lose {join_words(phrases, len(needed), 'change')}"
+    def _describe_losses(self, needed: tuple[LostChange, ...], narration: Narration) -> list[str]:
+        ranked = sorted(needed, key=lambda lost: lost.node not in narration.failed_nodes)
+        sentences = [lost.describe(names_node=len(self.aimed_nodes) > 1) for lost in ranked[:_FILES_SHOWN]]
+        if len(needed) > _FILES_SHOWN:
+            sentences.append(f"These are {_FILES_SHOWN} of {len(needed)} losses")
+        else:
+            sentences.append("That is enough for the failure")
         if self.is_posix_only:
-            text += ". POSIX permits this state, but on ext4 and XFS the sync of another file prevents it"
-        return text
+            sentences.append(
+                "POSIX permits this state, but on ext4 and XFS the sync of another file prevents it"
+            )
+        return sentences
 
 
 def _choose_crash(record: CrashImageRecord) -> FaultKind:

@@ -29,6 +29,8 @@ class Narration:
     """The time from the start to the stop, or None if there was no stop."""
     revived: Collection[str] = ()
     """The nodes that the stop restarted or resumed."""
+    failed_nodes: Collection[str] = ()
+    """The nodes on which the run's failure showed. What happened to them is told first."""
 
     @property
     def period(self) -> str:

@@ -32,6 +32,15 @@ LossKey = tuple[bool, float]
 """Identifies a loss on its disk. Operations sort before writes."""
 
 
+class Remnant(NamedTuple):
+    """What a power cut has left of a file that lost writes."""
+
+    path: str
+    size: int
+    written_size: int
+    is_zeroed: bool
+
+
 class Loss(NamedTuple):
     """An operation that a power cut has undone, or the lost writes of one file."""
 
@@ -47,6 +56,8 @@ class Loss(NamedTuple):
     """A later write to the file that has survived."""
     is_posix_only: bool = False
     """Whether both ext4 and XFS would have kept the operation."""
+    remnant: Remnant | None = None
+    """For writes, their file in the saved image, if it has a name there."""
 
     @property
     def key(self) -> LossKey:

@@ -17,7 +17,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds.disk import backing
-from splitbrain.harness.worlds.disk.cuts import Cut, FileCut, Loss, PowerCut, UnsyncedFile, plan_cut
+from splitbrain.harness.worlds.disk.cuts import Cut, FileCut, Loss, PowerCut, Remnant, UnsyncedFile, plan_cut
 from splitbrain.harness.worlds.disk.journal import BrokenJournal, Kind, Record, iter_extents
 from splitbrain.harness.worlds.disk.unsynced import WRITTEN_BACK_SECONDS, UnsyncedWrites, roll_back
 from splitbrain.harness.worlds.disk.writeback import Keep, MetadataLog
@@ -210,7 +210,8 @@ class RebuiltDisk:
         Without `may_keep_some`, the power cut loses every unsynced change. Return the files that lost data.
         """
         if power_cut is None:
-            return self._save_tree(str(directory), {})
+            self._save_tree(str(directory), {})
+            return []
         keep = Keep.SOME if may_keep_some else Keep.NOTHING
         return self.save_power_cut(directory, PowerCut(str(power_cut.random()), keep)).files
 
@@ -219,18 +220,18 @@ class RebuiltDisk:
         cut = self._plan_cut(power_cut)
         undone = [operation for operation in self._unsynced if operation.loss.at >= cut.first_lost]
         # A reduction may spare the operations, so the files count that any of them would show.
-        losses = [
-            loss for file in self._list_files(undone) if file in cut.files for loss in cut.files[file].losses
-        ]
-        losses += cut.operations
+        files = [file for file in self._list_files(undone) if file in cut.files]
         redo = [_edit_entries(operation.undo) for operation in reversed(undone)]
         try:
-            return Damage(
-                self._save_tree(str(directory), cut.files), sorted(losses, key=lambda loss: loss.key)
-            )
+            remnants = self._save_tree(str(directory), cut.files)
         finally:
             for edits in reversed(redo):
                 _edit_entries(edits)
+        writes = [
+            loss._replace(remnant=remnants.get(file)) for file in files for loss in cut.files[file].losses
+        ]
+        losses = sorted([*writes, *cut.operations], key=lambda loss: loss.key)
+        return Damage([remnant.path for remnant in remnants.values()], losses)
 
     def _plan_cut(self, power_cut: PowerCut) -> Cut[_File]:
         self._commit_names(0)
@@ -250,8 +251,8 @@ class RebuiltDisk:
         files += [old for operation in operations for *_, old in operation.undo if isinstance(old, _File)]
         return [*dict.fromkeys(files)]
 
-    def _save_tree(self, root: str, cuts: Mapping[_File, FileCut]) -> list[str]:
-        damaged = []
+    def _save_tree(self, root: str, cuts: Mapping[_File, FileCut]) -> dict[_File, Remnant]:
+        damaged: dict[_File, Remnant] = {}
         saved: dict[_File, str] = {}
         queue = [(root, self._root)]
         for path, file in queue:
@@ -267,7 +268,8 @@ class RebuiltDisk:
             elif stat.S_ISREG(file.mode):
                 self._save_file(path, file, cuts.get(file))
                 if file in cuts and cuts[file].is_damaged:
-                    damaged.append(path.removeprefix(f"{root}/"))
+                    damaged[file] = _inspect_remnant(root, path, cuts[file])
+                os.chmod(path, file.mode & 0o777)
             else:
                 os.mknod(path, file.mode & ~0o7000)
             saved[file] = path
@@ -284,9 +286,14 @@ class RebuiltDisk:
             if cut is not None:
                 roll_back(copy, cut.changes, cut.remains, cut.horizon)
             _set_attributes(path, file)
-            os.fchmod(copy, file.mode & 0o777)
         finally:
             os.close(copy)
+
+
+def _inspect_remnant(root: str, path: str, cut: FileCut) -> Remnant:
+    with open(path, "rb") as file:
+        is_zeroed = all(data.count(0) == len(data) for _, data in iter_extents(file.fileno()))
+    return Remnant(path.removeprefix(f"{root}/"), cut.remains.size, cut.changes[-1].new_size, is_zeroed)
 
 
 def _set_attributes(path: str, file: _File) -> None:

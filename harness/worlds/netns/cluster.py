@@ -42,7 +42,13 @@ from splitbrain.harness.worlds import (
     linux,
     shapes,
 )
-from splitbrain.harness.worlds.capabilities import DISK_JOURNAL, FIXED_HOMES, GOROUTINE_HOLD, REQUEST_FAULTS
+from splitbrain.harness.worlds.capabilities import (
+    DISK_JOURNAL,
+    FIXED_HOMES,
+    FIXED_HOMES_PATH,
+    GOROUTINE_HOLD,
+    REQUEST_FAULTS,
+)
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns import temporary
@@ -85,8 +91,6 @@ _PROBE_SECONDS = 60.0
 _END_TIMEOUT_SECONDS = 30.0
 _LISTING_TIMEOUT_SECONDS = 5.0
 _LOG = "netns.log"
-_FIXED_HOMES = "/run/splitbrain-nodes"
-"""Where nodes see their homes if another run will use their files, which may contain absolute paths."""
 
 
 class Netns(metaclass=KeepsOldNames):
@@ -218,7 +222,7 @@ class Netns(metaclass=KeepsOldNames):
         cluster._common = self._find_common_directories()
         self.private_entries = cluster._private_entries  # which it fills when it closes
         cluster._has_fixed_homes = bool(self.needed & {DISK_JOURNAL, FIXED_HOMES})
-        if cluster._has_fixed_homes and os.path.dirname(_FIXED_HOMES) in cluster._shared:
+        if cluster._has_fixed_homes and os.path.dirname(FIXED_HOMES_PATH) in cluster._shared:
             raise SetupError("crash images need a private /run on each node; share only existing paths in it")
         try:
             await cluster._boot(self.services)
@@ -396,14 +400,14 @@ class NetnsCluster(GoroutineHolds, CallWatching):
 
     def get_home_directory(self, node: str) -> str:
         path = self._get_home_path(node)
-        return f"{_FIXED_HOMES}/{node}" if self._has_fixed_homes else str(path)
+        return f"{FIXED_HOMES_PATH}/{node}" if self._has_fixed_homes else str(path)
 
     def _get_home_path(self, node: str) -> Path:
         self._index[node]
         return self._directory / node
 
     def _resolve_name(self, node: str, name: str) -> Path:
-        return self._get_home_path(node) / os.fspath(name).removeprefix(f"{_FIXED_HOMES}/{node}/")
+        return self._get_home_path(node) / os.fspath(name).removeprefix(f"{FIXED_HOMES_PATH}/{node}/")
 
     async def write(self, node: str, name: str, data: bytes) -> None:
         self.launch_log.add_file(node, name, data)
@@ -478,7 +482,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
 
     def _report_private_paths(self, texts: Sequence[str]) -> None:
         """Report the new temporary paths in a node's command, because the user may expect to see them."""
-        for path in sorted(temporary.find_named_entries(texts) - self._reported_paths - {_FIXED_HOMES}):
+        for path in sorted(temporary.find_named_entries(texts) - self._reported_paths - {FIXED_HOMES_PATH}):
             if os.path.dirname(path) not in (*self._shared, *self._common) and not os.path.lexists(path):
                 self._reported_paths.add(path)
                 self._tell(f"{path} is private to each node; create it before the run to share it")
@@ -536,7 +540,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
                 directory = max(filter(Path(path).is_relative_to, temporary.list_temporary_directories()))
                 top = os.path.join(directory, Path(path).relative_to(directory).parts[0])
                 is_wanted = bool(self._hosts_by_named_path[top] - {node})
-                if directory not in self._common and top != _FIXED_HOMES:
+                if directory not in self._common and top != FIXED_HOMES_PATH:
                     self._private_entries.append(
                         PrivateEntry(
                             node, directory, path, kind, was_read, is_wanted, top in self._paths_in_commands

@@ -64,8 +64,8 @@ def test_a_missing_barrier_is_found_and_named(tmp_path):
     found = run_server(tmp_path, "no-barrier", "crash-images:power[duration=300]")
     assert found["outcome"] == "crashed", found["summary"]
     issue = Path(found["path"], "issue.md").read_text()
-    assert "no sync of `table` separates it from the later write at offset 0" in issue
-    assert "POSIX" not in issue
+    assert "No sync of `table` separates the lost data from the later write at offset 0" in issue
+    assert "POSIX" not in issue and "splitbrain-nodes" not in issue
 
 
 def test_the_server_with_all_its_syncs_passes(tmp_path):
@@ -81,7 +81,7 @@ def test_a_portability_finding_has_its_own_issue_and_is_red_on_request(tmp_path,
     finding = Path(found["path"], "" if variant == "posix" else "portability")
     assert ("portability/issue.md" in found["summary"]) == (variant == "power")
     issue = (finding / "issue.md").read_text()
-    assert "the rename of `version.tmp` to `version` (no sync of the data directory had followed)" in issue
+    assert "rename of `version.tmp` to `version` was undone. No sync of the data directory" in issue
     assert "POSIX permits this state" in issue
     again = run([*SPLITBRAIN, "replay", "--trust", str(finding / "crash.image")], tmp_path)
     assert "the failure returned" in again.stdout

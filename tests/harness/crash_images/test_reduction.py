@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.harness.crash_images.points import NodeLoss, Point, iter_points
 from splitbrain.harness.crash_images.reduction import Reduction, list_causes
-from splitbrain.harness.worlds.disk.cuts import PowerCut
+from splitbrain.harness.worlds.disk.cuts import Loss, PowerCut
 from splitbrain.harness.worlds.disk.journal import Kind, Record
 from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
 from splitbrain.harness.worlds.disk.writeback import PAGE_BYTES, Keep
@@ -126,13 +126,14 @@ MANY = [*NOISE, write("a", 0, b"A"), RENAME, write("log", 3, b"++"), (Kind.RESIZ
 
 def test_a_reduction_names_the_one_operation_that_is_needed():
     assert reduce(MANY, lambda files: "a" in files) == [
-        "the rename of `a` to `b` (no sync of the data directory had followed)"
+        "The rename of `a` to `b` was undone. No sync of the data directory had followed"
     ]
 
 
 def test_a_lost_append_is_not_blamed_on_an_earlier_operation():
     assert reduce(MANY, lambda files: b"+" not in files["log"]) == [
-        "data beginning with the write of 2 bytes to `log` at offset 3 (no sync of `log` had followed)"
+        "`log` was left 9 bytes long, and lost data beginning with the write of 2 bytes at offset 3. "
+        "No sync of `log` had followed"
     ]
 
 
@@ -143,10 +144,36 @@ def test_a_reduction_keeps_all_that_is_needed_and_nothing_else():
 
 def test_a_rename_without_its_data_has_a_caveat():
     (cause,) = reduce([write("a", 1, b"+"), RENAME, sync(".")], lambda files: files["b"] == b"a")
-    assert "no sync of `a` preceded its rename over `b`; ext4 mostly hides this, and XFS does not" in cause
+    assert "No sync of `a` preceded its rename over `b`; ext4 mostly hides this, and XFS does not" in cause
 
 
 def test_a_missing_barrier_is_named():
     changes = [write("log", PAGE_BYTES, b"n" * 8 * PAGE_BYTES), write("log", 0, b"n")]
     (cause,) = reduce(changes, lambda files: files["log"].count(b"n") <= 8 * PAGE_BYTES, Keep.NEWEST, PAGES)
-    assert "no sync of `log` separates it from the later write at offset 0, which survived" in cause
+    assert (
+        "No sync of `log` separates the lost data from the later write at offset 0, which survived" in cause
+    )
+
+
+@pytest.mark.parametrize(
+    ("offset", "states"),
+    [
+        (0, {b"": "was left empty", bytes(3): "was left as 3 NUL bytes"}),
+        (1, {b"a": "was cut to 1 of its 4 bytes", b"a\0\0\0": "was left 4 bytes long"}),
+    ],
+)
+def test_a_damaged_file_is_described_under_its_last_name(offset, states):
+    changes = [(Kind.RESIZE, "a", offset, b""), sync("a"), write("a", offset, b"new"), RENAME, sync(".")]
+    images = cut_power(changes, (PowerCut(str(seed), Keep.SOME) for seed in range(60)))
+    records = {files["b"]: NodeLoss("n1", losses[0]).to_record() for files, losses in images if losses}
+    for content, words in states.items():
+        assert records[content].describe(names_node=True).startswith(f"On n1, `b` {words}")
+
+
+@pytest.mark.parametrize("needed", [{"n2"}, {"n1", "n2"}, {"n3"}])
+def test_the_losses_of_the_failed_node_are_tried_first(needed):
+    reduction = Reduction([NodeLoss(node, Loss(1, Kind.WRITE, "log")) for node in ("n1", "n2", "n3")], "n2")
+    assert [lost.node for lost in reduction.propose()] == ["n2"]
+    while (losses := reduction.propose()) is not None:
+        reduction.learn(losses, 0, has_failed=needed <= {lost.node for lost in losses})
+    assert {lost.node for lost in reduction.losses} == needed

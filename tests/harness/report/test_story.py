@@ -1,5 +1,7 @@
 """A failure's story on the first screen, in the terminal and in issue.md."""
 
+from dataclasses import replace
+
 import msgspec
 import pytest
 from hypothesis import given
@@ -11,12 +13,14 @@ from splitbrain.harness import report, store
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report import run_files
+from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.issue import render_issue, write_issue
 from splitbrain.harness.report.issue_files import find_issue
 from splitbrain.harness.report.markdown import Document
-from splitbrain.harness.report.story import analyze, read_terminal_lines
+from splitbrain.harness.report.services import name_program
+from splitbrain.harness.report.story import _describe_transaction, analyze, read_terminal_lines
 from splitbrain.harness.run.problems import Problem
-from splitbrain.harness.store import repeats
+from splitbrain.harness.store import calls, repeats
 from splitbrain.harness.store.signatures import choose_title
 from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.suite.run import explain_failure
@@ -210,3 +214,78 @@ def test_a_systems_text_never_becomes_markup(text):
 
 def test_a_title_is_more_than_a_checkers_name():
     assert choose_title("ledger", "ledger: 3 sums are wrong") == "Ledger broken: 3 sums are wrong"
+
+
+def exit_of(node, at, **fields):
+    error = LoggedError(kind="message", name="bad", message="bad", node=node, excerpt="bad", **fields)
+    return Problem("crash", "ended", at=at, code="exit", node=node, error=error, status="exit status 1")
+
+
+@pytest.fixture
+def quiet(synthetic, tmp_path):
+    story = Story(synthetic(10, 3, members=False), tmp_path)
+    story.call(0.5, "n2", "add", 43)
+    story.call(30, "n1", "read", None, [43])
+    return story
+
+
+def test_the_loss_of_the_failed_node_is_told_first(quiet):
+    nodes, file = ["n1", "n2", "n3"], {"path": "conf", "size": 9, "written_size": 9, "is_zeroed": True}
+    needed = [{"node": node, "change": {"call": "write", "path": "conf"}, "file": file} for node in nodes]
+    quiet.act(2, "start-crash-images", {"nodes": nodes, "lost": "some", "needed": needed})
+    line = check(quiet, exit_of("n3", 3)).story.format_lines()[1]
+    assert "restarted. On n3, `conf` was left as 9 NUL bytes. No sync of `conf`" in line
+
+
+@pytest.mark.parametrize(("count", "ended", "is_told"), [(6, 4, True), (2, 4, False), (6, 5, False)])
+def test_only_many_failed_requests_before_the_next_crash_are_told(quiet, count, ended, is_told):
+    quiet.inject("kill", 1, 2, nodes=["n2"])
+    quiet.act(5, "start-crash-images", {"nodes": ["n1", "n2", "n3"]})
+    for process in range(900, 900 + count):
+        quiet.run.add(3, "invoke", process, "read", node="n2")
+        quiet.run.add(ended, "info", process, "read", node="n2", error="no")
+    text = render_issue(check(quiet, exit_of("n2", 6)))
+    assert (f"None of the next {count} requests to n2 succeeded" in text) == is_told
+
+
+def test_the_issue_of_an_exit_has_the_service_and_its_last_entries_but_no_operations(quiet):
+    roles = replace(quiet.run.test.roles, services={"db": ("n2",), "api": ("n1", "n3")})
+    quiet.run.test = msgspec.structs.replace(quiet.run.test, roles=roles)
+    text = render_issue(check(quiet, exit_of("n2", 1, last_entries="Stopped all queues")))
+    assert text.startswith("# proconsul, service db: A node crashed")
+    assert "Stopped all queues" in text and "| sent |" not in text
+
+
+@pytest.mark.parametrize(
+    ("command", "program"),
+    [
+        ("A=1 sh -c 'exec $(pg_config --bindir)/postgres -k \"\"'", "postgres"),
+        ("sh -c 'cd data && exec ./server'", "server"),
+        ("sh -c 'mkdir data; ./server | tee log'", ""),
+        ("server 'unclosed", ""),
+    ],
+)
+def test_the_program_of_a_command_is_named_only_if_it_is_obvious(command, program):
+    assert name_program(command) == program
+
+
+def test_a_commit_is_told_with_the_requests_before_it():
+    sent = [
+        calls.Call("api", "db", "INSERT orders", 1),
+        calls.Call("worker", "db", "DELETE jobs", 2),
+        calls.Call("api", "db", "COMMIT", 3, fault="reset"),
+    ]
+    span = FaultSpan(3, 3, 3, frozenset(), None, "", False, False, ())
+    assert _describe_transaction(span, sent).startswith("It followed `INSERT orders` between")
+
+
+def test_a_rebuilt_issue_keeps_its_variants(lost):
+    check(lost)
+    issue = write_issue(lost.directory, "lost-write", ["crash:early"])
+    stored = lost.directory / "variants.json"
+    assert stored.read_text() == '{"format":1,"variants":{"lost-write":["crash:early"]}}'
+    report.write(lost.directory)
+    assert "- A node crashed: early" in issue.read_text()
+    stored.write_text("{")
+    report.write(lost.directory)
+    assert LOST in issue.read_text()

@@ -79,9 +79,9 @@ def test_a_pass_is_counted_but_proves_nothing():
     assert record.smallest is None and "unknown which faults" in record.describe()[1]
     record = record.add_run(FaultSet(size=2, kinds=("kill",), key="b"), has_failed=True)
     assert record.describe() == [
-        "The failure repeated in 1 of 1 rerun with only 2 of the original run's 9 faults (kill).",
-        "It showed in 0 of 1 other rerun, and a pass rules no fault out; "
-        "the time ran out, so fewer faults may be enough.",
+        "The failure repeated in 1 of 1 rerun with only 2 faults (kill). The original run had 9 faults.",
+        "With other sets of faults, it repeated in 0 of 1 rerun. A rerun can pass by chance. "
+        "The time ran out, so fewer faults may be enough.",
     ]
 
 

@@ -1,0 +1,31 @@
+"""The other forms that a hunt has seen of a run's failures, so that a rebuilt issue still lists them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness.store import formats, paths
+
+FILE = "variants.json"
+
+
+class _Record(msgspec.Struct, frozen=True, kw_only=True):
+    format: int = formats.VARIANTS
+    variants: dict[str, list[str]]
+
+
+def write_variants(directory: Path, variants: dict[str, list[str]]) -> None:
+    """Store the variants of each key in a run's directory. Raises OSError."""
+    paths.write_atomically(directory / FILE, msgspec.json.encode(_Record(variants=variants)))
+
+
+def read_variants(directory: Path) -> dict[str, list[str]]:
+    """Return the variants of each key. Raises OSError, StoreError and msgspec.MsgspecError."""
+    try:
+        data = paths.require_safe_path(directory / FILE).read_bytes()
+    except FileNotFoundError:
+        return {}
+    formats.reject_newer_format(directory / FILE, data, formats.VARIANTS)
+    return msgspec.json.decode(data, type=_Record).variants
