@@ -77,6 +77,8 @@ class Narrowing(Generic[AnyCandidate]):
     list_smaller: Callable[[AnyCandidate], Iterable[AnyCandidate]] = lambda failed: ()
     """Returns what to try after a candidate has failed."""
     best: AnyCandidate | None = None
+    measure: Callable[[AnyCandidate], tuple[int, ...]] = lambda candidate: (len(candidate.faults),)
+    """Returns a candidate's size."""
     _ended: list[tuple[AnyCandidate, RerunResult]] = field(default_factory=list)
 
     def iter_due(self, running: Collection[AnyCandidate] = ()) -> Iterator[AnyCandidate]:
@@ -94,7 +96,9 @@ class Narrowing(Generic[AnyCandidate]):
 
     def learn(self, candidate: AnyCandidate, result: RerunResult) -> None:
         self._ended.append((candidate, result))
-        if result == "same failure" and (self.best is None or len(candidate.faults) < len(self.best.faults)):
+        if result == "same failure" and (
+            self.best is None or self.measure(candidate) < self.measure(self.best)
+        ):
             self.best = candidate
 
     def list_passed(self) -> list[AnyCandidate]:

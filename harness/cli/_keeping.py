@@ -9,7 +9,6 @@ import shlex
 import time
 from contextlib import closing
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from splitbrain.harness import store
 from splitbrain.harness.cli._output import (
@@ -25,10 +24,11 @@ from splitbrain.harness.keeping import writing
 from splitbrain.harness.keeping.candidates import NoScript, build_candidates
 from splitbrain.harness.keeping.experiments import Experiment, check_trust, read_experiment
 from splitbrain.harness.keeping.images import ImageExperiment
-from splitbrain.harness.keeping.pool import ExperimentPool
+from splitbrain.harness.keeping.pool import ExperimentPool, Observation
 from splitbrain.harness.keeping.problem import Problem, read_problem
 from splitbrain.harness.keeping.proving import count_proof_runs
 from splitbrain.harness.keeping.search import RerunsCannotStart, RouteSearch
+from splitbrain.harness.keeping.strays import find_strays, open_rerun_store
 from splitbrain.harness.kept import DIRECTORY, FILE
 from splitbrain.harness.kept.entries import RUNS_MAX, KeptFailure, Route, load_entries
 from splitbrain.harness.kept.matching import match_failure
@@ -37,7 +37,6 @@ from splitbrain.harness.limits import LimitExceeded
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.secrecy import note_secrets
-from splitbrain.harness.shrinking.repeat_records import is_in_store
 from splitbrain.harness.shrinking.script_runs import compute_default_parallelism
 from splitbrain.harness.store import portable, redaction
 from splitbrain.harness.store.failure_kinds import format_title
@@ -83,7 +82,7 @@ def _keep(options: argparse.Namespace, problem: Problem) -> None:
             f"route to that problem, use --into={shlex.quote(entry.name)} in place of a new entry."
         )
     problem.exclude_kept(entry for entry in entries if entry != target)
-    experiment, repeats = _rerun(options, problem)
+    experiment, repeats, strays = _rerun(options, problem, entries)
     route = Route(tuple(problem.keys), problem.list_needs(), repeats)
     if target is None:
         directory = parent / (options.name or writing.choose_name(parent, route))
@@ -95,6 +94,21 @@ def _keep(options: argparse.Namespace, problem: Problem) -> None:
     for key, labels in problem.shown.items():
         if match_failure([entry, *entries], system, key, labels).standing == "new":
             print_line(f"The run has another failure, which stays red. Keep it with --key={shlex.quote(key)}")
+    for key, seen in strays.items():
+        _print_stray(key, seen, [entry, *entries])
+
+
+def _print_stray(key: str, seen: Observation, entries: list[KeptFailure]) -> None:
+    assert seen.directory is not None
+    faults = format_needs([sorted(seen.labels[key])])
+    print_line(f"A rerun showed another failure after {faults}, which stays red: {format_title(key)}")
+    command = (
+        f"splitbrain keep {shlex.quote(os.path.relpath(seen.directory))} --trust --key={shlex.quote(key)}"
+    )
+    if name := next((entry.name for entry in entries if entry.is_open and key in entry.keys), None):
+        print_line(f"  If it is another route to {name}: {command} --into={shlex.quote(name)}")
+    else:
+        print_line(f"  To accept it: {command} --reason=...")
 
 
 def _find_target(name: str, entries: list[KeptFailure], system: str) -> KeptFailure:
@@ -129,12 +143,14 @@ def _check_destination(directory: Path, name: str | None) -> None:
         raise WrongOption(f"{existing}: it is no directory that you can write; run this in your project")
 
 
-def _rerun(options: argparse.Namespace, problem: Problem) -> tuple[Experiment | None, tuple[int, int]]:
+def _rerun(
+    options: argparse.Namespace, problem: Problem, entries: list[KeptFailure]
+) -> tuple[Experiment | None, tuple[int, int], dict[str, Observation]]:
     try:
         candidates = build_candidates(problem)
     except NoScript as error:
         print_error(f"warning: the entry gets no script, because {error}.")
-        return None, (0, 0)
+        return None, (0, 0), {}
     if not options.trust:
         for experiment in filter(None, [*candidates.whole, candidates.build(frozenset(candidates.suspects))]):
             check_trust(experiment, problem.directory / "test.json")
@@ -145,18 +161,20 @@ def _rerun(options: argparse.Namespace, problem: Problem) -> tuple[Experiment | 
         problem, candidates, lambda line: print_error(f"{time.monotonic() - began:5.0f} s  {line}")
     )
     print_error(f"Rerunning for about {options.budget:g} s, {jobs} at a time: {format_title(problem.key)}")
-    # The nodes get the file system that they had, and `store/latest` stays the run that is being kept.
-    root = problem.directory.parents[1] if is_in_store(problem.directory) else None
-    root = root if root and os.access(root, os.W_OK) else None
+    strays: dict[str, Observation] = {}
     try:
         with (
-            TemporaryDirectory(prefix=".keep-", dir=root, ignore_cleanup_errors=True) as scratch,
-            closing(ExperimentPool(Path(scratch), jobs, is_known=True)) as pool,
+            open_rerun_store(problem.directory, strays) as root,
+            # As in a proof, a long wait tells late work from lost work.
+            closing(ExperimentPool(root, jobs, is_known=False, budget=options.budget)) as pool,
         ):
             search.run(pool, options.budget, runs)
+            strays.update(find_strays(problem, entries, search.observations))
     except KeyboardInterrupt:
         raise CommandError("stopped by Ctrl-C; nothing was kept", INTERRUPTED) from None
-    return search.experiment, search.repeats
+    if undecided := [seen for seen in search.observations if not seen.has_verdict]:
+        print_error(f"note: {pluralize(len(undecided), 'rerun')} had no verdict: {undecided[-1].summary}")
+    return search.experiment, search.repeats, strays
 
 
 def _warn_about_contents(experiment: Experiment) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
@@ -17,19 +17,24 @@ from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.history import History
 from splitbrain.harness.keeping.experiments import Experiment, ScriptExperiment
 from splitbrain.harness.keeping.images import ImageExperiment
-from splitbrain.harness.keeping.pool import Labels
+from splitbrain.harness.keeping.pool import Labels, observe
 from splitbrain.harness.keeping.problem import Problem
 from splitbrain.harness.kept.needs import label_planned_fault, label_step, may_match
 from splitbrain.harness.night import causes
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.fault_script import ScriptStep
 from splitbrain.harness.scenarios.scenario import BrokenScenario, Scenario
+from splitbrain.harness.shrinking.idle_faults import name_step, remove_idle_faults
+from splitbrain.harness.shrinking.narrowing import Suspect, Suspects
 from splitbrain.harness.shrinking.script_extraction import extract_script
 from splitbrain.harness.shrinking.subsets import RerunBuilder, ScriptBuilder, SimulationBuilder
 from splitbrain.harness.store import night, paths, portable, redaction
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.catalogue import get_world_traits
+
+_NEAREST = 3
+"""How many faults with one label a short script has."""
 
 
 class NoScript(Exception):
@@ -70,10 +75,41 @@ def build_candidates(problem: Problem) -> Candidates:
     if get_world_traits(record.world).is_simulated:
         if (exact := _read_scenario(directory / "scenario.json", problem.key)) is None:
             raise NoScript("the run has lost its scenario.json")
-        return _build_for_scripts(SimulationBuilder(exact, failure), exact, problem)
+        return _build_for_scripts(SimulationBuilder(exact, failure), exact, problem, failure.seen)
     base, recorded = extract_script(record, history, problem.key, directory)
     failed = _read_scenario(directory / night.FAULT_SCRIPT, problem.key)
-    return _build_for_scripts(ScriptBuilder(base, recorded, failure, None), failed, problem)
+    if failed is not None:
+        script = ScriptExperiment(failed)
+        idle = observe(script, directory, store.read_results(directory)).idle[problem.key]
+        failed = (trim_script(script, idle, problem) or script).spec
+    return _build_for_scripts(ScriptBuilder(base, recorded, failure, None), failed, problem, failure.seen)
+
+
+def trim_script(experiment: Experiment, idle: frozenset[str], problem: Problem) -> ScriptExperiment | None:
+    """Return a script without its `idle` faults, unless it would lack what the problem needs."""
+    if not (idle and isinstance(experiment, ScriptExperiment)):
+        return None
+    rest = remove_idle_faults(experiment.spec, idle)
+    is_enough = problem.is_provoked_by(_list_labels(rest, problem.record.roles))
+    return ScriptExperiment(rest) if is_enough and _is_valid(rest) else None
+
+
+def count_distinct_faults(experiment: Experiment) -> int:
+    """Return how many faults of a script must each fire for a run to pass."""
+    script = experiment.spec.script if isinstance(experiment, ScriptExperiment) else None
+    return len({*map(name_step, script.faults)}) if script else 0
+
+
+def select_nearest(
+    labels: Mapping[Suspect, Labels], kept: Labels, seen: float, count: int | None
+) -> Suspects:
+    """Return up to `count` faults for each kept label, from before the failure. `labels` is ranked."""
+    chosen: set[Suspect] = set()
+    for label in kept:
+        alike = [fault for fault in labels if label in labels[fault]]
+        # A node can fail before the fault's operation has completed.
+        chosen.update([fault for fault in alike if fault.began <= seen][:count] or alike[:1])
+    return tuple(fault for fault in labels if fault in chosen)
 
 
 def _read_scenario(file: Path, key: str) -> Scenario | None:
@@ -85,15 +121,20 @@ def _read_scenario(file: Path, key: str) -> Scenario | None:
     return msgspec.structs.replace(read, script=msgspec.structs.replace(read.script, symptom=key))
 
 
-def _build_for_scripts(builder: RerunBuilder, failed: Scenario | None, problem: Problem) -> Candidates:
+def _build_for_scripts(
+    builder: RerunBuilder, failed: Scenario | None, problem: Problem, seen: float
+) -> Candidates:
     roles = problem.record.roles
     labels = {
         fault: _list_labels(builder.build_rerun((fault,)).scenario, roles) for fault in builder.suspects
     }
 
+    # Only a script loops. A simulation needs all its faults to keep its timing.
+    counts = [_NEAREST, 1, None] if isinstance(builder, ScriptBuilder) else [None]
+
     @cache
-    def build(kept: Labels) -> Experiment | None:
-        faults = tuple(fault for fault in builder.suspects if labels[fault] & kept)
+    def build(kept: Labels, count: int | None = counts[0]) -> Experiment | None:
+        faults = select_nearest(labels, kept, seen, count)
         built = builder.build_rerun(faults).scenario
         assert built is not None
         if built.script is not None:
@@ -112,8 +153,9 @@ def _build_for_scripts(builder: RerunBuilder, failed: Scenario | None, problem: 
     ranked = dict.fromkeys(label for fault in builder.suspects for label in sorted(labels[fault]))
     suspects = [label for label in ranked if label in problem.labels]
     whole: list[Experiment] = [ScriptExperiment(script) for script in scripts if script and _is_valid(script)]
-    if not failed and (short := build(frozenset(suspects))) is not None:
-        whole.insert(0, short)
+    if not failed:
+        short = [script for count in counts if (script := build(frozenset(suspects), count))]
+        whole = [script for position, script in enumerate(short) if script not in short[:position]] + whole
     if not whole:
         raise NoScript("no valid script has the run's options and faults")
     return Candidates(whole, failed is not None, suspects, build)
@@ -167,5 +209,7 @@ def _build_for_image(whole: ImageExperiment, problem: Problem) -> Candidates:
         return replace(whole, spec=msgspec.structs.replace(whole.spec, nemesis=nemesis, moment=moment))
 
     whole = replace(whole, spec=msgspec.structs.replace(whole.spec, plan_file=None))
+    if problem.image_need is not None:
+        return Candidates([whole], True, [], build, problem.image_need)
     crash = label_step(CRASH_IMAGES.name, whole.crash.raw, roles)
     return Candidates([whole], True, sorted(problem.labels - crash), build, crash)

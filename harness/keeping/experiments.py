@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -27,7 +28,7 @@ class ScriptExperiment:
     spec: scenario.Scenario
     file_name = SCRIPT
 
-    def run(self, root: Path, *, is_known: bool) -> tuple[Path, Results]:
+    def run(self, root: Path, *, is_known: bool, deadline: float = math.inf) -> tuple[Path, Results]:
         """Run once in the store `root`. If the failure `is_known`, no long wait confirms it."""
         if self.spec.script is None:
             return replay(self.spec, self.spec.world, root, trusted=True)[:2]

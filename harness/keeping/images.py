@@ -4,14 +4,23 @@ The image's own bytes were written by the old program. They would go on failing 
 writes, and say nothing about what today's program leaves behind. So each try records a new run, and starts
 the cluster on a few of its images. A fix often removes the exact place, as by adding a sync or a rename.
 The other places at the same files then stand for it.
+
+A power cut may fail by what it takes from a file that was written long before its place. So the points at
+which the needed losses recur go first, and the places at their files count too. Best are those that leave
+the same remains: a program may accept an empty file, and crash on one that is full of zeros.
 """
 
 from __future__ import annotations
 
+import math
+import os
 import re
 import shutil
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
+from itertools import zip_longest
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -20,10 +29,10 @@ import msgspec
 
 from splitbrain.harness import assembly, store
 from splitbrain.harness.crash_images import image, thorough
-from splitbrain.harness.crash_images.points import Point, Points
+from splitbrain.harness.crash_images.points import NodeLoss, Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording, RunRecorder
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
-from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange
+from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.night.trial import delete_node_data
@@ -35,6 +44,12 @@ from splitbrain.harness.store.signatures import list_keys
 
 _POINTS_AT_PLACE = 4
 _POINTS_NEARBY = 8
+_PROBES_MAX = 16
+_REDUCED_POINTS = 2
+_SAMPLE_BYTES = 64
+
+Remains = frozenset[tuple[str, str]]
+"""Files, each with what stands in the place of a lost write: "nothing", "zeros" or "data"."""
 
 
 @dataclass(frozen=True)
@@ -44,6 +59,7 @@ class ImageExperiment:
     spec: TestRecord
     crash: CrashImageRecord
     file: Path
+    remains: Remains = frozenset()
     file_name = CRASH_IMAGE
 
     @staticmethod
@@ -52,10 +68,12 @@ class ImageExperiment:
         with TemporaryDirectory() as scratch:
             header = image.unpack(file, unpacked := Path(scratch, "image"))
             faults = list_injected_faults(History.read(unpacked / "history.jsonl"))
-        crashes = [fault.record for fault in faults if isinstance(fault.record, CrashImageRecord)]
-        if not crashes:
-            raise store.StoreError(f"{file}: its history has no crash; copy it again")
-        return ImageExperiment(header.record, crashes[-1], file)
+            crashes = [fault.record for fault in faults if isinstance(fault.record, CrashImageRecord)]
+            if not crashes:
+                raise store.StoreError(f"{file}: its history has no crash; copy it again")
+            return ImageExperiment(
+                header.record, crashes[-1], file, read_remains(unpacked, crashes[-1].needed or ())
+            )
 
     def write(self, file: Path, repeats: tuple[int, int]) -> None:
         """Write the old image, with the faults that the new recordings get."""
@@ -64,8 +82,11 @@ class ImageExperiment:
             image.write_header(unpacked, msgspec.structs.replace(header, record=self.spec))
             image.pack(unpacked, file)
 
-    def run(self, root: Path, *, is_known: bool) -> tuple[Path, Results]:
-        """Return the first run that does not pass, or else the last. Raises NoImages, MissingDependency."""
+    def run(self, root: Path, *, is_known: bool, deadline: float = math.inf) -> tuple[Path, Results]:
+        """Return the first run that does not pass, or else the last. Raises NoImages, MissingDependency.
+
+        After the `deadline` on the monotonic clock, only a first image is started.
+        """
         record = msgspec.structs.replace(
             self.spec,
             started=store.format_current_time(),
@@ -87,7 +108,7 @@ class ImageExperiment:
             recording = recorder.build_recording(checked, directory)
             for point in self._choose_points(recording):
                 last, results = _check_point(recording, point, root)
-                if results.outcome not in store.KEPT:
+                if results.outcome not in store.KEPT or time.monotonic() > deadline:
                     break
             return last, results
         finally:
@@ -96,21 +117,85 @@ class ImageExperiment:
     def _choose_points(self, recording: Recording) -> list[Point]:
         if self.crash.last is None:  # a plain restart failed
             return [Point(recording.record.nodes[0], recording.end_ns)]
-        if points := choose_points(self.crash, Points(recording, Random()).list_in_turns({})):
-            return points
+        points = Points(recording, Random()).list_in_turns({})
+        reduced = iter_reduced_points(self.crash, points, partial(_list_losses, recording))
+        ranked = sorted(reduced, key=lambda point: len(self.remains - _build_remains(recording, point)))
+        if chosen := [*ranked[:_REDUCED_POINTS], *choose_points(self.crash, points)]:
+            return chosen
         raise NoImages(f"a new run had no such crash near {self.crash.last}")
 
 
 def choose_points(crash: CrashImageRecord, points: Sequence[Point]) -> list[Point]:
     """Return the first points at a crash's place, or else one for each place at its files."""
-    is_power_cut = crash.lost not in (None, "mapped")
-    is_posix = bool(crash.is_posix_only)
-    alike = [point._replace(is_posix=is_posix) for point in points if point.is_power_cut == is_power_cut]
-    if same := [point for point in alike if _describe_place(point) == _describe_place(crash)]:
-        return same[:_POINTS_AT_PLACE]
-    files = _list_files(crash)
-    nearby = [point for point in alike if files & _list_files(point)]
+    alike, files = _select_alike(crash, points), _list_files(crash)
+    same = [point for point in alike if _describe_place(point) == _describe_place(crash)]
+    lost = _list_lost_files(crash)
+    if same:
+        elsewhere = [point for point in alike if (lost - files) & _list_files(point)]
+        return _interleave(same, elsewhere)[:_POINTS_AT_PLACE]
+    nearby = [point for point in alike if (files | lost) & _list_files(point)]
     return nearby[: min(max(len({point.place for point in nearby}), _POINTS_AT_PLACE), _POINTS_NEARBY)]
+
+
+def iter_reduced_points(
+    crash: CrashImageRecord, points: Sequence[Point], list_losses: Callable[[Point], list[NodeLoss]]
+) -> Iterator[Point]:
+    """Yield points whose power cuts take what the crash needed, and spare the rest, which could mask it."""
+    if not crash.needed:
+        return
+    alike, lost = _select_alike(crash, points), _list_lost_files(crash)
+    needed = {*map(_describe_loss, crash.needed)}
+    same = [point for point in alike if _describe_place(point) == _describe_place(crash)]
+    for point in _interleave(same, [point for point in alike if lost & _list_files(point)])[:_PROBES_MAX]:
+        losses = tuple(loss for loss in list_losses(point) if _describe_loss(loss.to_record()) in needed)
+        if {_describe_loss(loss.to_record()) for loss in losses} == needed:
+            yield point._replace(losses=losses)
+
+
+def _select_alike(crash: CrashImageRecord, points: Sequence[Point]) -> list[Point]:
+    is_power_cut, is_posix = crash.lost not in (None, "mapped"), bool(crash.is_posix_only)
+    return [point._replace(is_posix=is_posix) for point in points if point.is_power_cut == is_power_cut]
+
+
+def _interleave(first: Sequence[Point], second: Sequence[Point]) -> list[Point]:
+    return [
+        *dict.fromkeys(point for pair in zip_longest(first, second) for point in pair if point is not None)
+    ]
+
+
+def _list_losses(recording: Recording, point: Point) -> list[NodeLoss]:
+    with TemporaryDirectory(dir=recording.directory) as scratch:
+        return image.build_image(
+            recording, assembly.build_test(recording.record), point, Path(scratch, "image")
+        )
+
+
+def _build_remains(recording: Recording, point: Point) -> Remains:
+    with TemporaryDirectory(dir=recording.directory) as scratch:
+        built = Path(scratch, "image")
+        losses = image.build_image(recording, assembly.build_test(recording.record), point, built)
+        return read_remains(built, (loss.to_record() for loss in losses))
+
+
+def read_remains(unpacked: Path, losses: Iterable[LostChange]) -> Remains:
+    remains = set[tuple[str, str]]()
+    for lost in losses:
+        path = lost.change.to or lost.change.path
+        file = Path(os.path.realpath(unpacked / "nodes" / lost.node / "data" / path))
+        if lost.change.call == "write" and file.is_relative_to(unpacked.resolve()) and file.is_file():
+            with file.open("rb") as stream:
+                stream.seek(lost.change.offset)
+                sample = stream.read(_SAMPLE_BYTES)
+            remains.add((_strip_numbers(path), "data" if any(sample) else "zeros" if sample else "nothing"))
+    return frozenset(remains)
+
+
+def _describe_loss(lost: LostChange) -> tuple[str, str, bool]:
+    return lost.change.call, _strip_numbers(lost.change.to or lost.change.path), lost.survivor is not None
+
+
+def _list_lost_files(crash: CrashImageRecord) -> set[str]:
+    return {_strip_numbers(lost.change.to or lost.change.path) for lost in crash.needed or ()}
 
 
 def _list_changes(place: Point | CrashImageRecord) -> list[DiskChange]:

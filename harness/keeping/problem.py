@@ -9,20 +9,32 @@ from itertools import product
 from pathlib import Path
 
 from splitbrain.harness import store
-from splitbrain.harness.faults.timeline import SCRIPT
+from splitbrain.harness.faults.kinds import FaultRecord
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
+from splitbrain.harness.faults.timeline import SCRIPT, list_injected_faults
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.index.problems import find_problem, list_problems
 from splitbrain.harness.keeping.pool import Labels, Observation
 from splitbrain.harness.kept.entries import KeptFailure
-from splitbrain.harness.kept.needs import are_needs_met
+from splitbrain.harness.kept.needs import are_needs_met, label_step
 from splitbrain.harness.night import causes
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.shrinking.repeat_records import RepeatedFailure, is_in_store
 from splitbrain.harness.store import Results, TestRecord, night, run_directory
-from splitbrain.harness.store.failure_kinds import format_title, is_same_family
+from splitbrain.harness.store.failure_kinds import (
+    CRASH,
+    NOT_RECOVERED,
+    format_title,
+    get_kind,
+    get_row,
+    is_same_family,
+    join_key,
+)
 from splitbrain.harness.store.repeats import ControlResult
 
 _UNREADABLE = (store.StoreError, BrokenHistory, OSError)
+_REPORTED_BY_NODES = (CRASH, "forbidden-log", "assertion")
+"""The kinds of key that name their own defect."""
 
 
 @dataclass
@@ -45,6 +57,8 @@ class Problem:
     """Those of `keys` that are known to have the same cause as the first."""
     shown: Mapping[str, Labels] = field(default_factory=dict)
     """All failures of the run that the user has named, each with the faults before it."""
+    image_need: Labels | None = None
+    """All that it needs, if its crash image tells that without a rerun."""
 
     @property
     def key(self) -> str:
@@ -52,6 +66,25 @@ class Problem:
 
     def add_keys(self, keys: Iterable[str]) -> None:
         self.keys += [key for key in dict.fromkeys(keys) if key not in (*self.keys, *self.foreign_keys)]
+
+    def add_related_keys(self, seen: Observation) -> None:
+        """Add those keys of another run that are plausibly the same problem."""
+        self.add_keys([key for key in seen.labels if self._is_related(key, seen)])
+
+    def _is_related(self, key: str, seen: Observation) -> bool:
+        if any(is_same_family(own, key) for own in (self.key, *self.symptoms)):
+            return True
+        is_beside = self.find_labels(seen) is not None
+        if get_kind(key) == NOT_RECOVERED:
+            return is_beside and all(other in self.keys for other in seen.labels if get_kind(other) == CRASH)
+        if not (_is_anomaly(key) and _is_anomaly(self.key)):
+            return False
+        # Damaged data explains wrong responses, even if a later write has hidden the damage.
+        is_milder = get_row(self.key).is_lasting and not get_row(key).is_lasting
+        return is_beside or (is_milder and self.is_provoked_by(seen.labels[key]))
+
+    def is_provoked_by(self, labels: Labels) -> bool:
+        return any(are_needs_met(needs, labels) for needs in self.list_needs())
 
     def exclude_kept(self, entries: Iterable[KeptFailure]) -> None:
         """Leave their keys to the entries that the reruns may provoke too."""
@@ -61,9 +94,14 @@ class Problem:
 
     def find_labels(self, seen: Observation) -> Labels | None:
         """Return the faults that came before the problem in a run, or None if the run does not show it."""
+        key = self.find_key(seen)
+        return None if key is None else seen.labels[key]
+
+    def find_key(self, seen: Observation) -> str | None:
+        """Return the key under which a run shows the problem."""
         for key, shown in product((self.key, *self.symptoms), seen.labels):
-            if key == shown or is_same_family(key, shown):
-                return seen.labels[shown]
+            if key == shown or (is_same_family(key, shown) and shown not in self.foreign_keys):
+                return shown
         return None
 
     def list_needs(self) -> tuple[tuple[str, ...], ...]:
@@ -71,6 +109,10 @@ class Problem:
         sets = [*dict.fromkeys([self.labels, *self.sightings])]
         least = [labels for labels in sets if not any(is_fewer(other, labels) for other in sets)]
         return tuple(tuple(sorted(labels)) for labels in sorted(least, key=len))
+
+
+def _is_anomaly(key: str) -> bool:
+    return get_kind(key) not in (*_REPORTED_BY_NODES, NOT_RECOVERED)
 
 
 def is_fewer(labels: Labels, other: Labels) -> bool:
@@ -101,7 +143,26 @@ def read_problem(path: Path, chosen_keys: Sequence[str] = ()) -> Problem:
     problem.foreign_keys |= shown.keys() - {*problem.keys}
     if repeated is not None and repeated.record.symptom == problem.key:
         _add_reruns(problem, repeated)
+    crashes = [fault.record for fault in list_injected_faults(history) if fault.kind == CRASH_IMAGES.name]
+    if crashes and (need := find_image_need(problem, results, crashes[-1])):
+        problem.image_need = need
+        problem.sightings.append(need)
     return problem
+
+
+def find_image_need(problem: Problem, results: Results, crash: FaultRecord) -> Labels | None:
+    """Return the label of an image's crash on the failed node, if that node has named its defect.
+
+    The recording has passed, so its faults only led to the place. A general key such as a lost write has
+    many causes, and would hide them all. It keeps each fault until a rerun fails without it.
+    """
+    if any(map(_is_anomaly, problem.keys)):
+        return None
+    for found in results.problems:
+        if found.error is not None and found.error.line and problem.key == join_key(CRASH, found.error.name):
+            nodes = [found.node] if found.node else crash.nodes
+            return label_step(CRASH_IMAGES.name, {**crash.raw, "nodes": nodes}, problem.record.roles)
+    return None
 
 
 def _read_failed_run(path: Path, directory: Path) -> tuple[TestRecord, Results]:
@@ -137,7 +198,7 @@ def _add_reruns(problem: Problem, repeated: RepeatedFailure) -> None:
     if repeated.smallest not in (None, problem.directory) and (seen := _read_observation(repeated.smallest)):
         labels = seen.labels.get(problem.key)
         if seen.directory is not None and labels is not None:
-            problem.add_keys(seen.labels)
+            problem.add_related_keys(seen)
             problem.sightings.append(problem.labels)
             problem.directory, problem.labels = seen.directory, labels
             problem.record = run_directory.read_runnable_record(seen.directory)
@@ -163,7 +224,7 @@ def _add_hunt(problem: Problem, directories: Sequence[Path]) -> None:
             )
             # One trial is too little to accept a failure without any fault, which would hide all others.
             if seen and (labels := problem.find_labels(seen)):
-                problem.add_keys(seen.labels)
+                problem.add_related_keys(seen)
                 problem.sightings.append(labels)
         return
 

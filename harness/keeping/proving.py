@@ -31,8 +31,7 @@ from splitbrain.harness.keeping.experiments import (
     check_trust,
     read_experiment,
 )
-from splitbrain.harness.keeping.images import ImageExperiment
-from splitbrain.harness.keeping.pool import ExperimentPool, Observation
+from splitbrain.harness.keeping.pool import ExperimentPool, Observation, has_untried_images
 from splitbrain.harness.kept import FILE
 from splitbrain.harness.kept.entries import KeptFailure, Route, identify_system
 from splitbrain.harness.kept.matching import match_failure
@@ -42,7 +41,7 @@ from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.shrinking.script_runs import compute_default_parallelism
 from splitbrain.harness.store import StoreError
-from splitbrain.harness.store.failure_kinds import format_title, is_same_family
+from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 RUNS_DIRECTORY = "kept"
@@ -181,7 +180,7 @@ def _iter_runs(experiment: Experiment) -> Iterator[Experiment]:
 
 def _is_evidence(seen: Observation, route: Route, experiment: Experiment) -> bool:
     """Return whether a run without the route's failure could have shown it."""
-    if seen.labels and isinstance(experiment, ImageExperiment):  # another failure has left images untried
+    if has_untried_images(experiment, seen):
         return False
     return seen.is_complete and any(are_needs_met(needs, seen.faults) for needs in route.needs)
 
@@ -189,7 +188,7 @@ def _is_evidence(seen: Observation, route: Route, experiment: Experiment) -> boo
 def _judge_failures(
     seen: Observation, entry: KeptFailure, others: Sequence[KeptFailure], expects_failure: bool
 ) -> Proof | None:
-    own = [key for key in seen.labels if any(key == kept or is_same_family(kept, key) for kept in entry.keys)]
+    own = [key for key in seen.labels if key in entry.keys]
     new = [
         key
         for key, labels in seen.labels.items()

@@ -9,18 +9,25 @@ Rules
 3. The measurements do not stop because of their results, and each one that starts is awaited. A failure may
    end a run sooner or later than a pass.
 4. However short the budget is, one round of trials and one of measurements run.
+5. A winner keeps only the faults that fired before its failure. If others keep missing in its first round of
+   measurements, it loses those too, and the measurements begin anew. Without a winner, the first script is
+   measured, less the faults that several trials have missed.
+6. A cluster on a damaged image may be awaited for minutes. Long after the budget, such measurements are
+   abandoned in spite of rule 3. They count as passes, which can only make the proof longer.
 """
 
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from splitbrain.harness.confirmation import Narrowing, Repetition, RerunResult, judge_rerun
-from splitbrain.harness.keeping.candidates import Candidates
+from splitbrain.harness.keeping.candidates import Candidates, count_distinct_faults, trim_script
 from splitbrain.harness.keeping.experiments import Experiment
-from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Labels, Observation
+from splitbrain.harness.keeping.images import ImageExperiment
+from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Labels, Observation, has_untried_images
 from splitbrain.harness.keeping.problem import Problem
 from splitbrain.harness.kept.needs import format_needs
 
@@ -29,6 +36,7 @@ _TRIES_MAX = 3
 """How often a script is tried if it keeps passing. Few failures show in every run."""
 _FAILED_STARTS_MAX = 3
 _PROGRESS_SECONDS = 15.0
+_OVERTIME_SECONDS = 120.0
 
 
 class RerunsCannotStart(Exception):
@@ -43,11 +51,16 @@ class _Candidate:
     attempts_max: int = field(default=_TRIES_MAX, compare=False)
 
 
+def _measure(candidate: _Candidate) -> tuple[int, int]:
+    return len(candidate.faults), count_distinct_faults(candidate.experiment)
+
+
 @dataclass
 class _Run:
     candidate: _Candidate
     is_measurement: bool = False
     seen: Observation | None = None
+    began: float = field(default_factory=time.monotonic)
 
 
 class RouteSearch:
@@ -57,7 +70,10 @@ class RouteSearch:
         self._problem, self._candidates, self._say = problem, candidates, say
         whole, *others = (_Candidate(script, frozenset(candidates.suspects)) for script in candidates.whole)
         first = [whole, *self._iter_smaller(whole), *others]
-        self._narrowing = Narrowing(first, self._iter_smaller, whole if candidates.has_failed else None)
+        self._narrowing = Narrowing(
+            first, self._iter_smaller, whole if candidates.has_failed else None, _measure
+        )
+        self._has_reviewed_misses = False
         self._runs: dict[int, _Run] = {}
         self._run_seconds = 0.0
 
@@ -68,8 +84,14 @@ class RouteSearch:
     @property
     def repeats(self) -> tuple[int, int]:
         """How many measurements of `experiment` have failed, and how many had a verdict."""
-        measured = Repetition([self._judge(run.seen) for run in self._list_measurements() if run.seen])
+        measured = Repetition(
+            [self._judge(run.seen) if run.seen else "passed" for run in self._list_measurements()]
+        )
         return measured.failures, measured.runs
+
+    @property
+    def observations(self) -> list[Observation]:
+        return [run.seen for run in self._runs.values() if run.seen]
 
     def run(self, pool: ExperimentPool, budget: float, runs_max: int) -> None:
         """Spend about `budget` seconds, with up to `runs_max` measurements. Raises RerunsCannotStart."""
@@ -86,20 +108,53 @@ class RouteSearch:
                 self._runs[pool.start(run.candidate.experiment)] = run
             if not pool.running:
                 break
+            if self._is_overdue(began + budget):
+                self._say(f"out of time, with {pool.running} still running")
+                break
             for ended in pool.wait(1.0):
                 self._learn(ended)
                 printed = time.monotonic()
+            self._review_misses(min(runs_max, pool.slots))
             self._check_starts(_FAILED_STARTS_MAX + pool.running)
             if time.monotonic() - printed > _PROGRESS_SECONDS:
                 printed = time.monotonic()
                 self._say(f"{pool.running} running")
         self._check_starts(1)
         for run in self._list_measurements():
-            self._problem.add_keys(run.seen.labels if run.seen else ())
+            if run.seen is not None:
+                self._problem.add_related_keys(run.seen)
+
+    def _is_overdue(self, deadline: float) -> bool:
+        measurements = self._list_measurements() if isinstance(self.experiment, ImageExperiment) else []
+        return (
+            bool(measurements) and time.monotonic() > max(deadline, measurements[0].began) + _OVERTIME_SECONDS
+        )
+
+    def _review_misses(self, round_size: int) -> None:
+        ended = [run.seen for run in self._list_measurements() if run.seen]
+        if self._has_reviewed_misses or len(ended) < max(round_size, 2):
+            return
+        self._has_reviewed_misses = True
+        misses = Counter(name for seen in ended for name in seen.missed)
+        idle = frozenset(name for name, count in misses.items() if 2 * count > len(ended))
+        # A rare fault may be the cause, so it stays unless a failure has done without it.
+        failed = [seen for seen in ended if self._problem.find_key(seen)]
+        idle = max((idle & seen.missed for seen in failed), key=len, default=idle)
+        if (trimmed := trim_script(self.experiment, idle, self._problem)) is not None:
+            self._narrowing.best = replace(self._best, experiment=trimmed)
+            self._say("measuring again, without the faults that keep missing")
 
     @property
     def _best(self) -> _Candidate:
-        return self._narrowing.best or self._narrowing.first[0]
+        if self._narrowing.best is not None:
+            return self._narrowing.best
+        first = self._narrowing.first[0]
+        trials = (run.seen for run in self._runs.values() if run.seen and not run.is_measurement)
+        misses = Counter(name for seen in trials for name in seen.missed)
+        idle = frozenset(name for name, count in misses.items() if count > 1)
+        return replace(
+            first, experiment=trim_script(first.experiment, idle, self._problem) or first.experiment
+        )
 
     def _list_measurements(self) -> list[_Run]:
         return [run for run in self._runs.values() if run.is_measurement and run.candidate == self._best]
@@ -122,20 +177,28 @@ class RouteSearch:
                 yield _Candidate(experiment, labels, _TRIES_MAX if labels else 1)
 
     def _judge(self, seen: Observation) -> RerunResult:
-        return judge_rerun(seen.outcome, has_key=self._problem.find_labels(seen) is not None)
+        has_key = self._problem.find_key(seen) is not None
+        if not has_key and has_untried_images(self.experiment, seen):  # a proof does not count it either
+            return "no verdict"
+        return judge_rerun(seen.outcome, has_key=has_key)
 
     def _learn(self, ended: Ended) -> None:
-        run = self._runs[ended.number]
-        run.seen, self._run_seconds = ended.seen, ended.seconds
-        if (labels := self._problem.find_labels(ended.seen)) is not None:
-            self._problem.add_keys(ended.seen.labels)
-            self._problem.sightings.append(labels)
+        run, seen = self._runs[ended.number], ended.seen
+        run.seen, self._run_seconds = seen, ended.seconds
+        if (key := self._problem.find_key(seen)) is not None:
+            self._problem.add_related_keys(seen)
+            self._problem.sightings.append(seen.labels[key])
         if not run.is_measurement:
-            self._narrowing.learn(run.candidate, self._judge(ended.seen))
+            script = run.candidate.experiment
+            if key and (trimmed := trim_script(script, seen.idle.get(key, frozenset()), self._problem)):
+                self._narrowing.learn(
+                    _Candidate(trimmed, run.candidate.faults & seen.labels[key]), "same failure"
+                )
+            self._narrowing.learn(run.candidate, self._judge(seen))
         faults = format_needs([sorted(run.candidate.faults | self._candidates.constant)])
         self._say(f"{'measuring' if run.is_measurement else 'trying'} {faults}: {ended.seen.describe()}")
 
     def _check_starts(self, least: int) -> None:
-        ended = [run.seen for run in self._runs.values() if run.seen]
+        ended = self.observations
         if len(ended) >= least and all(seen.outcome == "setup failed" for seen in ended):
             raise RerunsCannotStart(ended[-1].summary)

@@ -66,17 +66,21 @@ def format_needs(alternatives: Iterable[Iterable[str]]) -> str:
 
 def list_fault_labels(history: History, results: Results, key: str, roles: Roles) -> frozenset[str]:
     """Return the labels of the faults that took effect before a run first showed the failure `key`."""
+    return list_labels_before(history, roles, find_failure_seconds(history, results, key))
+
+
+def find_failure_seconds(history: History, results: Results, key: str) -> float:
+    """Return when a run first showed the failure `key`, or infinity if that is unknown."""
     failures = [found for found in list_all_failures(results, history) if found.key == key]
     counted = [found for found in failures if found.excuse is None] or failures
-    seen = min((found.interval[1] for found in counted if found.interval), default=math.inf)
-    return list_labels_before(history, roles, seen)
+    return min((found.interval[1] for found in counted if found.interval), default=math.inf)
 
 
 def list_labels_before(history: History, roles: Roles, seconds: float = math.inf) -> frozenset[str]:
     """Return the labels of the faults that took effect up to a time of the run."""
     labels: set[str] = set()
     for fault in (*list_injected_faults(history), *find_kills_that_forced_elections(history)):
-        if _has_acted(fault.record) and _get_earliest_effect_seconds(fault) <= seconds:
+        if _has_acted(fault.record) and get_earliest_effect_seconds(fault) <= seconds:
             labels.update(_label_record(fault.kind_definition, fault.record, roles))
     # An operator's action that crashes a node may never complete.
     for operation in list_fault_operations(history):
@@ -127,7 +131,7 @@ def _has_acted(record: FaultRecord) -> bool:
     return record.has_taken_effect or is_cut_short
 
 
-def _get_earliest_effect_seconds(fault: Fault) -> float:
+def get_earliest_effect_seconds(fault: Fault) -> float:
     """Count from the invocation, because a node can fail before the fault's operation has completed."""
     invoked_ns = fault.begin_ns if fault.start is None else fault.start.begun.time
     return invoked_ns / 1e9 + (fault.record.waited or 0.0) + fault.record.firing_seconds

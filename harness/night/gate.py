@@ -5,7 +5,8 @@ Rules
 1. Each red key is matched alone, with the faults from before it was seen. An open key excuses no other key.
 2. Any other fault of the run may have caused the same key again, however late it came. So may the planned
    faults of a run that a violation has cut short. Those call for a cross-check (`harness.night.cross_check`).
-3. An open failure does not excuse a problem of the harness, or a checker that gave up.
+3. An open failure does not excuse a problem of the harness, or a checker that gave up. Only an outage
+   explains missing evidence: a node that is down, no recovery, or a run that ended early.
 4. The recorded run is the cross-check of its crash images: it had the same faults, without the last crash.
 """
 
@@ -14,7 +15,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
@@ -24,13 +24,14 @@ from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.kept import needs
 from splitbrain.harness.kept.entries import KeptFailure, load_entries
-from splitbrain.harness.kept.matching import Match, match_failure
+from splitbrain.harness.kept.matching import match_entries
 from splitbrain.harness.night.trial import find_image_statistics
 from splitbrain.harness.store import FAILED, KEPT, Results, TestRecord
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.store.standings import KeptRecord, Standing
 
 _HARNESS_PROBLEMS = ("setup", "injection", "harness", "store", "client")
+_OUTAGES = ("crash", "recovery", "violation")
 
 
 def read_kept_records(systems: Iterable[str]) -> list[KeptRecord]:
@@ -78,7 +79,7 @@ class Gate:
         standings, suspects = [], _list_suspects(record, history, results)
         for key in list_keys(results):
             labels = needs.list_fault_labels(history, results, key, record.roles)
-            match = self._match(key, labels)
+            match = match_entries(self.kept, key, labels)
             standing = Standing(key=key, status=match.standing, faults=tuple(sorted(labels)))
             if match.entry is not None:
                 standing = replace(standing, name=match.entry.name, reason=match.entry.reason)
@@ -133,21 +134,6 @@ class Gate:
         labels = needs.list_labels_before(history, record.roles) if self.kept else frozenset()
         return [kept for kept in self.kept if any(needs.are_needs_met(some, labels) for some in kept.needs)]
 
-    def _match(self, key: str, labels: Collection[str]) -> Match:
-        entries = (
-            KeptFailure(
-                name=kept.name,
-                directory=Path(kept.name),
-                status=kept.status,
-                reason=kept.reason,
-                system="",
-                keys=kept.keys,
-                needs=kept.needs,
-            )
-            for kept in self.kept
-        )
-        return match_failure(entries, "", key, labels)
-
     def _note_other_faults(self, standing: Standing, suspects: Collection[str]) -> Standing:
         known = self.list_known_needs(standing)
         others = sorted(label for label in suspects if not any(needs.is_match(need, label) for need in known))
@@ -174,13 +160,15 @@ def _list_suspects(record: TestRecord, history: History, results: Results) -> fr
 
 
 def _find_doubt(results: Results) -> str:
-    """Return why the run cannot rule out other failures. A lack of evidence may follow from the open one."""
+    """Return why the run cannot rule out other failures. A lack of evidence may follow from an outage."""
     for problem in results.problems:
         if problem.kind in _HARNESS_PROBLEMS and problem.excuse is None:
             return problem.message
-    has_outage = results.outcome != "invalid" or bool(results.problems)
+    has_outage = any(problem.kind in _OUTAGES for problem in results.problems) or any(
+        verdict.outcome == "liveness" and verdict.valid == "invalid" for verdict in results.verdicts
+    )
     for verdict in results.verdicts:
-        may_follow = verdict.checker == "evidence" or (has_outage and "traceback" not in verdict.details)
+        may_follow = has_outage and "traceback" not in verdict.details
         if verdict.valid == "unknown" and verdict.excuse is None and not may_follow:
             return f"{verdict.checker}: {verdict.summary}"
     return ""

@@ -9,6 +9,8 @@ Rules
 3. A cause leaves up to a third of the remaining share to later causes, and less as the hunt nears its end.
    Only its first rerun may use that reserve.
 4. If no script can express a trial, its seed is rerun until it fails, with all its faults.
+5. A rerun that has missed a fault is tried once more without waiting for it. What it waited for, such as a
+   line in a log, may have come from the faults that were left out.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import chain
 from pathlib import Path
 
 import msgspec
@@ -23,10 +26,11 @@ from msgspec.structs import replace
 
 from splitbrain.harness import store
 from splitbrain.harness.confirmation import Narrowing
-from splitbrain.harness.history import History
+from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.index.reruns import count_repeats, judge_run
 from splitbrain.harness.night import causes
 from splitbrain.harness.scenarios import scenario
+from splitbrain.harness.shrinking.idle_faults import list_idle_faults
 from splitbrain.harness.shrinking.narrowing import list_subsets
 from splitbrain.harness.shrinking.repeat_records import RepeatedFailure, identify_fault_set
 from splitbrain.harness.shrinking.script_extraction import extract_script
@@ -77,13 +81,14 @@ class FaultSearch:
 
     def narrow(self, cause: str) -> bool:
         """Rerun the trial with ever fewer faults. Return False if the time ran out first."""
-        narrowing, spent_before = self._create_narrowing(cause), self.entry.rerun_seconds
+        builder, retries = self._create_builder(cause), list[Rerun]()
+        narrowing, spent_before = self._create_narrowing(builder), self.entry.rerun_seconds
         for rerun, run in self._done:
             narrowing.learn(rerun, judge_run(run, cause))
         for _ in range(_RUNS_MAX):
             spent, is_finished = self.entry.rerun_seconds, True
             limit = self.read_budget().compute_limit(spent, spent - spent_before)
-            for rerun in filter(self._can_run, narrowing.iter_due()):
+            for rerun in filter(self._can_run, chain(retries, narrowing.iter_due())):
                 if self._estimate_seconds(rerun) < limit:
                     break
                 is_finished = False
@@ -93,14 +98,22 @@ class FaultSearch:
             if run.trial is None:
                 break
             narrowing.learn(rerun, judge_run(run, cause))
+            retries = self._list_retries(builder, rerun, run)
         return False
+
+    def _list_retries(self, builder: RerunBuilder | None, rerun: Rerun, run: RunRecord) -> list[Rerun]:
+        if isinstance(builder, ScriptBuilder) and rerun.scenario and run.outcome == "unknown":
+            with suppress(OSError, BrokenHistory):
+                history = History.read(self.root / str(run.folder) / "history.jsonl")
+                if retry := builder.build_retry(rerun, list_idle_faults(rerun.scenario, history)):
+                    return [retry]
+        return []
 
     @property
     def _is_simulated(self) -> bool:
         return get_world_traits(self.entry.world).is_simulated
 
-    def _create_narrowing(self, cause: str) -> Narrowing[Rerun]:
-        builder = self._create_builder(cause)
+    def _create_narrowing(self, builder: RerunBuilder | None) -> Narrowing[Rerun]:
         if builder is None:
             return Narrowing([Rerun((), None, attempts_max=1 if self._is_simulated else RERUNS)])
         self.entry.fault_count = len(builder.suspects)

@@ -67,13 +67,13 @@ def build_script_test(scenario: Scenario) -> Test:
         generator=schedule_tracks([track]) if steps else None,
         safety_only=scenario.safety_only,
         core=None,
-        asked=_list_required_faults(scenario),
+        asked=list_required_faults(scenario),
         spare={},
     )
     return replace(test, nemesis=package)
 
 
-def _list_required_faults(scenario: Scenario) -> tuple[frozenset[str], ...]:
+def list_required_faults(scenario: Scenario) -> tuple[frozenset[str], ...]:
     labels: dict[str, list[str]] = {}
     for label, step in get_script(scenario).steps_by_label.items():
         if is_fault_start(step.f):

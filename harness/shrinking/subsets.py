@@ -14,6 +14,7 @@ from splitbrain.harness.faults.timeline import is_fault_start
 from splitbrain.harness.scenarios.fault_script import RecordedStep, ScriptStep, round_seconds
 from splitbrain.harness.scenarios.scenario import Fault, Scenario
 from splitbrain.harness.shrinking import candidates, reruns
+from splitbrain.harness.shrinking.idle_faults import is_dropped, remove_idle_faults
 from splitbrain.harness.shrinking.narrowing import Suspect, Suspects, list_first_guesses, rank_suspects
 from splitbrain.harness.store.night import RERUNS
 from splitbrain.harness.store.records import FailureRecord
@@ -34,6 +35,8 @@ class Rerun:
     attempt: int = 0
     """Tells equal reruns apart."""
     attempts_max: int = field(default=1, compare=False)
+    idle: frozenset[str] = field(default=frozenset(), compare=False)
+    """The names of the faults that it no longer waits for, because an earlier rerun has missed them."""
 
 
 class RerunBuilder(Protocol):
@@ -94,7 +97,19 @@ class ScriptBuilder:
         shorter = replace(
             loaded, script=replace(script, background=background), time_limit=min(seconds, base.time_limit)
         )
-        return Rerun(kept, candidates.copy_with_steps(shorter, steps))
+        idle = failed.idle if failed else frozenset[str]()
+        return Rerun(kept, remove_idle_faults(candidates.copy_with_steps(shorter, steps), idle), idle=idle)
+
+    def build_retry(self, missed: Rerun, idle: frozenset[str]) -> Rerun | None:
+        """Return a rerun like `missed` that does not wait for its `idle` faults, unless none is left."""
+        kept = tuple(
+            fault
+            for fault in missed.faults
+            if fault.is_background or not is_dropped(self._recorded[fault.position].step, idle)
+        )
+        if missed.scenario is None or missed.idle or not (idle and kept):
+            return None
+        return Rerun(kept, remove_idle_faults(missed.scenario, idle), idle=idle)
 
     def _choose_rest_seconds(self, fault: Suspect, kept: Sequence[Suspect]) -> float:
         """Return the wait before a fault: as long as the system had to recover from the last one like it."""

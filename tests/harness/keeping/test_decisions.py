@@ -1,21 +1,34 @@
 """What the search and the proof make of given results."""
 
+from dataclasses import replace
 from itertools import chain, repeat
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.crash_images.points import Point
-from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange
-from splitbrain.harness.keeping.candidates import Candidates
+from splitbrain.harness.crash_images.points import NodeLoss, Point
+from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
+from splitbrain.harness.keeping.candidates import Candidates, select_nearest
 from splitbrain.harness.keeping.experiments import ScriptExperiment
-from splitbrain.harness.keeping.images import ImageExperiment, choose_points
+from splitbrain.harness.keeping.images import (
+    ImageExperiment,
+    choose_points,
+    iter_reduced_points,
+    read_remains,
+)
 from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Observation
 from splitbrain.harness.keeping.problem import Problem
 from splitbrain.harness.keeping.proving import ProofOptions, repeat_until_proved
 from splitbrain.harness.keeping.search import RerunsCannotStart, RouteSearch
 from splitbrain.harness.kept.entries import parse_entry
+from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario
+from splitbrain.harness.shrinking.idle_faults import name_step
+from splitbrain.harness.shrinking.narrowing import Suspect
+from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.worlds.disk.cuts import Loss
+from splitbrain.harness.worlds.disk.journal import Kind
 
 PASSED = Observation("valid", "", is_complete=True, faults=frozenset(["kill"]))
 MISSED = Observation("unknown", "a fault never fired")
@@ -96,7 +109,7 @@ def test_only_enough_runs_whose_faults_fired_are_a_proof(repeats, runs, budget, 
 
 def prove(experiment, observe, repeats="[12, 12]", budget=1e9):
     shared = f"reason = 'x'\nsystem = 'etcd'\nneeds = ['kill']\nrepeats = {repeats}\n"
-    entry = parse_entry(f"{shared}status = 'fixed'\nkeys = ['lost-write']", Path("lost"))
+    entry = parse_entry(f"{shared}status = 'fixed'\nkeys = ['lost-write', 'transactions:g2']", Path("lost"))
     other = parse_entry(f"{shared}status = 'open'\nkeys = ['stale-read']", Path("stale"))
     pool, options = PlannedPool(observe), ProofOptions(Path(), print, budget=budget)
     return repeat_until_proved(pool, experiment, entry, entry.routes[0], [entry, other], options).result
@@ -124,3 +137,89 @@ def test_an_image_is_tried_at_its_place_or_else_at_its_files():
     assert choose_points(crash, others) == []
     cut = CrashImageRecord(last=crash.last, following=crash.following, lost="all", is_posix_only=True)
     assert choose_points(cut, [same, *others]) == [others[0]._replace(is_posix=True)]
+
+
+def test_a_power_cut_is_tried_where_its_needed_loss_recurs():
+    def lose(path, to=""):
+        return NodeLoss("n1", Loss(1.0, Kind.WRITE, path, to))
+
+    same = Point("n1", 1, True, "a", DiskChange("write", "log"), DiskChange("sync", "log"))
+    renamed = Point("n1", 2, True, "b", DiskChange("replace", "9.tmp", "conf"), DiskChange("sync", ""))
+    needed = (lose("5.tmp", "conf").to_record(),)
+    crash = CrashImageRecord(last=same.last, following=same.following, lost="some", needed=needed)
+    losses = {same: [lose("log")], renamed: [lose("log"), lose("9.tmp", "conf")]}
+    assert [*iter_reduced_points(crash, [*losses], losses.get)] == [
+        renamed._replace(losses=(lose("9.tmp", "conf"),))
+    ]
+    assert choose_points(crash, [*losses]) == [same, renamed]
+
+
+def test_a_short_script_has_the_nearest_faults_from_before_the_failure():
+    late, near, far = (Suspect(second, "kill", second, second + 1) for second in (7, 4, 1))
+    labels = dict.fromkeys([near, far, late], frozenset(["kill"]))
+    assert select_nearest(labels, {"kill"}, 6, 1) == (near,)
+    assert select_nearest(labels, {"kill"}, 6, None) == (near, far)
+
+
+LUCKY = frozenset(["kill (at log:elected)"])
+
+
+@pytest.mark.parametrize(
+    ("first_runs", "name", "repeats"),
+    [
+        ([replace(fail("lost-write"), idle={"lost-write": LUCKY})], "kill", (3, 3)),
+        ([], "kill", (3, 3)),
+        ([fail("lost-write")], "kill", (3, 3)),
+        ([fail("lost-write")] * 2, *LUCKY, (1, 1)),
+    ],
+)
+def test_a_script_stops_waiting_for_luck_unless_its_failures_depend_on_it(first_runs, name, repeats):
+    steps = [ScriptStep(1, "start-kill", {"nodes": ["n1"]}, moment="log:elected"), ScriptStep(1, "stop-kill")]
+    script = ScriptExperiment(
+        Scenario(workload="set", world="netns", time_limit=9, script=FaultScript("", steps=steps))
+    )
+    problem = Problem(Path(), SimpleNamespace(roles=Roles()), ["lost-write"], frozenset(["kill"]))
+    results = chain(first_runs, repeat(replace(MISSED, missed=LUCKY)))
+    found = RouteSearch(problem, Candidates([script], False, ["kill"], lambda _: None), print)
+    found.run(PlannedPool(lambda run: next(results) if run == script else fail("lost-write")), 1e9, 3)
+    assert ([*map(name_step, found.experiment.spec.script.faults)], found.repeats) == ([name], repeats)
+
+
+@pytest.mark.parametrize(
+    ("key", "shown", "added"),
+    [
+        ("lost-write", ["stale-read"], ["stale-read"]),
+        ("stale-read", ["lost-write"], []),
+        ("lost-write", ["lost-write", "crash:abort", "not-recovered"], []),
+        ("crash:abort", ["crash:abort", "lost-write", "not-recovered"], ["not-recovered"]),
+        ("transactions:g2", ["transactions:g-single"], ["transactions:g-single"]),
+    ],
+)
+def test_only_related_keys_join_an_entry(key, shown, added):
+    problem = Problem(Path(), None, [key], frozenset(["kill"]))
+    problem.add_related_keys(fail(*shown))
+    assert problem.keys == [key, *added]
+
+
+def test_a_proof_matches_keys_exactly_like_the_gate():
+    assert prove(None, lambda _: fail("transactions:g2")) == "returned"
+    assert prove(None, lambda _: fail("transactions:g0")) == "other failure"
+
+
+def test_progress_is_one_short_line():
+    assert len(Observation("unknown", "a long reason " * 40).describe()) <= 60
+
+
+@pytest.mark.parametrize(("content", "rest"), [(b"", "nothing"), (bytes(9), "zeros"), (b"old", "data")])
+def test_an_empty_file_differs_from_one_with_zeros(tmp_path, content, rest):
+    (data := tmp_path / "nodes/n1/data").mkdir(parents=True)
+    (data / "conf").write_bytes(content)
+    assert read_remains(tmp_path, [LostChange("n1", DiskChange("write", "tmp", "conf"))]) == {("conf", rest)}
+
+
+def test_abandoned_images_do_not_raise_the_rate(monkeypatch):
+    monkeypatch.setattr("splitbrain.harness.keeping.search._OVERTIME_SECONDS", -1)
+    candidates = Candidates([ImageExperiment(None, CrashImageRecord(), Path())], True, [], lambda _: None)
+    found = RouteSearch(Problem(Path(), None, ["lost-write"], frozenset()), candidates, print)
+    found.run(PlannedPool(lambda _: fail("lost-write")), 0, 3)
+    assert found.repeats == (0, 3)

@@ -130,7 +130,7 @@ def test_ctrl_c_leaves_nothing(project):
         keep.send_signal(signal.SIGINT)
         assert b"nothing was kept" in keep.stderr.read()
     assert keep.returncode == 130
-    assert not [*project.path.glob("kept-failures"), *project.path.glob("store/.keep-*")]
+    assert not [*project.path.glob("kept-failures"), *project.path.glob("store/kept/*")]
 
 
 @pytest.mark.nightly

@@ -7,12 +7,16 @@ from msgspec.structs import replace
 
 from splitbrain.harness import store
 from splitbrain.harness.cli import main
-from splitbrain.harness.keeping.problem import Problem, read_problem
+from splitbrain.harness.faults.kinds import decode_record
+from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Observation
+from splitbrain.harness.keeping.problem import Problem, find_image_need, read_problem
 from splitbrain.harness.kept.entries import parse_entry
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.store import ProblemRecord, Results
+from splitbrain.harness.store.records import LoggedError
 from splitbrain.harness.store.standings import Standing
+from splitbrain.harness.systems.options import Roles
 
 
 @pytest.fixture
@@ -57,3 +61,47 @@ def test_a_reruns_key_is_left_to_another_entry_only_if_that_covers_it(record, ne
     problem.exclude_kept([parse_entry(text, Path("stale"))])
     problem.add_keys(["stale-read"])
     assert problem.keys == ["lost-write", *added]
+
+
+@pytest.mark.parametrize(
+    ("keys", "line", "need"),
+    [(["crash:torn"], 2, {"kill@db"}), (["crash:torn"], 0, None), (["crash:torn", "lost-write"], 2, None)],
+)
+def test_only_a_named_crash_needs_no_more_than_its_image(record, tmp_path, keys, line, need):
+    error = LoggedError(kind="message", name="torn", message="torn", node="db", line=line)
+    results = store.read_results(write_run(tmp_path, record))
+    results.problems = [ProblemRecord(kind="crash", message="", code="exit", node="db", error=error)]
+    roles = Roles({"db": ("db",), "worker": ("worker",)}, has_majority=False)
+    problem = Problem(Path(), replace(record, roles=roles), keys, frozenset())
+    assert (
+        find_image_need(problem, results, decode_record("crash-images", {"nodes": ["db", "worker"]})) == need
+    )
+
+
+def test_a_rerun_with_a_new_route_to_another_entry_stays(record, tmp_path, monkeypatch, capsys):
+    class FailingPool(ExperimentPool):
+        running = 0
+
+        def start(self, experiment):
+            assert not self._is_known, "late work would count as lost"
+            self.running, self._started = 1, self._started + 1
+            return self._started
+
+        def wait(self, seconds=None):
+            self.running, directory = 0, store.create_run_directory(self._root, "set")
+            return [
+                Ended(
+                    self._started, Observation("crashed", "", {"crash:x": frozenset(["kill"])}, directory), 1
+                )
+            ]
+
+    monkeypatch.setattr("splitbrain.harness.cli._keeping.ExperimentPool", FailingPool)
+    monkeypatch.chdir(tmp_path)
+    (old := tmp_path / "kept-failures" / "old").mkdir(parents=True)
+    text = "status = 'open'\nreason = 'x'\nsystem = 'proconsul'\nkeys = ['crash:x']\nneeds = ['pause']"
+    (old / "failure.toml").write_text(text)
+    directory = write_run(tmp_path / "store", record)
+    (directory.parent / "latest").symlink_to(directory)
+    assert main(["keep", str(directory), "--reason=x", "--trust", "--jobs=1", "--runs=2"]) == 0
+    [saved] = Path("store/kept").glob("*/*/*")
+    assert f"splitbrain keep {saved} --trust --key=crash:x --into=old" in capsys.readouterr().out

@@ -18,6 +18,7 @@ from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord, TrialRecord
 from splitbrain.harness.store.standings import KeptRecord, Standing
 from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.verdict import Verdict
 from tests.support.forgetful_store import write_entry
 
 CRASH = ProblemRecord(kind="crash", message="n1 exited", at=1.5, code="exit", status="abort")
@@ -167,3 +168,17 @@ def test_a_sweep_goes_past_seeds_with_an_open_failure(tmp_path):
     EntryRunner(EntryJob(entry=entry, store=str(tmp_path), seconds=600, kept=kept), lambda entry: None).run()
     assert (entry.tried, entry.outcome, entry.failures) == (3, "invalid", [])
     assert entry.runs[0].seed < 3 and not [*tmp_path.glob("*/*/scenario.small.json")]
+
+
+@pytest.mark.parametrize(("problems", "outcome"), [([], "unknown"), ([CRASH], "allowed")])
+def test_only_an_outage_explains_missing_evidence(problems, outcome):
+    gate = Gate([keep(("kill",), keys=("counter", "crash:abort"))])
+    run = judge(gate, build_record("kill"), *problems)
+    verdicts = [
+        Verdict(checker="counter", valid="invalid", summary="wrong"),
+        Verdict(checker="evidence", valid="unknown", summary="no final read"),
+    ]
+    gate.review(
+        run.record, run.history, results := replace(run.results, outcome="invalid", verdicts=verdicts)
+    )
+    assert results.counted_outcome == outcome

@@ -6,8 +6,10 @@ from random import Random
 
 import pytest
 
+from splitbrain.harness.history import History
 from splitbrain.harness.scenarios.fault_script import FaultScript, RecordedStep, ScriptStep
 from splitbrain.harness.scenarios.scenario import Fault, PacketOrDiskFault, Scenario, validate
+from splitbrain.harness.shrinking.idle_faults import list_idle_faults
 from splitbrain.harness.shrinking.narrowing import Suspect, list_first_guesses, list_subsets, rank_suspects
 from splitbrain.harness.shrinking.subsets import ScriptBuilder, SimulationBuilder
 from splitbrain.harness.store import StoreError, repeats
@@ -110,3 +112,19 @@ def test_a_late_power_cut_goes_before_an_early_pause_if_the_loss_was_seen_after_
 def test_a_fault_without_a_least_length_takes_turns_with_others():
     timing = FaultTiming(time_limit=12, fault_seconds=0.0, turn=(0, 3))
     assert len(schedule_faults("request", ["reset"], timing, Random(1))) >= 4
+
+
+def test_a_retry_drops_a_fault_that_never_fired_and_the_wait_for_a_line_that_never_came():
+    steps = [
+        ScriptStep(1, "start-kill", {"nodes": ["n1"]}),
+        ScriptStep(1, "stop-kill"),
+        ScriptStep(1, "start-pause", {"nodes": ["n1"]}, moment="log:elected"),
+        ScriptStep(1, "stop-pause"),
+    ]
+    base = Scenario(workload="set", world="netns", time_limit=20, script=FaultScript(""))
+    builder = ScriptBuilder(base, [RecordedStep(*timed) for timed in enumerate(steps)], LOST, None)
+    missed = builder.build_rerun(builder.suspects)
+    retry = builder.build_retry(missed, list_idle_faults(missed.scenario, History([])))
+    for rerun in (retry, builder.build_rerun(retry.faults, retry)):
+        assert [(step.f, step.moment) for step in rerun.scenario.script.faults] == [("start-pause", "")]
+    assert builder.build_retry(retry, frozenset(["pause"])) is None
