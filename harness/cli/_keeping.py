@@ -152,7 +152,10 @@ def _rerun(
         print_error(f"warning: the entry gets no script, because {error}.")
         return None, (0, 0), {}
     if not options.trust:
-        for experiment in filter(None, [*candidates.whole, candidates.build(frozenset(candidates.suspects))]):
+        experiments: list[Experiment] = [*candidates.whole]
+        if (short := candidates.build(frozenset(candidates.suspects))) is not None:
+            experiments.append(short)
+        for experiment in experiments:
             check_trust(experiment, problem.directory / "test.json")
     _warn_about_contents(candidates.whole[0])
     began, jobs = time.monotonic(), options.jobs or compute_default_parallelism()

@@ -238,5 +238,5 @@ def _read_hunts(root: Path) -> Iterator[night.NightRecord]:
 def _read_observation(directory: Path | None) -> Observation | None:
     """Return None for a run that was deleted or is damaged. It would only have added to what is known."""
     with suppress(*_UNREADABLE):
-        return directory and Observation.of_run(directory, store.read_results(directory))
+        return Observation.of_run(directory, store.read_results(directory)) if directory else None
     return None
