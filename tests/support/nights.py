@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import threading
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -32,6 +33,8 @@ REAL: Sequence[Real] = [
     ("set", "partition", "loses writes"),
     ("register", "partition", "reads stale"),
 ]
+_DECODING = threading.Lock()
+"""msgspec can crash if a thread decodes a type while another still prepares it for its first use."""
 
 
 class Unseen:
@@ -68,10 +71,13 @@ def _run(real: Real, directory: Path, seconds: float) -> tuple[TestRecord, Resul
     problems = run_synchronously(build_test(record), Memory(), directory, Unseen())
     # What went wrong is the system's, and nothing that anybody asked for.
     record = msgspec.structs.replace(record, extra={}, reads="consistent")
-    store.write_test_record(directory, record)
-    history = History.read(directory / "history.jsonl")
-    results = checking.check_history_and_decide_outcome(history, build_checkers(build_test(record)), problems)
-    store.write_results(directory, results)
+    with _DECODING:
+        store.write_test_record(directory, record)
+        history = History.read(directory / "history.jsonl")
+        results = checking.check_history_and_decide_outcome(
+            history, build_checkers(build_test(record)), problems
+        )
+        store.write_results(directory, results)
     return record, results
 
 
