@@ -142,13 +142,18 @@ class Gossip(SerfMembership):
             self._record_response(response)
             return
         message = queries.encode_response(response)
-        self._send(query.asker, wire.encode(wire.UserMessage(message)), self._table.get(query.asker_name))
+        self._send_alone(query.asker, query.asker_name, message)
         if 0 < query.relay_factor < len(self._records):
-            relay = wire.encode(
-                wire.UserMessage(queries.encode_relayed_response(query.asker, query.asker_name, message))
-            )
+            relay = queries.encode_relayed_response(query.asker, query.asker_name, message)
             for node in self._table.pick_random_nodes(query.relay_factor, self._can_relay_query_responses):
-                self._send(node.address, relay, node)
+                self._send_alone(node.address, node.name, relay)
+
+    def _send_alone(self, to: Address, name: str, message: bytes) -> None:
+        """Send a Serf message to a member without any queued broadcast, as memberlist's `SendToAddress` does.
+
+        Otherwise responses would use up a query's few retransmissions on the member that has sent it.
+        """
+        self._send_compound_packet(to, [wire.encode(wire.UserMessage(message))], self._table.get(name))
 
     def _can_relay_query_responses(self, node: Node) -> bool:
         return node is not self._me and node.state is ALIVE and node.versions[1] >= _PROTOCOL_RELAY
@@ -156,7 +161,7 @@ class Gossip(SerfMembership):
     def _relay_query_response(self, payload: bytes) -> None:
         """Forward a relayed response to the query's originator. Raises MalformedMessage."""
         to, name, message = queries.decode_relayed_response(payload)
-        self._send(to, wire.encode(wire.UserMessage(message)), self._table.get(name))
+        self._send_alone(to, name, message)
 
     def _record_response(self, response: queries.Response) -> None:
         """Record a response to an open query. Acks, duplicates and late responses are ignored."""

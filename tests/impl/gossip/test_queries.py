@@ -59,6 +59,13 @@ def test_a_query_is_acked_once_and_passed_on_once() -> None:
     assert len(silent._events_queue) == 2, "it was for us alone"
 
 
+def test_a_response_spends_no_retransmission_of_the_query() -> None:
+    core = agent()
+    core.on_datagram(wire.encode_packet([wire.encode(wire.UserMessage(asked()))], False), ASKER, 1)
+    [ack] = [effect for effect in core.take_effects() if isinstance(effect, SendDatagram)]
+    assert asked() not in ack.data
+
+
 def test_who_is_not_meant_passes_it_on_all_the_same() -> None:
     core = agent()
     assert acks(core, asked(1, 1, only("n2"))) == acks(core, asked(2, 1, tag("role", "web"))) == 0
