@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from http import HTTPStatus
 from typing import Any
 
 import msgspec
@@ -32,6 +33,8 @@ from splitbrain.harness.worlds import Cluster
 SETTLE_SECONDS = 10.0
 """The least time between removing a server and wiping one. A leader counts a wiped server as alive for a
 while, and would let a removal leave a configuration whose quorum needs it."""
+
+_ROTATION_ATTEMPTS = 3
 
 _FAILED = 4
 """Serf's status of a failed member."""
@@ -117,6 +120,15 @@ class Operator:
 
     async def perform(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         """Perform an operation through `node`. Raises `Refused`, `Indeterminate` or TimeoutError."""
+        try:
+            await self._perform(cluster, options, node, operation)
+        except Refused as error:
+            if error.status != HTTPStatus.TOO_MANY_REQUESTS:
+                raise
+            # The `configuration` workload sets such a limit. Without a status, the operation has not failed.
+            raise Refused("a rate limit is in force") from error
+
+    async def _perform(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         call = partial(call_agent, cluster, options, node)
         self._counts[operation] += 1
         count = self._counts[operation]
@@ -124,7 +136,7 @@ class Operator:
             case "snapshot":  # with `stale`, a follower saves its own state
                 await call("GET", "/v1/snapshot?stale" if count % 2 else "/v1/snapshot")
             case "key-rotation":
-                await self.rotation.rotate(cluster, options, node)
+                await self._rotate_key(cluster, options, node)
             case "agent-token":  # without a token of its own, the agent uses the default token
                 token = {"Token": "" if count % 2 else MANAGEMENT_TOKEN}
                 await call("PUT", "/v1/agent/token/agent", token, token=RECOVERY_TOKEN)
@@ -134,6 +146,16 @@ class Operator:
                 await self._remove_failed_member(call, operation, count)
             case _:
                 raise ValueError(f"no maintenance operation {operation!r}")
+
+    async def _rotate_key(self, cluster: Cluster, options: Options, node: str) -> None:
+        """Rotate the key, and retry after an error response, since gossip may miss a healthy member."""
+        for retries_left in reversed(range(_ROTATION_ATTEMPTS)):
+            try:
+                await self.rotation.rotate(cluster, options, node)
+                return
+            except Indeterminate as error:
+                if error.status is None or not retries_left:
+                    raise
 
     async def _remove_failed_member(self, call: _Call, operation: str, count: int) -> None:
         """Remove a member that the agent sees as failed. It is added again when it returns."""

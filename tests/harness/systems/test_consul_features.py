@@ -29,19 +29,19 @@ from splitbrain.impl.settings.load import load_agent_config
 OPTIONS = Options(("n1", "n2", "n3"), 3, extra={"features": "acl,dns,encrypt,tls", "config_style": "3"})
 
 
-def run_on_cluster(directory, work):
+def run_on_cluster(directory, work, options=OPTIONS):
     world, system = Sim(), Proconsul()
 
     async def main():
-        cluster = await world.open(OPTIONS.nodes, directory, 1)
+        cluster = await world.open(options.nodes, directory, 1)
 
         async def perform(operation):
-            await system.perform_maintenance_operation(cluster, OPTIONS, "n1", operation)
+            await system.perform_maintenance_operation(cluster, options, "n1", operation)
 
         try:
-            for node in OPTIONS.nodes:
-                await system.start(cluster, OPTIONS, node)
-            await system.await_ready(cluster, OPTIONS, 30)
+            for node in options.nodes:
+                await system.start(cluster, options, node)
+            await system.await_ready(cluster, options, 30)
             await work(system, cluster, perform)
         finally:
             await cluster.close()
@@ -90,6 +90,16 @@ def test_a_dead_server_is_removed_and_delays_the_key_rotation_until_it_returns(t
         assert pings == [(False, 1), (False, 1), (True, 1)]
 
     run_on_cluster(tmp_path, work)
+
+
+def test_a_healthy_cluster_rotates_its_key_although_gossip_misses_members(tmp_path):
+    async def work(system, cluster, perform):
+        for _ in range(20):
+            await perform("key-rotation")
+        assert await probes.ping_gossip(cluster, "n8", 20, (19, 20)) == (True, 20)
+
+    nodes = tuple(f"n{number}" for number in range(1, 9))
+    run_on_cluster(tmp_path, work, Options(nodes, 1, extra={"features": "encrypt"}))
 
 
 def test_all_styles_mean_the_same_configuration(tmp_path, monkeypatch):
