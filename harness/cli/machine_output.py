@@ -147,6 +147,8 @@ def add_failures(
 
 def add_night(document: Document, record: NightRecord, root: Path) -> None:
     """Add the runs of a night or a hunt, and its entries that did not run."""
+    from dataclasses import replace
+
     from splitbrain.harness.index.hunt import summarize
     from splitbrain.harness.options.stored import suggest_trust_flag
     from splitbrain.harness.store.former_names import get_symptom_name
@@ -178,7 +180,9 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
                 "is_out_of_time": one.fault_sets.is_out_of_time,
                 "command": one.format_best_command(root, suggest_trust_flag(root, record.hunt.options)),
             }
-            for one in summary.failures
+            # This list has an element for each cause. The document's own `failures` has one for each problem.
+            for problem in summary.failures
+            for one in (replace(problem, variants=()), *problem.variants)
         ]
         hunt["log_findings"] = [
             {"error": one.error, "trials": one.trial_count, "run": root / one.run, "log": root / one.log}

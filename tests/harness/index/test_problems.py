@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.cli.machine_output import add_night
 from splitbrain.harness.index.hunt import format_summary, summarize
 from splitbrain.harness.index.problems import find_problem, list_problems
 from splitbrain.harness.store import night
@@ -59,6 +60,12 @@ def test_failures_are_merged_only_if_neither_occurs_alone():
     assert group([make_run(STALE, LOST)], [make_run(LOST, STALE)]) == [[LOST, STALE]]
     assert group([make_run(STALE, LOST)], [make_run(STALE)]) == [[LOST], [STALE]]
     assert group([make_run(STALE, LOST), make_run(STALE)]) == [[LOST], [STALE]]
+
+
+def test_the_json_of_a_hunt_still_lists_each_cause_of_a_problem(tmp_path):
+    document = {}
+    add_night(document, make_hunt([make_run(STALE, LOST)], [make_run(LOST, STALE)]), tmp_path)
+    assert [cause["key"] for cause in document["hunts"][0]["failures"]] == [LOST, STALE]
 
 
 def test_one_shared_run_does_not_merge_two_crashes():
