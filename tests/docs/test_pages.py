@@ -73,7 +73,7 @@ def test_every_page_is_within_two_clicks_of_the_readme():
 def test_each_finding_has_the_status_that_the_list_gives_it():
     listing = (DOCS / "reference" / "known-bugs.md").read_text()
     for page in (DOCS / "found").glob("*.md"):
-        cells = re.findall(r"^\| (?:Status|Depends on the disk model) \| ([\w ]*\w)", page.read_text(), re.M)
+        cells = re.findall(r"^\| (?:Status|Needs a power cut) \| ([\w ]*\w)", page.read_text(), re.M)
         assert len(cells) == 2, page.name
         assert f"/{page.name}) | {' | '.join(cells).lower()} |" in listing
 
