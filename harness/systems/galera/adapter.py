@@ -228,6 +228,7 @@ KNOWN = (
     ),
     KnownResult(
         "A healthy cluster serves stale reads",
+        # They seldom show at a low rate.
         "--workload=register --nodes=3 --rate=500 --time-limit=15",
         "allowed",
         "https://jepsen.io/blog/2026-03-16-mariadb-galera-cluster-12.1.2",
@@ -235,6 +236,7 @@ KNOWN = (
     ),
     KnownResult(
         "Killing one node loses no acknowledged write",
+        # The long interval keeps a kill from hitting the donor of a recovering node.
         "--workload=set --nodes=3 --nemesis=kill:one --rate=30 --time-limit=90 --interval=44",
         "valid",
         ONE_CRASH,

@@ -58,6 +58,7 @@ KNOWN = (
     ),
     KnownResult(
         "An isolated leader serves stale reads, and in 2.9.10 its replica then diverges",
+        # An election takes up to 9 s. A higher rate would show the compare-and-set bug instead.
         "--workload=register --nemesis='partition:leader[duration=12 times=1]' --nodes=3 --time-limit=20 "
         "--rate=30",
         "invalid",

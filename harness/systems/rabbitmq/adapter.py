@@ -120,6 +120,7 @@ KNOWN = (
     KnownResult(
         "A classic mirrored queue has two masters during a partition, and autoheal discards the confirmed "
         "messages of one",
+        # With three nodes, autoheal often stalls before the queue is drained.
         "--workload=queue --nemesis=partition:leader --nodes=2 --rate=30 --time-limit=60 --interval=29 "
         "--setting=queue=classic-mirrored --setting=partitions=autoheal",
         "allowed",

@@ -460,6 +460,7 @@ KNOWN = (
     ),
     KnownResult(
         "With WAIT an isolated master acknowledges nothing, so INCR repeats no number",
+        # With six nodes, a new master has no replica left to confirm writes.
         "--workload=ids --nemesis=partition:leader --nodes=9 --time-limit=20 --setting=wait=1",
         "valid",
         "https://redis.io/docs/latest/commands/wait/",
