@@ -69,7 +69,8 @@ __getattr__ = forward_names(__name__)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    add_options(parser.getgroup("splitbrain", "splitbrain: distributed systems under faults").addoption)
+    title = "splitbrain: distributed systems under faults (`splitbrain test --help` groups these options)"
+    add_options(parser.getgroup("splitbrain", title).addoption)
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -12,7 +12,12 @@ from typing import NoReturn
 from splitbrain import __version__
 from splitbrain._pipes import stop_when_output_closes
 from splitbrain.harness.cli import machine_output
-from splitbrain.harness.cli._help import FIRST_STEPS, GroupedCommandsFormatter
+from splitbrain.harness.cli._help import (
+    FIRST_STEPS,
+    CommandParser,
+    GroupedCommandsFormatter,
+    introduce_commands,
+)
 from splitbrain.harness.cli._output import (
     BROKEN_INPUT,
     INTERNAL_ERROR,
@@ -107,7 +112,7 @@ def _report_error(name: str, error: Exception, options: argparse.Namespace) -> i
     return code
 
 
-class _ArgumentParser(argparse.ArgumentParser):
+class _ArgumentParser(CommandParser):
     def error(self, message: str) -> NoReturn:
         self.print_usage(sys.stderr)
         self.exit(USAGE_ERROR, f"{self.prog}: {make_printable(message)}\n")
@@ -119,8 +124,8 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
 
     parser = _ArgumentParser(
         prog="splitbrain",
-        description="Test a distributed system under faults, check the recorded histories, and find and "
-        "shrink failures in a deterministic simulator.",
+        description="Run a distributed system under faults, such as partitions, kills and power cuts, and "
+        "check that it keeps its promises. Its nodes are real processes, or run in a simulator.",
         epilog=FIRST_STEPS,
         formatter_class=GroupedCommandsFormatter,
     )
@@ -128,6 +133,7 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
     commands = parser.add_subparsers(title="commands", required=True, metavar="COMMAND")
     if is_check:
         check.add_check_command(commands)
+        introduce_commands(commands.choices)
         return parser
     from splitbrain.harness import options as run_options
     from splitbrain.harness.cli import (
@@ -148,7 +154,6 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
 
     test = commands.add_parser(
         "test",
-        usage="%(prog)s [options]",
         help="run workloads against a system under faults, and check the results",
         description="Run each workload against the system under the selected faults, check its history, "
         "and write a report into the store. In a clone of the repository, `pytest harness/` does the same.",
@@ -186,6 +191,7 @@ def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:
 
     clean.add_clean_command(commands)
     starters.add_completion_command(commands, parser)
+    introduce_commands(commands.choices)
     return parser
 
 

@@ -49,18 +49,17 @@ def add_night_command(commands: Any) -> None:
     """Add the `night` subcommand."""
     night = commands.add_parser(
         "night",
-        usage="%(prog)s [options] [PLAN]",
-        help="run a plan in parallel within a time budget, and follow up on failures",
-        description="Run the entries of a plan in parallel until its time budget is spent. A failed run is "
-        "repeated to see whether it is flaky, and a failure in the simulator is shrunk.",
-        epilog="Any run option applies to all runs and overrides the plan.",
+        help="do the runs and hunts of a night file within a time budget, as in CI",
+        description="Do the runs and hunts of a night file in parallel until its time budget is spent. A "
+        "failed run is repeated to see whether it is flaky, and a failure in the simulator is shrunk.",
+        epilog="An option of a run applies to all runs, and overrides the night file.",
     )
     night.add_argument(
         "plan",
         nargs="?",
         type=Path,
-        metavar="PLAN",
-        help="a TOML file (default: every workload under every nemesis)",
+        metavar="FILE",
+        help="the night file, in TOML (default: every workload under every nemesis)",
     )
     add_worker_pool_options(night)
     night.add_argument("--resume", action="store_true", help="resume the last night, if it was interrupted")

@@ -60,11 +60,10 @@ def add_simulation_commands(commands: Any) -> None:
     """Add `sweep`, `replay` and `shrink` to the subparsers of `splitbrain`."""
     sweep = commands.add_parser(
         "sweep",
-        usage="%(prog)s [options]",
         help="run many seeds in the simulator, and save every failure",
         description="Simulate each seed with each workload, and save every failure as a scenario that "
         "`splitbrain replay` and `splitbrain shrink` accept.",
-        epilog="Without --nemesis, each seed draws swarm or a named plan.",
+        epilog="Without --nemesis, each seed draws swarm or a named fault plan.",
     )
     sweep.add_argument(
         "--seeds",
@@ -139,7 +138,6 @@ def add_simulation_commands(commands: Any) -> None:
 
     shrink = commands.add_parser(
         "shrink",
-        usage="%(prog)s [options] RUN|SCENARIO|SEED",
         help="shrink a failed run or scenario, and print it as a test",
         description="Search for the smallest scenario that fails for the same reason, and save it with a "
         "pytest test. A run on real processes becomes a short script of faults that fails as often as "

@@ -32,6 +32,7 @@ _GROUP_TITLES = {
     "workload": "workload and clients",
     "faults": "faults",
     "world": "where the nodes run",
+    "containers": "Docker and Kubernetes",
     "run": "running and results",
 }
 

@@ -37,7 +37,7 @@ _EVERYWHERE: tuple[Command, ...] = ("test", "night", "hunt", "plan", "sweep", "s
 _IN_ANY_WORLD: tuple[Command, ...] = ("test", "night", "hunt", "plan")
 """The commands that are not tied to the simulator."""
 
-_Group = Literal["system", "workload", "faults", "world", "run"]
+_Group = Literal["system", "workload", "faults", "world", "containers", "run"]
 
 
 class WrongOption(Exception):
@@ -124,7 +124,8 @@ def _declare(text: str, *, default: object = None, **details: Any) -> Any:
     """
     kind = "flag" if default is False else "repeated" if default == () else "value"
     if "world" in details:
-        details |= {"commands": _IN_ANY_WORLD, "group": "world"}
+        group = "containers" if details["world"] in ("docker", "kubernetes") else "world"
+        details |= {"commands": _IN_ANY_WORLD, "group": group}
     return field(default=default, metadata={"help": text, "kind": kind, "default": default, **details})
 
 
@@ -230,22 +231,22 @@ class RunOptions:
         world=REAL_WORLD,
     )
     system: str = _declare(
-        "the system under test: proconsul, etcd, redis, ..., memory, FILE.toml, or module:Class "
-        "(default: {default})",
+        "the system under test: your system file (FILE.toml), a built-in one (proconsul, etcd, redis, ..., "
+        "memory), or your adapter (module:Class) (default: {default})",
         default="proconsul",
         group="system",
     )
     workload: str | None = _declare(
-        "all, or comma-separated: register, set, session, watch, lock, append, wr, bank, queue, gossip, "
-        "..., or module:Class (default: {default})",
-        default_text="register,set,gossip; in a night or a hunt: all",
+        "what the clients do: all, or a comma-separated list of register, set, counter, queue, lock, append, "
+        "bank, invariant, ..., or module:Class (default: {default})",
+        default_text="register,set,gossip, or what a system file promises; in a night or a hunt: all",
         defaults={"sweep": "all", "shrink": "register"},
         group="workload",
     )
     nemesis: str = _declare(
-        f"none, all, swarm (another mixture for each seed), or comma-separated: {', '.join(KINDS)}, or "
-        "module:Class; with a target: kill:leader; or FILE.toml, a plan in which each fault has its own "
-        "victims and timing (default: {default})",
+        "the faults: none, all, swarm (another mixture for each seed), a fault plan (FILE.toml), or a "
+        f"comma-separated list of {', '.join(KINDS)}, or module:Class; a target may follow, as in "
+        "kill:leader (default: {default})",
         default="none",
         default_text="drawn",
         defaults={"sweep": "swarm", "shrink": "swarm", "hunt": None},
@@ -266,12 +267,13 @@ class RunOptions:
         group="faults",
     )
     nodes: int | None = _declare(
-        "how many nodes in each datacenter (default: 5; with several datacenters: 3; redis-cluster: 6)",
+        "how many nodes in each datacenter (default: as in the system file, or else 5; with several "
+        "datacenters: 3; redis-cluster: 6)",
         parse=parse_count,
         group="system",
     )
     servers: int | None = _declare(
-        "how many of them are servers (default: all, at most 5)", parse=parse_count, group="system"
+        "how many nodes are servers (default: all, at most 5)", parse=parse_count, group="system"
     )
     datacenters: int = _declare(
         "how many datacenters (default: {default})", parse=parse_count, default=1, group="system"
@@ -299,7 +301,7 @@ class RunOptions:
         group="workload",
     )
     time_limit: float | None = _declare(
-        "seconds of the main phase, or a time such as 90s or 2min (default: the workload's)",
+        "how long clients and faults run, in seconds or as in 2min (default: the workload's)",
         parse=parse_seconds,
         metavar="SECONDS",
         group="workload",
@@ -345,7 +347,7 @@ class RunOptions:
         group="workload",
     )
     agent: str | None = _declare(
-        "run this command as the system's agent, instead of its own",
+        "run this program on the nodes instead of the usual one, such as another release",
         parse=validate_shell_command,
         to_field=lambda text: shlex.split(text) or None,
         from_field=lambda words: shlex.join(words) if words else None,
@@ -388,13 +390,13 @@ class RunOptions:
         default=False,
     )
     plan: str | None = _declare(
-        "the runs of the night (default: every workload under every nemesis)",
+        "with --nightly: the night file (default: every workload under every nemesis)",
         commands=("test",),
         metavar="FILE",
         field=None,
     )
     budget: str | None = _declare(
-        'how long a night or a hunt may take: "8h" (default: what the plan says; for a hunt, 10min)',
+        'how long a night or a hunt may take: "8h" (default: as in the night file; for a hunt, 10min)',
         commands=("test", "night", "hunt"),
         metavar="TIME",
         field=None,

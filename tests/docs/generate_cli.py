@@ -42,12 +42,16 @@ def describe_action(action):
     return f"`{name}`", (action.help or "") % vars(action)
 
 
-def describe_parser(parser):
+def describe_actions(actions):
     return [
         describe_action(action)
-        for action in parser._actions
+        for action in actions
         if action.dest != "help" and action.help != argparse.SUPPRESS
     ]
+
+
+def describe_parser(parser):
+    return describe_actions(action for group in parser._action_groups for action in group._group_actions)
 
 
 def describe_splitbrain():
@@ -56,7 +60,10 @@ def describe_splitbrain():
     run_options = describe_parser(commands.choices["test"])
     yield "## Options of a run"
     yield "`splitbrain test` and the [pytest plugin](../how-to/pytest.md) take these options."
-    yield format_table(run_options)
+    for group in commands.choices["test"]._action_groups:
+        if rows := describe_actions(group._group_actions):
+            yield f"### {group.title[0].upper()}{group.title[1:]}"
+            yield format_table(rows)
     yield "## splitbrain"
     yield f"{escape(parser.description)} `splitbrain --version` prints the version."
     for summary in commands._choices_actions:
@@ -64,6 +71,7 @@ def describe_splitbrain():
         rows = describe_parser(command)
         shared = [row for row in rows if row in run_options]
         yield f"### splitbrain {summary.dest}"
+        yield f"```sh\n{command.example}\n```"
         yield " ".join(
             map(format_sentence, filter(None, [command.description or summary.help, command.epilog]))
         )
