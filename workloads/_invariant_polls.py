@@ -7,7 +7,8 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers.invariant import TRICKLE, Result, UnfinishedWork
+from splitbrain.checkers._invariant.run import TRICKLE, Polls, Run
+from splitbrain.checkers._invariant.violations import list_unfinished_work
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step
 from splitbrain.harness.generator.core import fill_in_process_and_time
@@ -53,7 +54,9 @@ class CountWatch(msgspec.Struct, frozen=True):
 class Overtime(msgspec.Struct, frozen=True):
     """A generator of a trickle of operations and of checks, until the work is done or the time is up."""
 
-    work: UnfinishedWork
+    run: Run
+    polls: Polls
+    """The latest results of the checks that wait for work."""
     steps: Sequence[Operation]
     """One round: the checks, and then each operation."""
     first_id: int
@@ -61,11 +64,13 @@ class Overtime(msgspec.Struct, frozen=True):
     turn: int = 0
     next_ns: int = 0
     is_busy: bool = False
+    is_done: bool = False
+    pending: Op | None = None
 
     def op(self, context: Context) -> Step:
         if self.is_busy:
             return PENDING
-        if not self.work.kinds or self.next_ns > self.end_ns:
+        if self.is_done or self.next_ns > self.end_ns:
             return None
         step = self.steps[self.turn % len(self.steps)]
         value = self.first_id + self.turn if step.f == TRICKLE else step.value
@@ -76,10 +81,11 @@ class Overtime(msgspec.Struct, frozen=True):
         return operation, replace(self, turn=self.turn + 1, is_busy=True)
 
     def update(self, context: Context, event: Op) -> Generator:
-        if event.type == "invoke" or event.f not in ("check", TRICKLE):
+        if event.f not in ("check", TRICKLE):
             return self
-        work = self.work
-        if (event.f, event.type) == ("check", "ok"):
-            work = work.update(str(event.key), msgspec.convert(event.value, Result))
+        if event.type == "invoke" or self.pending is None:
+            return replace(self, pending=event)
+        polls = self.polls.add(self.pending, event)
+        is_done = not list_unfinished_work(self.run, polls, are_final=True)
         pause_ns = 0 if self.turn % len(self.steps) else _TRICKLE_PAUSE_NS
-        return replace(self, work=work, is_busy=False, next_ns=event.time + pause_ns)
+        return replace(self, polls=polls, is_done=is_done, is_busy=False, next_ns=event.time + pause_ns)

@@ -28,14 +28,16 @@ from splitbrain.checkers.invariant import (
     Polls,
     Query,
     Result,
-    UnfinishedWork,
 )
+from splitbrain.checkers._invariant.run import ON_REPLICA, Run, get_check_name, get_replica
+from splitbrain.checkers._invariant.violations import list_unfinished_work
+from splitbrain.workloads._invariant_deletions import LivingIds
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.store.failure_kinds import KINDS_BY_SOURCE, join_key
 from splitbrain.harness.systems.described.actions import Request
-from splitbrain.harness.systems.described.invariant import Invariant
+from splitbrain.harness.systems.described.invariant import Check, Invariant
 from splitbrain.harness.systems.described.invariant_client import (
     FINAL_IDS,
     FIRST_IDS,
@@ -74,23 +76,30 @@ class InvariantWorkload(Workload):
     rate = 20.0
 
     def generator(self, test: Test) -> Source:
-        if not _get_invariant(test).operations:
+        if not (invariant := _get_invariant(test)).operations:
             return gen.repeat(Operation("probe", key="connection"))
+        creators = {name: deletion.creator for name, deletion in invariant.deletions.items()}
+        living = LivingIds(creators, test.make_random_generator(self.name))
+        if test.resumption is not None:
+            for event in test.resumption.events:
+                living.record(event)
         # The IDs do not come from the seed, because a replay may find the data of an earlier run.
-        names = _iter_operation_names(_get_invariant(test))
-        return (Operation("submit", one, name) for one, name in enumerate(names, secrets.choice(FIRST_IDS)))
+        new_ids = itertools.count(secrets.choice(FIRST_IDS))
+        operations = map(living.build_submission, _iter_operation_names(invariant), new_ids)
+        return gen.on_update(living.update, operations) if creators else operations
 
     def get_burst_size(self, test: Test) -> int:
         return GROUP_SIZE if _get_invariant(test).list_grouped_operations() else 1
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
-        count = len(_get_invariant(test).operations) + 2 * (self.get_burst_size(test) - 1)
+        invariant = _get_invariant(test)
+        count = len(invariant.submissions) * (1 + len(invariant.deletions)) + 2 * (self.get_burst_size(test) - 1)
         return max(1.0, 2 * count / test.rate)
 
     def final_generator(self, test: Test) -> Source:
         invariant = _get_invariant(test)
         limit_ns = gen.nanoseconds(_compute_settling_seconds(invariant))
-        return _CheckGenerator(invariant, test.concurrency, limit_ns, _list_growth_steps(invariant))
+        return _CheckGenerator(invariant, _build_round(test), test.concurrency, limit_ns, _list_growth_steps(test))
 
     def get_final_seconds(self, test: Test) -> float:
         invariant = _get_invariant(test)
@@ -102,26 +111,29 @@ class InvariantWorkload(Workload):
         counts = [name for name, one in invariant.checks.items() if one.expect == "growth"]
         if not counts or test.nemesis.generator is None:
             return None
-        checks = [_build_check(invariant, name, "early") for name in counts]
+        checks = [_build_check(invariant, name, [*invariant.checks], "early") for name in counts]
         return CountWatch(checks, gen.nanoseconds(test.time_limit))
 
     def build_overtime(self, test: Test, read_history: Callable[[], History]) -> Source:
         """Return a longer wait, if only a default bound would blame the application for something new."""
         if (invariant := _get_invariant(test)).is_within_given:
             return None
-        work = UnfinishedWork.from_history(history := read_history())
-        keys = {join_key(KINDS_BY_SOURCE[f"invariant:{kind}"], name) for name, kind in work.kinds.items()}
+        run = Run(history := read_history())
+        unfinished = list_unfinished_work(run, run.polls)
+        keys = {join_key(KINDS_BY_SOURCE[f"invariant:{work.kind}"], work.poll.name) for work in unfinished}
         if test.list_open_keys is not None:
             keys -= test.list_open_keys(history)
         if keys <= test.known_symptoms:
             return None
-        steps = [_build_check(invariant, name, "overtime") for name in work.kinds]
+        names, checks = {work.poll.name for work in unfinished}, _build_round(test, "overtime")
+        polls = Polls({key: poll for key, poll in run.polls.latest.items() if poll.name in names})
+        steps = [check for check in checks if check.key in polls.latest]
         steps += [Operation(TRICKLE, key=name) for name in invariant.operations]
         first_id = secrets.choice(TRICKLE_IDS[: len(TRICKLE_IDS) // 2 : GROUP_SIZE])
         limit_ns = gen.nanoseconds(_compute_settling_seconds(invariant))
         return gen.then(
-            Overtime(work, steps, first_id, int(history.time[-1]) + gen.nanoseconds(OVERTIME_SECONDS)),
-            _CheckGenerator(invariant, test.final_thread_count, limit_ns, (), "overtime"),
+            Overtime(run, polls, steps, first_id, int(history.time[-1]) + gen.nanoseconds(OVERTIME_SECONDS)),
+            _CheckGenerator(invariant, checks, test.final_thread_count, limit_ns, ()),
         )
 
     def make_probe_operation(self) -> Operation:
@@ -153,7 +165,7 @@ def _compute_settling_seconds(invariant: Invariant) -> float:
 def _iter_operation_names(invariant: Invariant) -> Iterator[str]:
     """Yield the operations in turn. Those with `{group}` get whole groups to themselves."""
     grouped = invariant.list_grouped_operations()
-    others = [name for name in invariant.operations if name not in grouped]
+    others = [name for name in invariant.submissions if name not in grouped]
     for names in itertools.cycle(itertools.cycle(some) for some in (grouped, others) if some):
         yield from itertools.islice(names, GROUP_SIZE)
 
@@ -163,32 +175,45 @@ def _get_operation_name(op: Op) -> str | None:
     return str(op.key) if op.f in ("submit", "probe") and op.key is not None else None
 
 
-def _build_check(invariant: Invariant, name: str, phase: _Phase = "final") -> Operation:
-    check = invariant.checks[name]
+def _build_round(test: Test, phase: _Phase = "final") -> list[Operation]:
+    """Return each check once, or once for each replica that it is required on."""
+    invariant = _get_invariant(test)
+    keys: list[str] = []
+    for name, check in invariant.checks.items():
+        keys += [f"{name}{ON_REPLICA}{replica}" for replica in check.list_replicas(test.options)] or [name]
+    return [_build_check(invariant, key, keys, phase) for key in keys]
+
+
+def _build_check(invariant: Invariant, key: str, all_keys: list[str], phase: _Phase) -> Operation:
+    check = invariant.checks[get_check_name(key)]
     query = Query(
         check.expect,
         [*check.operations],
         invariant.within_seconds,
-        [*invariant.checks],
+        all_keys,
         invariant.list_writing_operations(),
         invariant.list_grouped_operations(),
         invariant.within_origin,
         phase,
+        [*invariant.deletions],
+        [*check.gone],
     )
-    return Operation("check", msgspec.to_builtins(query), name)
+    return Operation("check", msgspec.to_builtins(query), key)
 
 
-def _list_growth_steps(invariant: Invariant) -> list[Operation]:
+def _list_growth_steps(test: Test) -> list[Operation]:
     """Return the first reads of the counts that must grow, and the operations that should raise them."""
-    counts = [
-        _build_check(invariant, name) for name, one in invariant.checks.items() if one.expect == "growth"
-    ]
+    invariant = _get_invariant(test)
+    counts = [check for check in _build_round(test) if check.value["expect"] == "growth"]
     stop = [Operation(STOP_LOAD)] * (invariant.load is not None)
     if not counts:
         return stop
     grouped = invariant.list_grouped_operations()
     names = grouped * _ATTEMPTS + [name for name in invariant.operations if name not in grouped] * _ATTEMPTS
-    submits = [Operation("submit", one, name) for one, name in enumerate(names, secrets.choice(FINAL_IDS))]
+    first_id = secrets.choice(FINAL_IDS)
+    submits = [Operation("submit", identifier, name) for identifier, name in enumerate(names, first_id)]
+    for identifier, (name, deletion) in enumerate(invariant.deletions.items(), first_id + len(names)):
+        submits += [Operation("submit", identifier, deletion.creator), Operation("submit", identifier, name)]
     return counts * _ATTEMPTS + submits + stop
 
 
@@ -196,11 +221,11 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
     """A generator that makes the checks in turn, until all results are final or the time is up."""
 
     invariant: Invariant
+    checks: Sequence[Operation]
     concurrency: int
     limit_ns: int
     steps: Sequence[Operation]
     """The operations that come first, one at a time."""
-    phase: _Phase = "final"
     polls: Polls = Polls()
     count: int = 0
     began_ns: int = 0
@@ -208,7 +233,7 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
     pending: Op | None = None
 
     def op(self, context: Context) -> Step:
-        names = [*self.invariant.checks]
+        names = [str(check.key) for check in self.checks]
         # The threads that are added for nodes without clients would only repeat the checks.
         if context.concurrency > self.concurrency or all(map(self.polls.is_final, names)):
             return None
@@ -220,11 +245,7 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
         if self.pending is not None or not context.free & context.get_thread_bit(thread):
             return PENDING
         process = context.processes[thread]
-        step = (
-            self.steps[0]
-            if self.steps
-            else _build_check(self.invariant, names[self.count % len(names)], self.phase)
-        )
+        step = self.steps[0] if self.steps else self.checks[self.count % len(names)]
         operation = Operation(step.f, step.value, step.key, process, max(context.time, self.next_ns))
         if self.steps:
             return operation, replace(self, steps=self.steps[1:])
@@ -241,12 +262,20 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
             if event.f == STOP_LOAD and not (event.type == "ok" and event.value):  # it has not stopped yet
                 steps = [Operation(STOP_LOAD)]
             return replace(self, polls=polls, pending=None, steps=steps)
-        rest = 0.0 if self.count % len(self.invariant.checks) else self.invariant.within_seconds / _ROUNDS
+        rest = 0.0 if self.count % len(self.checks) else self.invariant.within_seconds / _ROUNDS
         return replace(self, polls=polls, pending=None, next_ns=event.time + gen.nanoseconds(rest))
 
 
 def _is_about_trickle(row: str) -> bool:
     return bool(ids := find_ids(row)) and all(one in TRICKLE_IDS for one in ids)
+
+
+def _build_listing(check: Check, ids: list[list[int]], size: int) -> Result:
+    for count in (size, len(ids)):  # a header does not count toward a limit
+        if check.may_limit_to(count):
+            return Result(ids, size=count, is_at_limit=True)
+    is_request = any(isinstance(action, Request) for action in check.actions[-1:])
+    return Result(ids, size=size if is_request else 0)
 
 
 class _Client:
@@ -279,16 +308,15 @@ class _Client:
                 await self._client.submit(next(iter(self._invariant.operations)), identifier)
                 return identifier
             case "check":
-                rows = await self._client.run_check(name)
-                if (check := self._invariant.checks[name]).expect == "growth":
+                rows = await self._client.run_check(get_check_name(name), get_replica(name))
+                if (check := self._invariant.checks[get_check_name(name)]).expect == "growth":
                     return msgspec.to_builtins(Result([], count=parse_count(rows)))
                 size = len(rows)
                 if isinstance(operation.value, dict) and operation.value.get("phase") == "overtime":
                     rows = [row for row in rows if not _is_about_trickle(row)]
                 ids = sorted(map(find_ids, rows))
                 if check.operations:
-                    may_be_page = any(isinstance(one, Request) for one in check.actions[-1:])
-                    return msgspec.to_builtins(Result([*filter(None, ids)], size=size * may_be_page))
+                    return msgspec.to_builtins(_build_listing(check, [*filter(None, ids)], size))
                 examples = map(self._invariant.credentials.hide, sorted(rows)[:SHOWN_MAX])
                 return msgspec.to_builtins(Result(ids, [row[:_ROW_MAX] for row in examples]))
         raise ValueError(f"no such operation of an application: {operation.f}")

@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. Under `unless`, a read never shows a value that no client wrote.
+1. Under `unless`, a read never shows a value that no client wrote, and replicas still come to agree.
 2. If a checker names the writes that were lost, each must lie in a window.
 3. A fault takes the newest of the earlier writes, or all of them. If older operations went wrong while newer
    ones did not, it is not the cause. Shards and a power cut can do that too, and so can work that was still
@@ -47,6 +47,8 @@ def find_uncaused(
         return None
     if not exempt:
         return None
+    if all(window.loss for window in exempt) and (differing := keep_evidence(found, ["replicas-differ"])):
+        return differing
     return find_unwritten_values(history, found) or _find_loss_outside_windows(history, found, exempt)
 
 
@@ -184,6 +186,7 @@ def _find_overtaken_operation(
     oldest = next((call[1] for call in calls if not any(one.may_take(*call) for one in exempt)), None)
     if oldest is None or oldest.time > fault_ns - _AGE_MIN_NS:
         return None
+    affected.update(evidence.details.get("inconclusive", ()))  # their loss would not show
     newer = sum(
         invoke.index > oldest.index and done.time < fault_ns and done.index not in affected
         for invoke, done in history.pairs()

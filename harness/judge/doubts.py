@@ -55,6 +55,8 @@ UNCLEAR_RESPONSES: Mapping[str | None, tuple[str, str]] = {
 }
 """For the errors that a serving node may give: what the node kept doing, and why a verdict proves nothing."""
 
+_UNFINISHED_KINDS = frozenset({"not-empty", "missing", "deleted", "replicas-differ"})
+
 _EXIT_SECONDS = 5.0
 """How long a crashing process may have been out of service before it exits."""
 
@@ -153,7 +155,7 @@ def _find_doubt(kinds: Sequence[str], problems: Sequence[ProblemRecord]) -> Excu
 def may_show_unfinished_work(verdict: Verdict) -> bool:
     """Return whether an application's checks found only what its workers could still put right."""
     kinds = {evidence.kind for evidence in verdict.evidence}
-    return verdict.valid == "invalid" and verdict.checker == "invariant" and kinds <= {"not-empty", "missing"}
+    return verdict.valid == "invalid" and verdict.checker == "invariant" and kinds <= _UNFINISHED_KINDS
 
 
 def _drop_crashes_after_evidence(

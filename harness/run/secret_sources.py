@@ -75,7 +75,7 @@ class SecretCollector:
         test, roles = self._test, self._test.options.roles
         names = [test.name, test.system.name, *test.nodes, *roles.requests_to, *roles.services]
         if (invariant := self._description.invariant) is not None:  # a failure is named after its check
-            names += [*invariant.operations, *invariant.checks]
+            names += [*invariant.submissions, *invariant.checks]
         return [*map(str, (Path.cwd(), self._description.file, *names))]
 
     def _list_secrets_in_own_code(self) -> Iterator[str]:

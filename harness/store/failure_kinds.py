@@ -48,6 +48,8 @@ KINDS: Mapping[str, FailureKind] = {
         is_lasting=True,
     ),
     "missing-ids": FailureKind("The check “{}” failed: missing IDs", "invariant:missing"),
+    "deleted-ids": FailureKind("The check “{}” failed: deleted IDs are not gone", "invariant:deleted"),
+    "replicas-differ": FailureKind("The check “{}” failed: replicas differ", "invariant:replicas-differ"),
     DIVERGED: FailureKind(
         "Replicas have diverged", "replicas replicas:diverged stream:divergent", is_lasting=True
     ),

@@ -82,7 +82,8 @@ class WithClients(DescribedPart):
             own = {*self.called_functions}.difference(self.description.requests, needed)
             await round_trip.verify_client(self, cluster, options, timeout, self.description.credentials, own)
         if self.invariant:
-            await verify_invariant(self.invariant, open_client, timeout)
+            replicas = {name: check.list_replicas(options) for name, check in self.invariant.checks.items()}
+            await verify_invariant(self.invariant, open_client, timeout, replicas)
 
     def open_invariant_client(self, cluster: Cluster, node: str) -> InvariantClient:
         """Return a client for the operations and checks. The system must be ready."""

@@ -5,12 +5,12 @@ from __future__ import annotations
 import itertools
 import re
 import secrets
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Literal
 
-from splitbrain.harness.systems.clients import Indeterminate
-from splitbrain.harness.systems.described.actions import Command, has_placeholder
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.described.actions import Call, Command, has_placeholder
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.http import TableClient
 from splitbrain.harness.systems.described.invariant import Invariant
@@ -67,7 +67,7 @@ class InvariantClient:
 
     async def submit(self, operation: str, identifier: int) -> Literal["declined", "partly declined"] | None:
         """Perform the operation's actions in turn, up to a `conflict`. Return None if there was none."""
-        actions = self._invariant.operations[operation]
+        actions = self._invariant.submissions[operation]
         reply = await self._http.submit(actions, {"id": identifier, "group": identifier // GROUP_SIZE})
         if reply.meaning != "conflict":
             return None
@@ -83,11 +83,11 @@ class InvariantClient:
         names = [name for name, one in self._invariant.checks.items() if one.expect == "growth"]
         return {name: parse_count(await self.run_check(name)) or 0 for name in names}
 
-    async def run_check(self, name: str) -> list[str]:
+    async def run_check(self, name: str, replica: str = "") -> list[str]:
         """Return the rows of a check's result. Raises SetupError if its service or program is unknown."""
         check, place = self._invariant.checks[name], f"{self.file}: checks.{name}"
         try:
-            rows = await self._http.fetch_rows(check.actions)
+            rows = await self._http.fetch_rows(check.address_actions(replica) if replica else check.actions)
         except Indeterminate as error:
             if error.status and isinstance(check.actions[-1], Command):  # such as a mistake in a query
                 raise UnexpectedResponse(str(error), status=error.status) from error
@@ -101,49 +101,121 @@ class InvariantClient:
 
 
 async def verify_invariant(
-    invariant: Invariant, open_client: Callable[[], InvariantClient], timeout: float
+    invariant: Invariant,
+    open_client: Callable[[], InvariantClient],
+    timeout: float,
+    replicas: Mapping[str, Sequence[str]] | None = None,
 ) -> None:
-    """Try each operation and check, so that a wrong file is not taken for a bug. Raises SetupError."""
-    sent: dict[int, str] = {}
+    """Try each operation and check, so that a wrong file is not taken for a bug. Raises SetupError.
 
-    async def submit(name: str, client: InvariantClient) -> None:
-        sent[identifier := secrets.choice(PROBE_IDS)] = name
-        is_listed = any(name in check.operations for check in invariant.checks.values())
+    `replicas` has the hosts that each check is required on.
+    """
+    steps, patience = _SetupSteps(invariant), _MISTAKE_SECONDS + invariant.within_seconds
+
+    async def repeat(key: str, step: Callable[[InvariantClient], Awaitable[None]], seconds: float) -> None:
+        async def attempt() -> None:
+            async with use_client(open_client(), _ATTEMPT_SECONDS) as client:
+                await step(client)
+
+        await repeat_until_done(f"{invariant.file}: {key}", attempt, max(timeout, seconds), seconds)
+
+    async def try_checks() -> None:
+        for name in invariant.checks:
+            for replica in (replicas or {}).get(name) or [""]:
+                key = f"checks.{name} on {replica}" if replica else f"checks.{name}"
+                await repeat(key, partial(steps.try_check, name, replica), patience)
+
+    for name in invariant.operations:
+        await repeat(f"operations.{name}", partial(steps.submit, name), _MISTAKE_SECONDS)
+    await try_checks()
+    for name, deletion in invariant.deletions.items():
+        await repeat(f"operations.{name}", partial(steps.delete, name), _MISTAKE_SECONDS)
+        await repeat(f"operations.{deletion.creator}", partial(steps.submit, deletion.creator), _MISTAKE_SECONDS)
+        await try_checks()
+
+
+class _SetupSteps:
+    """The steps of `verify_invariant`. Each may be repeated, and raises Indeterminate while workers may lag."""
+
+    def __init__(self, invariant: Invariant) -> None:
+        self._invariant = invariant
+        self._sent: dict[str, set[int]] = {}
+        """The IDs that each operation has got, whatever its outcome."""
+        self._listed: dict[str, set[int]] = {name: set() for name in invariant.checks}
+        """The IDs that each check has ever listed."""
+        self._deleted: dict[int, str] = {}
+
+    async def submit(self, name: str, client: InvariantClient) -> None:
+        if name in self._invariant.deletions:
+            return await self.delete(name, client)
+        self._sent.setdefault(name, set()).add(identifier := secrets.choice(PROBE_IDS))
+        is_listed = any(name in check.operations for check in self._invariant.checks.values())
         if await client.submit(name, identifier) and is_listed:
             raise UnexpectedResponse(
                 f"{client.file}: operations.{name}: each response is a `conflict`, so its checks cannot be "
                 "tried; let it create its own resource, named with {group}"
             )
 
-    def format_rows(rows: list[str]) -> str:
-        return format_json([*map(invariant.credentials.hide, rows)])
+    async def delete(self, name: str, client: InvariantClient) -> None:
+        """Delete an ID that a check lists, so that the deletion cannot overtake the creation."""
+        invariant, creator = self._invariant, self._invariant.deletions[name].creator
+        listing = next(key for key, check in invariant.checks.items() if name in check.gone)
+        used = set[int]().union(*(self._sent.get(other, ()) for other in invariant.deletions))
+        listed = {*find_ids("\n".join(await client.run_check(listing)))}
+        if not (candidates := (self._sent[creator] & listed) - used):
+            await self.submit(creator, client)
+            raise Indeterminate(f"checks.{listing} lists no ID of {creator} that it could delete")
+        self._sent.setdefault(name, set()).add(identifier := min(candidates))
+        try:
+            if await client.submit(name, identifier):
+                raise UnexpectedResponse(
+                    f"{client.file}: operations.{name}: it gets a `conflict` for an ID that checks.{listing} "
+                    f"lists; it must send {{id}} as {creator} does"
+                )
+        except (Refused, Indeterminate):
+            await self.submit(creator, client)  # for the next attempt
+            raise
+        self._deleted[identifier] = name
 
-    async def try_check(name: str, client: InvariantClient) -> None:
-        check, rows = invariant.checks[name], await client.run_check(name)
-        seen = {sent[one] for row in rows for one in find_ids(row) if one in sent}
+    async def try_check(self, name: str, replica: str, client: InvariantClient) -> None:
+        check, rows = self._invariant.checks[name], await client.run_check(name, replica)
+        listed, sent = {*find_ids("\n".join(rows))}, set[int]().union(*self._sent.values())
+        self._listed[name] |= listed
         # Rows about these operations are unfinished work or a real violation, which the run tells apart.
-        if check.expect == "nothing" and (
-            foreign := [row for row in rows if not sent.keys() & find_ids(row)]
-        ):
+        if check.expect == "nothing" and (foreign := [row for row in rows if sent.isdisjoint(find_ids(row))]):
             raise UnexpectedResponse(
-                f"{client.file}: checks.{name}: it returns {format_rows(foreign)} before any fault; it must "
-                "return only violations, without a header or a count"
+                f"{client.file}: checks.{name}: it returns {self._format_rows(foreign)} before any fault; it "
+                "must return only violations, without a header or a count"
             )
-        for operation in (one for one in check.operations if one not in seen):
-            if check.expect == "at most once":  # the application may have dropped the first
-                await submit(operation, client)
-            raise Indeterminate(  # the workers may still be starting
-                f"it returns {format_rows(rows)}, without the ID of an acknowledged {operation}"
-            )
+        for operation in check.operations:
+            if operation in self._sent and listed.isdisjoint(self._sent[operation]):
+                if check.expect in ("at most once", "any number"):  # the first may have been dropped
+                    await self.submit(operation, client)
+                raise Indeterminate(  # the workers may still be starting
+                    f"it returns {self._format_rows(rows)}, without the ID of an acknowledged {operation}"
+                    + (self._suggest_id_field(operation) if rows else "")
+                )
+        self._check_deleted_ids(name, listed)
 
-    async def attempt(step: Callable[[str, InvariantClient], Awaitable[None]], name: str) -> None:
-        async with use_client(open_client(), _ATTEMPT_SECONDS) as client:
-            await step(name, client)
+    def _check_deleted_ids(self, name: str, listed: set[int]) -> None:
+        check, place = self._invariant.checks[name], f"{self._invariant.file}: checks.{name}"
+        vanished = self._listed[name] - listed if check.expect in ("exactly once", "at least once") else set()
+        for identifier, deletion in self._deleted.items():
+            if deletion in check.gone and identifier in listed:
+                raise UnexpectedResponse(
+                    f"{place}: it still lists {identifier} after an acknowledged {deletion}, before any fault; "
+                    f"{deletion} must delete that ID, and the check must leave out deleted rows"
+                    + self._suggest_id_field(deletion)
+                )
+            if deletion not in check.gone and identifier in vanished:
+                raise UnexpectedResponse(
+                    f'{place}: {deletion} takes IDs out of this listing; add gone = "{deletion}" to the check'
+                )
 
-    patience = _MISTAKE_SECONDS + invariant.within_seconds
-    for name in invariant.operations:
-        place = f"{invariant.file}: operations.{name}"
-        await repeat_until_done(place, partial(attempt, submit, name), timeout, _MISTAKE_SECONDS)
-    for name in invariant.checks:
-        place = f"{invariant.file}: checks.{name}"
-        await repeat_until_done(place, partial(attempt, try_check, name), max(timeout, patience), patience)
+    def _suggest_id_field(self, operation: str) -> str:
+        if any(isinstance(action, Call) for action in self._invariant.submissions[operation]):
+            return "; the client program gets the ID as `operation_id`, whereas `id` only numbers its requests"
+        return ""
+
+    def _format_rows(self, rows: Sequence[str]) -> str:
+        return format_json([*map(self._invariant.credentials.hide, rows)])

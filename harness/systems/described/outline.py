@@ -38,7 +38,7 @@ def _select_actions(system: System, workload: str) -> Mapping[str, Sequence[Acti
     if not isinstance(system, DescribedSystem):
         return {}
     if workload == "invariant" and system.invariant:
-        return system.invariant.operations
+        return system.invariant.submissions
     needed = REQUESTS_BY_WORKLOAD.get(workload, ())
     return {name: some for name, some in system.description.requests.items() if name in needed}
 

@@ -22,7 +22,8 @@ from typing import Any, NamedTuple
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.forms import Form, KnownForms, collect_samples, count_free_words
-from splitbrain.harness.systems.described.invariant_client import GROUP_SIZE, PROBE_IDS
+from splitbrain.harness.systems.described.invariant_client import GROUP_SIZE, PROBE_IDS, InvariantClient
+from splitbrain.harness.systems.described.invariant import Invariant
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.worlds import Cluster
@@ -128,11 +129,8 @@ async def learn_successes(
         if system.description.requests:
             async with use_client(await system.open_key_value_client(cluster, options, node)) as client:
                 await _rehearse_store(client, take)
-        for name in system.invariant.operations if system.invariant else ():
-            first = draw_probe_id()
-            async with use_client(system.open_invariant_client(cluster, node)) as application:
-                await take("first of a group", partial(application.submit, name, first))
-                await take("next of a group", partial(application.submit, name, first + 1))
+        if system.invariant:
+            await _rehearse_application(system.invariant, partial(system.open_invariant_client, cluster, node), take)
 
     nodes, deadline = set(options.client_nodes), loop.time() + _SECONDS
     for number in range(_ROUNDS_MAX):
@@ -159,6 +157,17 @@ async def drain_queue(client: Any, queue: str) -> None:
         with suppress(*_FAILURES):
             if await client.dequeue(queue) is None:
                 return
+
+
+async def _rehearse_application(invariant: Invariant, open_client: Callable[[], InvariantClient], take: Callable[..., Awaitable[None]]) -> None:
+    for name in invariant.submissions:
+        first, deletion = draw_probe_id(), invariant.deletions.get(name)
+        async with use_client(open_client()) as client:
+            await take("first of a group", partial(client.submit, deletion.creator if deletion else name, first))
+            if deletion:
+                await take("delete", partial(client.submit, name, first))
+            else:
+                await take("next of a group", partial(client.submit, name, first + 1))
 
 
 async def _rehearse_store(client: Any, take: Callable[..., Awaitable[None]]) -> None:

@@ -1,0 +1,127 @@
+"""Describes the violation of an application's check, for the reader and for the judge."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from splitbrain.checkers._invariant.run import Poll, Run, Submission, format_count
+from splitbrain.checkers._invariant.violations import Kind, Violation, count_rows
+from splitbrain.harness.faults.timeline import list_cluster_fault_states
+from splitbrain.harness.verdict import ADVICE, Evidence
+
+SHOWN_MAX = 3
+_NEAR_FAULT_NS = 1_000_000_000
+_LABELS: Mapping[Kind, str] = {"not-empty": "not empty", "replicas-differ": "replicas differ"}
+
+
+def build_evidence(run: Run, violation: Violation) -> Evidence:
+    kind, poll, ids = violation.kind, violation.poll, violation.ids
+    sent = run.select(poll.query)
+    if kind in ("deleted", "replicas-differ"):
+        sent = {**sent, **run.select_deletions(poll.query)}
+    affected = sorted((sent[key] for key in ids), key=lambda submission: submission.invoke.index)
+    summary = f"The check “{poll.name}” {_describe_result(violation)}"
+    if affected:
+        summary += ": " + ", ".join(f"{invoke.key} {invoke.value}" for invoke, _ in affected[:SHOWN_MAX])
+    summary += f" and {len(ids) - SHOWN_MAX:,} more." if len(ids) > SHOWN_MAX else "."
+    if violation.compared:
+        summary += f" {'; '.join(_describe_replica(run, result, ids) for result in violation.compared)}."
+    events = [*affected[0]] if affected else []
+    for proof in violation.compared or [violation.early or poll]:
+        events += [proof.invoke, proof.completion]
+    ends = [submission.end.index for submission in affected]
+    details = {"check": poll.name, "kind": _LABELS.get(kind, f"{kind} IDs"), "ids": ids, "affected": ends}
+    if kind in ("missing", "deleted") and not violation.early:
+        details["undone"] = ends
+    if inconclusive := _list_inconclusive_events(run, violation, affected):
+        details["inconclusive"] = inconclusive
+    if kind not in ("repeated", "refused"):
+        details[ADVICE] = _suspect_system_file(run, violation) + _advise_on_unfinished_work(run, violation)
+        summary += f" {details[ADVICE]}"
+    operations = sorted({event.index for event in events})
+    return Evidence(kind=kind, summary=summary, operations=operations, accused=events[0].index, details=details)
+
+
+def _describe_result(violation: Violation) -> str:
+    ids, result = violation.ids, violation.poll.result
+    match violation.kind:
+        case "missing":
+            origin = " from the burst that measured the capacity" if violation.early else ""
+            return f"lacks {format_count(ids, 'acknowledged ID')}{origin}"
+        case "deleted":
+            return f"lists {format_count(ids, 'ID')} whose deletion was acknowledged"
+        case "repeated":
+            return f"lists {format_count(ids, 'ID')} more than once"
+        case "refused":
+            return f"lists {format_count(ids, 'refused operation')}"
+        case "not-empty":
+            examples = "" if ids else f", such as {', '.join(map(repr, result.examples))}"
+            return f"must return nothing, but returns {format_count(result.ids, 'row')}{examples}"
+        case "replicas-differ":
+            return "differs between the replicas" + (f" in {format_count(ids, 'ID')}" if ids else "")
+
+
+def _describe_replica(run: Run, poll: Poll, disputed: Sequence[int]) -> str:
+    if poll.query.expect == "growth":
+        return f"{poll.replica} counts {poll.result.count}"
+    if poll.query.expect == "nothing":
+        return f"{poll.replica} returns {format_count(poll.result.ids, 'row')}"
+    counts, deletions = count_rows(poll), run.select_deletions(poll.query)
+    deleted = {key for key, deletion in deletions.items() if run.is_certain_deletion(deletion)}
+    listed = {key for key in disputed if counts[key]}
+    flaws = {
+        "lacks {:,} acknowledged": {*run.list_living_ids(poll.query)}.intersection(disputed) - listed,
+        "still has {:,} deleted": listed & deleted,
+        "repeats {:,}": {key for key in listed if counts[key] > 1},
+    }
+    text = " and ".join(words.format(len(ids)) for words, ids in flaws.items() if ids)
+    return f"{poll.replica} {text or f'lists {len(listed):,} of them'}"
+
+
+def _list_inconclusive_events(run: Run, violation: Violation, affected: Sequence[Submission]) -> list[int]:
+    """Return the completions of the operations whose loss would not show, so that they need not have lasted.
+
+    A deleted ID is just as absent if a fault has taken both its creation and its deletion.
+    """
+    sent = run.select(violation.poll.query)
+    since = affected[0].invoke.index if violation.kind == "deleted" else -1
+    return [
+        submission.end.index
+        for key, deletion in run.deletions.items()
+        if key in sent and sent[key].end.index > since
+        for submission in (sent[key], deletion)
+    ]
+
+
+def _suspect_system_file(run: Run, violation: Violation) -> str:
+    """Return advice if the missing IDs follow a pattern that a mistake in the check would cause."""
+    poll, missing = violation.poll, {*violation.ids}
+    if violation.kind != "missing":
+        return ""
+    if missing <= run.deletions.keys() and not {*run.deleting} & {*poll.query.operations}:
+        name = run.deletions[violation.ids[0]].invoke.key
+        return f'Each of them was deleted; if {name} should take them out, add gone = "{name}" to the check. '
+    living, sent = run.list_living_ids(poll.query), run.select(poll.query)
+    for part, cut, last in (
+        ("first", living[-len(missing) :], violation.ids[0]),
+        ("last", living[: len(missing)], violation.ids[-1]),
+    ):
+        if poll.result.ids and missing == {*cut} and _is_far_from_faults(run, sent[last].end.time):
+            rows = format_count(poll.result.ids, "row")
+            return f"It has just the {part} {rows}, with no fault near the cut; if that is a limit, raise it. "
+    return ""
+
+
+def _is_far_from_faults(run: Run, time_ns: int) -> bool:
+    faults = (state for state in list_cluster_fault_states(run.history) if not state.is_fault_free)
+    return not any(fault.begin_ns - _NEAR_FAULT_NS < time_ns < fault.end_ns + _NEAR_FAULT_NS for fault in faults)
+
+
+def _advise_on_unfinished_work(run: Run, violation: Violation) -> str:
+    poll = violation.poll
+    if run.timely is None:
+        return f"If the work is only late, raise `within`; it is {poll.query.describe_within()}."
+    seconds = (poll.invoke.time - run.timely.changed_ns) / 1e9
+    words = {"missing": "The work is lost: it was still missing", "replicas-differ": "They still differed"}
+    what = words.get(violation.kind, "The rows remained")
+    return f"{what} after a longer wait of {seconds:.0f} s. If the application may need more, set `within`."
