@@ -351,7 +351,8 @@ class RequestRecord(TrapRecord, frozen=True, kw_only=True):
             return ""
         return (
             f"No request matched {' or '.join(places[:3])} during a fault. "
-            "The run's calls.json lists the requests that were seen."
+            "The run's calls.json lists the requests that were seen. Under TLS, which many database clients "
+            "use if the server offers it, they have only turns and sizes; turn it off to aim at a name."
         )
 
 

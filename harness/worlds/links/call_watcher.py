@@ -95,6 +95,8 @@ class _Fault:
         """Look for the fault's call in the caller's last packet."""
         conversation = connection.conversation
         matching = [call for call in begun if fnmatchcase(call.request, self.pattern)]
+        renamed = conversation.former_statement_names
+        matching = matching or [call for call in begun if renamed.get(call.request) == self.pattern]
         former = conversation.former_name
         if former and _FORMER_PATTERN.search(self.pattern) and fnmatchcase(former, self.pattern):
             matching = [*begun, *conversation.continued]

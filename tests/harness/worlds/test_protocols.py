@@ -73,6 +73,27 @@ def test_a_statements_name_has_none_of_its_data(sql, name):
     assert call.request == name
 
 
+@pytest.mark.parametrize(
+    ("sql", "name", "former"),
+    [
+        (b"select extract(epoch from now())", "SELECT", "SELECT now"),
+        (b"select substring(lower(a) from b), a is distinct from b from t", "SELECT t", "SELECT b"),
+        (b"select substring(a, 1) from t", "SELECT t", "SELECT t"),
+        (b'UPDATE ONLY "public"."t" SET a = 1', "UPDATE t", "UPDATE only"),
+        (b"with n as (select 1 from s) insert into t select * from n", "INSERT t", "WITH s"),
+        (b"with n as (delete from t returning *) select * from n", "DELETE t", "WITH t"),
+        (b"with n as (select 1 from t for update skip locked) select * from n", "SELECT t", "WITH t"),
+        (b"begin; set local a = 'b;'; insert into t values (1); commit", "INSERT t", "BEGIN t"),
+        (b"begin; set transaction read only;", "BEGIN", "BEGIN"),
+    ],
+    ids=range(9),
+)
+def test_a_statement_is_named_after_its_real_verb_and_table(sql, name, former):
+    conversation = Conversation(1, is_new=False)
+    [call] = conversation.feed(encode_postgres(b"Q" + sql + b"\0"), is_request=True)
+    assert (call.request, conversation.former_statement_names) == (name, {name: former})
+
+
 def exchange(conversation, request, *responses):
     """Return the names of the calls that the request begins, and of those that each response answers."""
     return [

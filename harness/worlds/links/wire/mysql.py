@@ -9,7 +9,6 @@ import re
 from collections import deque
 from io import BytesIO
 
-from splitbrain.harness.worlds.links.wire.names import name_statement
 from splitbrain.harness.worlds.links.wire.pending import PendingCalls, UnreadableConnection
 from splitbrain.harness.worlds.links.wire.stream import Parser, Stream
 
@@ -81,11 +80,11 @@ class MySqlSession:
             if command in _BINLOG_DUMPS:
                 raise UnreadableConnection("replication")
             if command == _PREPARE:
-                calls.remember_statement(_LAST_PREPARED, name_statement(body, is_mysql=True))
+                calls.remember_statement(_LAST_PREPARED, calls.name_statement(body, is_mysql=True))
             elif command == _CLOSE:
                 calls.statements.pop(body[:4], None)
             if command not in _WITHOUT_RESPONSE:
-                self._begin(stream, calls, command, _name_command(command, body, calls.statements))
+                self._begin(stream, calls, command, _name_command(command, body, calls))
 
     def _begin(self, stream: Stream, calls: PendingCalls, command: int, name: str) -> None:
         calls.begin(name)
@@ -133,12 +132,12 @@ class MySqlSession:
             packet = yield from _read_packet(stream)
 
 
-def _name_command(command: int, body: bytes, statements: dict[bytes, str]) -> str:
+def _name_command(command: int, body: bytes, calls: PendingCalls) -> str:
     if command in (_EXECUTE, _BULK_EXECUTE):
-        return statements.get(body[:4], "EXECUTE")
+        return calls.statements.get(body[:4], "EXECUTE")
     if command != _QUERY:
         return _NAMES.get(command, "COMMAND")
-    return name_statement(sql, is_mysql=True) if (sql := _skip_attributes(body)) else "QUERY"
+    return calls.name_statement(sql, is_mysql=True) if (sql := _skip_attributes(body)) else "QUERY"
 
 
 def _skip_attributes(body: bytes) -> bytes:

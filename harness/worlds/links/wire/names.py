@@ -32,6 +32,15 @@ _MYSQL_TABLE = re.compile(
     rb"\b(?:from|into|update)\s+(?:(?:low_priority|ignore|table)\s+)*(?:\w+\.)?([a-z_]\w{0,39})"
 )
 _POSTGRES_TABLE = re.compile(rb"\b(?:from|into|update|^copy)\s+(?:\w+\.)?([a-z_]\w{0,39})")
+_VERB = re.compile(rb"[a-z]{1,16}")
+_PREAMBLE = re.compile(rb"\A(?:[\s?]*(?:begin|start|set|savepoint)\b[^;]*;)++(?=[\s?(]*[a-z])")
+"""The statements that only prepare for a later one in the same request."""
+_NO_TABLE = re.compile(
+    rb"\b(?:(?:extract|substring|substr|trim|overlay)\s*\((?:[^()]|\([^()]*\)){0,200}?\bfrom"
+    rb"|distinct\s+from|(?:for|key|do|on)\s+update|only|lateral)\b"
+)
+"""The uses of FROM and UPDATE that no table follows, and the words that may stand before a table."""
+_CHANGE = re.compile(rb"[()][\s?]*(?=(?:insert|update|delete|merge)\s)")
 
 
 def name_http_request(method: bytes, path: bytes, *, is_grpc: bool = False) -> str:
@@ -61,7 +70,22 @@ def _mask_keys(path: bytes) -> bytes:
 
 def name_statement(sql: bytes, *, is_mysql: bool = False) -> str:
     """Return a statement's verb and its first table, such as "INSERT orders"."""
-    data, tables = (_MYSQL_DATA, _MYSQL_TABLE) if is_mysql else (_POSTGRES_DATA, _POSTGRES_TABLE)
-    code = data.sub(lambda found: found[1] or b" ? ", sql).lower()
-    verb, table = re.search(rb"[a-z]{1,16}", code), tables.search(code)
+    code = _NO_TABLE.sub(b" ", _PREAMBLE.sub(b"", _remove_data(sql, is_mysql))).lstrip()
+    if (verb := _VERB.search(code)) and verb[0] == b"with":
+        change = _CHANGE.search(code)
+        code = code[change.end() :] if change else b"select " + code
+    return _name_code(code, is_mysql)
+
+
+def name_statement_as_before(sql: bytes, *, is_mysql: bool = False) -> str:
+    """Return the name that 0.4.0 gave to a statement, such as "WITH orders". Stored fault plans have it."""
+    return _name_code(_remove_data(sql, is_mysql), is_mysql)
+
+
+def _remove_data(sql: bytes, is_mysql: bool) -> bytes:
+    return (_MYSQL_DATA if is_mysql else _POSTGRES_DATA).sub(lambda found: found[1] or b" ? ", sql).lower()
+
+
+def _name_code(code: bytes, is_mysql: bool) -> str:
+    verb, table = _VERB.search(code), (_MYSQL_TABLE if is_mysql else _POSTGRES_TABLE).search(code)
     return ((verb[0].upper() if verb else b"PING") + (b" " + table[1] if table else b"")).decode()

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from splitbrain.harness.worlds.links.wire.ids import MESSAGE_IDS_MAX, FollowedIds, IdScanner
+from splitbrain.harness.worlds.links.wire.names import name_statement, name_statement_as_before
 
 REMEMBERED_MAX = 2048
 """The most unanswered requests, streams, and prepared statements of one connection."""
@@ -67,6 +68,8 @@ class PendingCalls:
         self.request_scanner, self.response_scanner = IdScanner(followed), IdScanner(followed)
         self.statements: dict[bytes, str] = {}
         """The request's name for each prepared statement."""
+        self.former_statement_names: dict[str, str] = {}
+        """For each name of a statement, what 0.4.0 called the last such statement."""
         self.continued: list[WatchedCall] = []
         """The multiplexed calls whose request body the last packet carried."""
         self._pending = deque[_Batch](maxlen=REMEMBERED_MAX)
@@ -167,6 +170,12 @@ class PendingCalls:
         """Note a message of the callee that answers no call, if it has an operation's ID."""
         if ids:
             self._found.append(WatchedCall(name, outcome="pushed", response_ids=ids))
+
+    def name_statement(self, sql: bytes, *, is_mysql: bool = False) -> str:
+        name = name_statement(sql, is_mysql=is_mysql)
+        if len(self.former_statement_names) < REMEMBERED_MAX:
+            self.former_statement_names[name] = name_statement_as_before(sql, is_mysql=is_mysql)
+        return name
 
     def remember_statement(self, handle: bytes, name: str) -> None:
         self.statements[handle] = name

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 
-from splitbrain.harness.worlds.links.wire.names import name_statement
 from splitbrain.harness.worlds.links.wire.pending import PendingCalls
 from splitbrain.harness.worlds.links.wire.stream import Parser, Stream
 
@@ -28,7 +27,7 @@ def parse_requests(stream: Stream, calls: PendingCalls) -> Parser[None]:
         kind, body = yield from _read_message(stream)
         first, second, *_ = (body + b"\0").split(b"\0", 2)
         if kind == b"P":
-            calls.remember_statement(first[:_IDENTIFIER_BYTES_MAX], name_statement(second))
+            calls.remember_statement(first[:_IDENTIFIER_BYTES_MAX], calls.name_statement(second))
         elif kind == b"B":
             bound = calls.statements.get(second[:_IDENTIFIER_BYTES_MAX], "EXECUTE")
         elif kind == b"E" and bound != executed:  # a COMMIT takes effect here, before the Sync
@@ -43,7 +42,9 @@ def parse_requests(stream: Stream, calls: PendingCalls) -> Parser[None]:
                 calls.begin("PREPARE")
             executed = ""
         elif kind in b"QF":
-            calls.begin(name_statement(first) if kind == b"Q" else "CALL", shares_response=bool(executed))
+            calls.begin(
+                calls.name_statement(first) if kind == b"Q" else "CALL", shares_response=bool(executed)
+            )
             executed, is_extended = "", False
         if kind in b"EdSQF":
             stream.scanner.begin_message()
