@@ -36,6 +36,7 @@ FOLLOWER = "follower"
 
 _FRESH_SECONDS = 0.25
 """How long the lines that an operation has caused still count for a wait that begins after it."""
+_DRAWN_TARGETS = (*targets.PROCESS_TARGETS, targets.DATACENTER)
 _RANDOM_ROLES = frozenset({"one", "minority", "majority", "all", targets.DATACENTER, NEXT_LEADER})
 
 
@@ -117,6 +118,13 @@ def _is_recorded(operation: Operation) -> bool:
     return record.moment is not None or record.nodes is not None
 
 
+def _replace_target(value: Any, old: Sequence[str], new: str) -> Any:
+    """Replace the target in the value of a start, which is a target or a sequence that begins with one."""
+    if isinstance(value, list | tuple) and value and value[0] in old:
+        return new, *value[1:]
+    return new if value in old else value
+
+
 class AimedFault:
     """A fault with its trigger and its victims, during a run."""
 
@@ -150,6 +158,13 @@ class AimedFault:
         self._seen_action = self._used_action = -math.inf
         self._leader: str | None = None
         """The leader at the moment. Asking again would delay the fault."""
+
+    def name_victims(self, operation: Operation) -> Operation:
+        """Return the operation for the history, with the victims in place of a drawn target."""
+        if not (self.fault.victims and is_fault_start(operation.f)):
+            return operation
+        value = _replace_target(operation.value, _DRAWN_TARGETS, "+".join(self.fault.victims))
+        return structs.replace(operation, value=value)
 
     def find_watch(self, start: Operation) -> Operation | None:
         """Return the `await-moment` that precedes each start, if any. Its value is that of a vain wait."""
@@ -208,6 +223,8 @@ class AimedFault:
         (target, delay), began = split_start_delay(operation.value), loop.time()
         place, node, self._seen_on, self._used_action = trigger.at, self._seen_on, None, self._seen_action
         environment = replace(self._pin(environment, node), one=node if place else None)
+        if (victims := "+".join(self.fault.victims)) not in ("", *_DRAWN_TARGETS):
+            target = _replace_target(target, [victims], "one")  # a kind knows only its own targets
         operation = structs.replace(operation, value=target)
         if place and place.event == moments.ELECTION:
             self._leader = None

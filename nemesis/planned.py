@@ -202,7 +202,12 @@ def is_rotation(fault: PlannedFault) -> bool:
 def _build_track(scheduled: ScheduledFault, aimed: AimedFault) -> Track:
     def draw_round(number: int) -> Generator:
         package = scheduled.redraw(number) if number else scheduled.package
-        return DurationPreservingSchedule(gen.to_generator(package.generator))
+        source = package.generator
+        if isinstance(source, list):
+            source = [
+                aimed.name_victims(step) if isinstance(step, gen.Operation) else step for step in source
+            ]
+        return DurationPreservingSchedule(gen.to_generator(source))
 
     fault, trigger, [kind] = aimed.fault, aimed.fault.trigger, scheduled.package.kinds
     return Track(

@@ -169,7 +169,8 @@ async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
         pass
     possible = list_target_servers(environment)
     running = [node for node in possible if cluster.is_process_running(node)]
-    return environment.random.choice(running or possible), {"note": f"{why}; another node was taken"}
+    note = {"note": f"{why}; another node was taken"} if len(cluster.nodes) > 1 else {}
+    return environment.random.choice(running or possible), note
 
 
 async def _await_leader_loss(environment: Environment) -> None:
