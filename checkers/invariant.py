@@ -31,35 +31,31 @@ Complexity
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Literal, NamedTuple
 
 import msgspec
 
-from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.falling_counts import Reading, find_lasting_fall
+from splitbrain.checkers._invariant.evidence import SHOWN_MAX as SHOWN_MAX
+from splitbrain.checkers._invariant.evidence import build_evidence
+from splitbrain.checkers._invariant.run import LATEST, Run, Submission, get_check_name
 from splitbrain.checkers._invariant.run import STOP_LOAD as STOP_LOAD
 from splitbrain.checkers._invariant.run import TRICKLE as TRICKLE
 from splitbrain.checkers._invariant.run import Poll as Poll
 from splitbrain.checkers._invariant.run import Polls as Polls
 from splitbrain.checkers._invariant.run import Query as Query
 from splitbrain.checkers._invariant.run import Result as Result
-from splitbrain.checkers._invariant.run import LATEST, Run, Submission, get_check_name
-from splitbrain.checkers._invariant.evidence import SHOWN_MAX as SHOWN_MAX
-from splitbrain.checkers._invariant.evidence import build_evidence
 from splitbrain.checkers._invariant.violations import find_violations, list_unfinished_work
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.harness.faults.timeline import list_cluster_fault_states
-from splitbrain.harness.history import History, Op
+from splitbrain.harness.history import History
 from splitbrain.harness.judge.recovery import find_lasting_declines
-from splitbrain.harness.verdict import ADVICE, LATE, UNTESTED, Evidence, Verdict
+from splitbrain.harness.verdict import LATE, UNTESTED, Evidence, Verdict
 
 _DECLINES_MAX = 20
 """How many operations in a row may be declined by chance: two whole groups."""
 _DECLINED = " The application declined it: use {group} for new resources."
-
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,7 +202,9 @@ def _describe_deletions(run: ObservedRun, observed: Run, name: str) -> Finding:
     if run.heal_ns and min(times) > run.heal_ns:
         why = f"No {name} was acknowledged before the last heal, so no fault could undo one."
         return Finding("missing", "effects", f"{why} Raise --time-limit or --rate.")
-    return Finding("tested", "effects", f"The checks looked for each ID that {name} deleted ({len(times):,}).")
+    return Finding(
+        "tested", "effects", f"The checks looked for each ID that {name} deleted ({len(times):,})."
+    )
 
 
 def _describe_replicas(observed: Run) -> Iterator[Finding]:
@@ -261,7 +259,9 @@ def _describe_unlisted_operation(name: str, queries: Sequence[Query]) -> Iterato
         yield Finding("untested", "effects", f"No check lists IDs to show that {name} had an effect.")
 
 
-def _describe_fall(run: ObservedRun, check: str, readings: Sequence[Reading], *, has_deletions: bool) -> Iterator[Finding]:
+def _describe_fall(
+    run: ObservedRun, check: str, readings: Sequence[Reading], *, has_deletions: bool
+) -> Iterator[Finding]:
     first, *later = list_cluster_fault_states(run.history)
     if later and (fall := find_lasting_fall(readings, first.end_ns)):
         high, low = fall

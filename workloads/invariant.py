@@ -17,6 +17,8 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers._invariant.run import ON_REPLICA, Run, get_check_name, get_replica
+from splitbrain.checkers._invariant.violations import list_unfinished_work
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.invariant import (
@@ -29,9 +31,6 @@ from splitbrain.checkers.invariant import (
     Query,
     Result,
 )
-from splitbrain.checkers._invariant.run import ON_REPLICA, Run, get_check_name, get_replica
-from splitbrain.checkers._invariant.violations import list_unfinished_work
-from splitbrain.workloads._invariant_deletions import LivingIds
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import History, Op
@@ -53,6 +52,7 @@ from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.cluster import OperationFollowingCluster
 from splitbrain.workloads._checkers import build_common_checkers
+from splitbrain.workloads._invariant_deletions import LivingIds
 from splitbrain.workloads._invariant_polls import CountWatch, Overtime
 
 BACKLOG_SECONDS = 60.0
@@ -78,28 +78,33 @@ class InvariantWorkload(Workload):
     def generator(self, test: Test) -> Source:
         if not (invariant := _get_invariant(test)).operations:
             return gen.repeat(Operation("probe", key="connection"))
+        # The IDs do not come from the seed, because a replay may find the data of an earlier run.
+        turns = enumerate(_iter_operation_names(invariant), secrets.choice(FIRST_IDS))
+        if not invariant.deletions:
+            return (Operation("submit", new_id, name) for new_id, name in turns)
         creators = {name: deletion.creator for name, deletion in invariant.deletions.items()}
         living = LivingIds(creators, test.make_random_generator(self.name))
         if test.resumption is not None:
             for event in test.resumption.events:
                 living.record(event)
-        # The IDs do not come from the seed, because a replay may find the data of an earlier run.
-        new_ids = itertools.count(secrets.choice(FIRST_IDS))
-        operations = map(living.build_submission, _iter_operation_names(invariant), new_ids)
-        return gen.on_update(living.update, operations) if creators else operations
+        return gen.on_update(living.update, (living.build_submission(name, new_id) for new_id, name in turns))
 
     def get_burst_size(self, test: Test) -> int:
         return GROUP_SIZE if _get_invariant(test).list_grouped_operations() else 1
 
     def get_seconds_to_run_after_heal(self, test: Test) -> float:
         invariant = _get_invariant(test)
-        count = len(invariant.submissions) * (1 + len(invariant.deletions)) + 2 * (self.get_burst_size(test) - 1)
+        count = len(invariant.submissions) * (1 + len(invariant.deletions)) + 2 * (
+            self.get_burst_size(test) - 1
+        )
         return max(1.0, 2 * count / test.rate)
 
     def final_generator(self, test: Test) -> Source:
         invariant = _get_invariant(test)
         limit_ns = gen.nanoseconds(_compute_settling_seconds(invariant))
-        return _CheckGenerator(invariant, _build_round(test), test.concurrency, limit_ns, _list_growth_steps(test))
+        return _CheckGenerator(
+            invariant, _build_round(test), test.concurrency, limit_ns, _list_growth_steps(test)
+        )
 
     def get_final_seconds(self, test: Test) -> float:
         invariant = _get_invariant(test)

@@ -24,7 +24,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System, clients
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 
 ROOT = "leases/"
@@ -93,7 +93,12 @@ class LeasesClient:
     async def invoke(self, operation: Operation) -> Any:
         match operation.f:
             case "read":
-                return sorted(await self._kv.scan(ROOT))
+                found: Any = await self._kv.scan(ROOT)
+                if isinstance(found, list) and not all(str(key).startswith(ROOT) for key in found):
+                    raise SetupError(
+                        "the workload leases needs the keys: `scan` must map them to their values"
+                    )
+                return sorted(found)
             case "grant":
                 return await self._grant_lease_with_keys(operation.value["ttl"], operation.value["keys"])
             case "renew":

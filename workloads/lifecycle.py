@@ -27,7 +27,14 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import Op
-from splitbrain.harness.systems.lifecycle import CONFIG, ITEMS, SEQUENCE, ManagingObjects, RequestTable
+from splitbrain.harness.systems.lifecycle import (
+    CONFIG,
+    EFFECTS,
+    ITEMS,
+    SEQUENCE,
+    ManagingObjects,
+    RequestTable,
+)
 from splitbrain.harness.systems.support.settings import CONVERGENCE_SECONDS
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -92,9 +99,8 @@ def _build_checker(test: Test) -> ObjectLifecycle:
 def _get_requests(test: Test) -> RequestTable:
     """Return the adapter's `lifecycle_requests`. Raises SetupError if they are missing or invalid."""
     table: RequestTable = getattr(test.system, "lifecycle_requests", {})
-    effects = {*_WEIGHTS, *_REMOVAL_WEIGHTS} - {"read"}
     if not table or not all(
-        {"put"} <= set(own) <= effects and all(one and not isinstance(one, str) for one in own.values())
+        {"put"} <= set(own) <= {*EFFECTS} and all(one and not isinstance(one, str) for one in own.values())
         for own in table.values()
     ):
         raise SetupError(

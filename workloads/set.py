@@ -21,6 +21,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems.clients import KV
+from splitbrain.harness.systems.support.keys import list_scanned_values
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
@@ -119,16 +120,25 @@ class SetClient:
                 await self._kv.write(f"{PREFIX}{operation.value}", operation.value)
                 return operation.value
             case "read":
-                found = await self._kv.scan(PREFIX)
-                if not isinstance(found, Mapping):
-                    kind = type(found).__name__
-                    raise SetupError(f"the client's `scan` returned a {kind}, not a dict of keys and values")
-                return sorted(found.values())
+                return _list_elements(await self._kv.scan(PREFIX))
             case _:
                 raise ValueError(f"no such operation on a set: {operation.f}")
 
     async def close(self) -> None:
         await self._kv.close()
+
+
+def _list_elements(found: object) -> list[Any]:
+    """Return the sorted values of a `scan`. Raises SetupError for another result, such as a list of keys."""
+    if isinstance(found, Mapping) or (
+        isinstance(found, list | tuple)
+        and not any(isinstance(item, str | bytes | list | tuple) for item in found)
+    ):
+        return sorted(list_scanned_values(found))
+    raise SetupError(
+        f"the client's `scan` returned a {type(found).__name__}, not a dict of keys and values, or a list of "
+        "just the numbers that were written"
+    )
 
 
 def _list_accesses(op: Op) -> Iterator[Access]:

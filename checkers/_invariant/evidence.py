@@ -39,7 +39,9 @@ def build_evidence(run: Run, violation: Violation) -> Evidence:
         details[ADVICE] = _suspect_system_file(run, violation) + _advise_on_unfinished_work(run, violation)
         summary += f" {details[ADVICE]}"
     operations = sorted({event.index for event in events})
-    return Evidence(kind=kind, summary=summary, operations=operations, accused=events[0].index, details=details)
+    return Evidence(
+        kind=kind, summary=summary, operations=operations, accused=events[0].index, details=details
+    )
 
 
 def _describe_result(violation: Violation) -> str:
@@ -108,13 +110,17 @@ def _suspect_system_file(run: Run, violation: Violation) -> str:
     ):
         if poll.result.ids and missing == {*cut} and _is_far_from_faults(run, sent[last].end.time):
             rows = format_count(poll.result.ids, "row")
-            return f"It has just the {part} {rows}, with no fault near the cut; if that is a limit, raise it. "
+            return (
+                f"It has just the {part} {rows}, with no fault near the cut; if that is a limit, raise it. "
+            )
     return ""
 
 
 def _is_far_from_faults(run: Run, time_ns: int) -> bool:
     faults = (state for state in list_cluster_fault_states(run.history) if not state.is_fault_free)
-    return not any(fault.begin_ns - _NEAR_FAULT_NS < time_ns < fault.end_ns + _NEAR_FAULT_NS for fault in faults)
+    return not any(
+        fault.begin_ns - _NEAR_FAULT_NS < time_ns < fault.end_ns + _NEAR_FAULT_NS for fault in faults
+    )
 
 
 def _advise_on_unfinished_work(run: Run, violation: Violation) -> str:

@@ -66,7 +66,10 @@ class KV(Protocol):
         ...
 
     async def scan(self, prefix: str) -> dict[str, Any]:
-        """Return all keys that start with `prefix` and their values, from one snapshot."""
+        """Return all keys that start with `prefix` and their values, from one snapshot.
+
+        A list of the values is accepted too, except by the workload `leases`.
+        """
         ...
 
     async def close(self) -> None:

@@ -9,6 +9,7 @@ ITEMS = tuple(f"{group}.{number}" for group in "ab" for number in range(3))
 """The items that an object may have, in two groups."""
 CONFIG = "config"
 SEQUENCE = "sequence"
+EFFECTS = ("create", "update", "put", "remove", "purge", "clear", "trim", "delete", "touch")
 
 RequestTable = Mapping[str, Mapping[str, Sequence[str]]]
 """The names of a system's requests, by kind of object and effect."""

@@ -15,6 +15,7 @@ from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.http import TableClient
 from splitbrain.harness.systems.described.invariant_client import InvariantClient, verify_invariant
 from splitbrain.harness.systems.described.load import Counts, Load
+from splitbrain.harness.systems.described.objects import DEFAULT_REQUESTS
 from splitbrain.harness.systems.described.setup import run_setup
 from splitbrain.harness.systems.described.traffic import REQUESTS_BY_WORKLOAD
 from splitbrain.harness.systems.readiness import check_is_running
@@ -31,6 +32,7 @@ class WithClients(DescribedPart):
     def __init__(self, description: Description) -> None:
         super().__init__(description)
         self.invariant = description.invariant
+        self.lifecycle_requests = description.lifecycle_requests or DEFAULT_REQUESTS
         self._turns = itertools.count()
         self._load: tuple[Cluster, Load] | None = None
         self._calls = [one for one in description.actions if isinstance(one, Call)]

@@ -82,6 +82,8 @@ class Guarantees:
 def read_guarantees(reader: Reader, traffic: Traffic) -> Guarantees:
     top, source = reader.read_top(GuaranteeKeys), os.path.basename(reader.file)
     implied = {"invariant": Promise(traffic.invariant.describe(), source=source)} if traffic.invariant else {}
+    if traffic.lifecycle_requests:
+        implied |= _read_promises(reader, ["lifecycle"])
     tables = {name: one for name, one in reader.content.get("service", {}).items() if isinstance(one, dict)}
     return Guarantees(
         survives=None if top.survives is None else _read_kinds(reader, top.survives, "survives"),

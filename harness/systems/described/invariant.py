@@ -54,7 +54,10 @@ class Check:
     def address_actions(self, replica: str) -> Sequence[Action]:
         """Return the actions for one replica, so that no proxy, redirect or running peer answers for it."""
         service = self.actions[-1].service
-        return [replace(action, service=replica) if action.service == service else action for action in self.actions]
+        return [
+            replace(action, service=replica) if action.service == service else action
+            for action in self.actions
+        ]
 
     def may_limit_to(self, rows: int) -> bool:
         """Return whether the check names this number of rows, as `LIMIT 51` and `LRANGE jobs 0 50` do."""
@@ -123,7 +126,9 @@ class Invariant:
 
     def describe(self) -> str:
         """Return the promise as one sentence."""
-        return "In the end, " + "; ".join(f"“{name}” {check.describe()}" for name, check in self.checks.items())
+        return "In the end, " + "; ".join(
+            f"“{name}” {check.describe()}" for name, check in self.checks.items()
+        )
 
 
 class _Check(msgspec.Struct, forbid_unknown_fields=True):
@@ -157,7 +162,9 @@ def read_invariant(
     if (within := reader.read_seconds(checks.get("within", reader.content.get("recovery", "20s")), key)) <= 0:
         raise reader.fail(key, 'the checks need some time, such as "5s"')
     sent, deletions = _read_operations(reader, operations)
-    final = {name: _read_check(reader, f"checks.{name}", table, sent, deletions) for name, table in named.items()}
+    final = {
+        name: _read_check(reader, f"checks.{name}", table, sent, deletions) for name, table in named.items()
+    }
     for name, deletion in deletions.items():
         if not any(name in check.gone for check in final.values()):
             remedy = f'add gone = "{name}" to one that lists the IDs of {deletion.creator}'
@@ -166,10 +173,14 @@ def read_invariant(
     is_given = "within" in checks or "recovery" in reader.content
     origin = describe_origin(key, is_given=is_given)
     script = None if load is None else _read_load(reader, load, final)
-    return Invariant(creating, final, within, reader.credentials, reader.file, script, origin, is_given, deletions)
+    return Invariant(
+        creating, final, within, reader.credentials, reader.file, script, origin, is_given, deletions
+    )
 
 
-def _split_own_keys(reader: Reader, key: str, given: object, names: Sequence[str]) -> tuple[dict[str, Any], list[Any]]:
+def _split_own_keys(
+    reader: Reader, key: str, given: object, names: Sequence[str]
+) -> tuple[dict[str, Any], list[Any]]:
     """Return the keys that are about a whole operation or check, and its actions without them."""
     *earlier, last = given if isinstance(given, list) else [given]
     for number, table in enumerate(earlier, 1):
@@ -183,7 +194,9 @@ def _split_own_keys(reader: Reader, key: str, given: object, names: Sequence[str
     return {name: last[name] for name in last.keys() & names}, [*earlier, action]
 
 
-def _read_operations(reader: Reader, tables: Mapping[str, Any]) -> tuple[dict[str, list[Action]], dict[str, Deletion]]:
+def _read_operations(
+    reader: Reader, tables: Mapping[str, Any]
+) -> tuple[dict[str, list[Action]], dict[str, Deletion]]:
     """Return the actions of all operations, and those operations that delete."""
     sent, deletions = {}, {}
     for name, table in tables.items():
@@ -220,7 +233,13 @@ def _read_load(reader: Reader, given: object, checks: Mapping[str, Check]) -> Co
     return command
 
 
-def _read_check(reader: Reader, key: str, given: object, operations: Mapping[str, Sequence[Action]], deletions: Mapping[str, Deletion]) -> Check:
+def _read_check(
+    reader: Reader,
+    key: str,
+    given: object,
+    operations: Mapping[str, Sequence[Action]],
+    deletions: Mapping[str, Deletion],
+) -> Check:
     """Read a check. In a list of actions, the last one says what is expected."""
     own, tables = _split_own_keys(reader, key, given, _Check.__struct_fields__)
     keys = reader.convert(own, _Check, f"{key}.")

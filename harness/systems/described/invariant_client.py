@@ -130,12 +130,14 @@ async def verify_invariant(
     await try_checks()
     for name, deletion in invariant.deletions.items():
         await repeat(f"operations.{name}", partial(steps.delete, name), _MISTAKE_SECONDS)
-        await repeat(f"operations.{deletion.creator}", partial(steps.submit, deletion.creator), _MISTAKE_SECONDS)
+        await repeat(
+            f"operations.{deletion.creator}", partial(steps.submit, deletion.creator), _MISTAKE_SECONDS
+        )
         await try_checks()
 
 
 class _SetupSteps:
-    """The steps of `verify_invariant`. Each may be repeated, and raises Indeterminate while workers may lag."""
+    """The steps of `verify_invariant`. Each may be repeated, and raises Indeterminate if workers may lag."""
 
     def __init__(self, invariant: Invariant) -> None:
         self._invariant = invariant
@@ -147,7 +149,8 @@ class _SetupSteps:
 
     async def submit(self, name: str, client: InvariantClient) -> None:
         if name in self._invariant.deletions:
-            return await self.delete(name, client)
+            await self.delete(name, client)
+            return
         self._sent.setdefault(name, set()).add(identifier := secrets.choice(PROBE_IDS))
         is_listed = any(name in check.operations for check in self._invariant.checks.values())
         if await client.submit(name, identifier) and is_listed:
@@ -203,8 +206,8 @@ class _SetupSteps:
         for identifier, deletion in self._deleted.items():
             if deletion in check.gone and identifier in listed:
                 raise UnexpectedResponse(
-                    f"{place}: it still lists {identifier} after an acknowledged {deletion}, before any fault; "
-                    f"{deletion} must delete that ID, and the check must leave out deleted rows"
+                    f"{place}: it still lists {identifier} after an acknowledged {deletion}, before any "
+                    f"fault; {deletion} must delete that ID, and the check must leave out deleted rows"
                     + self._suggest_id_field(deletion)
                 )
             if deletion not in check.gone and identifier in vanished:
@@ -214,7 +217,9 @@ class _SetupSteps:
 
     def _suggest_id_field(self, operation: str) -> str:
         if any(isinstance(action, Call) for action in self._invariant.submissions[operation]):
-            return "; the client program gets the ID as `operation_id`, whereas `id` only numbers its requests"
+            return (
+                "; the client program gets the ID as `operation_id`, whereas `id` only numbers its requests"
+            )
         return ""
 
     def _format_rows(self, rows: Sequence[str]) -> str:

@@ -22,9 +22,10 @@ from typing import Any, NamedTuple
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.forms import Form, KnownForms, collect_samples, count_free_words
-from splitbrain.harness.systems.described.invariant_client import GROUP_SIZE, PROBE_IDS, InvariantClient
 from splitbrain.harness.systems.described.invariant import Invariant
+from splitbrain.harness.systems.described.invariant_client import GROUP_SIZE, PROBE_IDS, InvariantClient
 from splitbrain.harness.systems.described.system import DescribedSystem
+from splitbrain.harness.systems.support.keys import list_scanned_values
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.worlds import Cluster
 
@@ -130,7 +131,9 @@ async def learn_successes(
             async with use_client(await system.open_key_value_client(cluster, options, node)) as client:
                 await _rehearse_store(client, take)
         if system.invariant:
-            await _rehearse_application(system.invariant, partial(system.open_invariant_client, cluster, node), take)
+            await _rehearse_application(
+                system.invariant, partial(system.open_invariant_client, cluster, node), take
+            )
 
     nodes, deadline = set(options.client_nodes), loop.time() + _SECONDS
     for number in range(_ROUNDS_MAX):
@@ -159,11 +162,15 @@ async def drain_queue(client: Any, queue: str) -> None:
                 return
 
 
-async def _rehearse_application(invariant: Invariant, open_client: Callable[[], InvariantClient], take: Callable[..., Awaitable[None]]) -> None:
+async def _rehearse_application(
+    invariant: Invariant, open_client: Callable[[], InvariantClient], take: Callable[..., Awaitable[None]]
+) -> None:
     for name in invariant.submissions:
         first, deletion = draw_probe_id(), invariant.deletions.get(name)
         async with use_client(open_client()) as client:
-            await take("first of a group", partial(client.submit, deletion.creator if deletion else name, first))
+            await take(
+                "first of a group", partial(client.submit, deletion.creator if deletion else name, first)
+            )
             if deletion:
                 await take("delete", partial(client.submit, name, first))
             else:
@@ -176,7 +183,7 @@ async def _rehearse_store(client: Any, take: Callable[..., Awaitable[None]]) -> 
     async def holds(value: int | None) -> bool:
         if hasattr(client, "read"):
             return bool(await client.read(key) == value)
-        return [*(await client.scan(key)).values()] == [value] * (value is not None)
+        return list_scanned_values(await client.scan(key)) == [value] * (value is not None)
 
     def expect(value: int | None) -> Callable[[], Awaitable[bool]] | None:
         return partial(holds, value) if hasattr(client, "read") or hasattr(client, "scan") else None

@@ -20,8 +20,10 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.credentials import Credentials
 from splitbrain.harness.systems.described.http import UnexpectedResponse, format_json
+from splitbrain.harness.systems.described.objects import ObjectTrial
 from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.systems.support import client_program
+from splitbrain.harness.systems.support.keys import list_scanned_values
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.responses import mask_variables, take_response
 from splitbrain.harness.systems.waiting import note_waiting
@@ -69,6 +71,11 @@ async def verify_client(
     checks = [(first, *one) for one in steps.list_steps(system.promises(options))]
     # Followers may answer differently, for example with a redirection.
     checks += [(node, *checks[number][1:]) for node in others for number in (0, 1)]
+    if isinstance(system, DescribedPart) and "lifecycle" in system.promises(options):
+        for kind, requests in getattr(system, "lifecycle_requests", {}).items():
+            trial = ObjectTrial(kind, requests)
+            order = trial.fill, trial.compare, trial.remove, trial.compare
+            checks += [(first, "change_object read_object", step) for step in order]
     for node, methods, step in checks:
         await _repeat_until_done(partial(attempt, node, methods.split(), step), cluster, node, timeout)
 
@@ -100,6 +107,9 @@ class _Steps:
         yield "write", self._write_key
         yield "write read", self._read_written_key
         yield "write scan", self._scan_keys
+        if not {"set", "leases"}.isdisjoint(workloads):
+            for name in ("before", "past"):  # in the order of keys, because a range may lack either end
+                yield "write scan", partial(self._scan_other_prefix, name)
         yield "write cas", self._compare_and_set
         yield "write delete", lambda client: client.delete(self._key)
         yield "write read delete", self._read_deleted_key
@@ -190,7 +200,15 @@ class _Steps:
     async def _scan_keys(self, client: Any) -> None:
         if not (found := await client.scan(f"{self._prefix}keys/")):
             raise await self._explain_absence(client, "scan", "`write` has written", self._write_key)
-        self._require("scan", list(found.values()), [_VALUE])
+        self._require("scan", list_scanned_values(found), [_VALUE])
+
+    async def _scan_other_prefix(self, name: str, client: Any) -> None:
+        with suppress(Refused, Indeterminate):  # a system may know no such directory
+            if _VALUE in list_scanned_values(await client.scan(f"{self._prefix}{name}/")):
+                raise _Mismatch(
+                    f"{self._name}: `scan` ignores its prefix: it returned a value for a prefix that no key "
+                    "has; it must return only what is stored under keys that start with `prefix`"
+                )
 
     async def _compare_and_set(self, client: Any) -> None:
         key = self._make_key()

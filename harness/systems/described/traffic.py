@@ -16,11 +16,13 @@ from splitbrain.harness.systems.described.action_reader import read_shared_rules
 from splitbrain.harness.systems.described.actions import Action
 from splitbrain.harness.systems.described.commands import COMMAND_PLACEHOLDERS, split_command
 from splitbrain.harness.systems.described.invariant import Invariant, read_invariant
+from splitbrain.harness.systems.described.objects import read_lifecycle_requests
 from splitbrain.harness.systems.described.reading import Reader
 from splitbrain.harness.systems.described.templates import (
     PLACEHOLDER,
     fill_placeholders,
 )
+from splitbrain.harness.systems.lifecycle import RequestTable
 
 ARGUMENTS: Mapping[str, Sequence[str]] = {
     "read": ("key",),
@@ -64,6 +66,7 @@ class TrafficKeys(msgspec.Struct):
     http: dict[str, Any] = {}
     operations: dict[str, Any] = {}
     checks: dict[str, Any] = {}
+    lifecycle: dict[str, Any] = {}
     setup: Any = None
     load: Any = None
 
@@ -73,6 +76,7 @@ class Traffic:
     requests: Mapping[str, Sequence[Action]] = field(default_factory=dict)
     """The rows of `[http]`."""
     invariant: Invariant | None = None
+    lifecycle_requests: RequestTable = field(default_factory=dict)
     setup: Sequence[Action] = ()
     actions: Sequence[Action] = ()
     """The actions of all roles."""
@@ -88,6 +92,7 @@ def read_traffic(reader: Reader) -> Traffic:
         setup=() if top.setup is None else read_actions(reader, top.setup, "setup", role),
         requests={name: _read_row(reader, name, one) for name, one in top.http.items() if name in ARGUMENTS},
         invariant=read_invariant(reader, top.operations, top.checks, top.load),
+        lifecycle_requests=read_lifecycle_requests(reader, top.lifecycle),
         actions=reader.actions,  # which grows while the other parts are read
         variables=reader.variables,
     )

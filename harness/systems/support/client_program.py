@@ -35,6 +35,7 @@ from typing import Any
 from splitbrain.harness import limits
 from splitbrain.harness.systems import clients
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.lifecycle import ManagingObjects
 from splitbrain.harness.worlds import ClientError, Cluster, SetupError
 from splitbrain.harness.worlds.guarded import start_guarded
 
@@ -61,7 +62,7 @@ def list_functions() -> Mapping[str, Callable[..., Any]]:
     protocols = [one for one in vars(clients).values() if getattr(one, "_is_protocol", False)]
     return {
         name: method
-        for protocol in protocols
+        for protocol in (*protocols, ManagingObjects)
         for name, method in vars(protocol).items()
         if inspect.iscoroutinefunction(method) and name != "close"
     }
@@ -270,7 +271,7 @@ class ProgramClient:
             )
         kind, error = _inspect_function(function)[1], response.get("error")
         has_result = kind is not type(None) and bool(response.get("value"))
-        may_be_empty = kind is not type(None) or function == "delete"
+        may_be_empty = (kind is not type(None) and function != "change_object") or function == "delete"
         if words.has_error(error) and not (
             has_result or (may_be_empty and words.is_reason_for_empty_result(str(error)))
         ):
@@ -281,6 +282,8 @@ class ProgramClient:
             )
         if kind is type(None):
             return None
+        if function == "scan":
+            kind = dict[str, Any] | list[Any]
         try:
             return msgspec.convert(response.get("value"), kind)
         except msgspec.ValidationError as wrong:

@@ -98,8 +98,9 @@ class _KeyPrefixingMethods:
         self._prefix = prefix
         self._client = client
 
-    async def scan(self, prefix: str) -> dict[str, Any]:
-        return self._remove_prefix(await self._client.scan(self._prefix + prefix))
+    async def scan(self, prefix: str) -> Any:
+        found = await self._client.scan(self._prefix + prefix)
+        return self._remove_prefix(found) if isinstance(found, Mapping) else found
 
     async def read_all(self, keys: Sequence[str]) -> dict[str, VersionedValue]:
         return self._remove_prefix(await self._client.read_all([self._prefix + key for key in keys]))
@@ -127,6 +128,11 @@ class _KeyPrefixingMethods:
 
     def _remove_prefix(self, values_by_key: Mapping[str, Any]) -> dict[str, Any]:
         return {key.removeprefix(self._prefix): value for key, value in values_by_key.items()}
+
+
+def list_scanned_values(found: Mapping[str, Any] | Sequence[Any]) -> list[Any]:
+    """Return the values in either form of a `scan`'s result."""
+    return list(found.values() if isinstance(found, Mapping) else found)
 
 
 def decode_base64_value(value: str | None) -> Any:

@@ -7,7 +7,8 @@ import re
 import subprocess
 import sys
 import uuid
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
+from functools import partial
 
 import pytest
 
@@ -29,6 +30,8 @@ LIST = 'request = "GET /"'
 PAGES = f'{LIST}, value = "r", next = "n"'
 FIRST_PAGE = '200 {"r": [1, 2], "n": "/2"}'
 BOOK = '{ request = "POST /{group}/{id}", conflict = 409 }'
+DELETING = ORDER + '\ncancel = { request = "DELETE /{id}", deletes = "order" }'
+GONE = f'{LIST}, gone = "cancel"'
 
 
 def describe(directory, check, order=ORDER):
@@ -61,6 +64,16 @@ def in_shell(script, service="db"):
         (f'{LIST}, exactly_once = "order", grows = true', ORDER, "it has both exactly_once and grows"),
         (f'{LIST}, grows = "order"', ORDER, "checks.c.grows: expected `bool`"),
         (f'{LIST}, at_most_once = "order"', '{ request = "POST /" }', "it must send {id}"),
+        (LIST, DELETING, 'add gone = "cancel" to one that lists the IDs of order'),
+        (GONE, ORDER, "checks.c.gone: 'cancel' is no operation that deletes"),
+        (f"{GONE}, grows = true", DELETING, "which this check does not list"),
+        (f'{GONE}, exactly_once = ["order", "cancel"]', DELETING, "send the same IDs"),
+        (GONE, DELETING.replace('"order"', '"cancel"'), "creates IDs, not 'cancel'; there are order"),
+        (GONE, DELETING.replace('"order"', "true"), "operations.cancel.deletes: it must name one"),
+        (GONE, DELETING.replace("deletes", "delete"), "did you mean deletes?"),
+        (GONE, DELETING.replace("DELETE /{id}", "DELETE /"), "both must send {id}"),
+        (LIST, f'[{{ {LIST}, deletes = "a" }}, {ORDER}]', "order[1].deletes: move it to the last action"),
+        (f'{LIST}, every_replica = "db"', ORDER, "checks.c.every_replica: expected `bool`"),
     ],
 )
 def test_a_mistake_is_named(tmp_path, check, order, message):
@@ -219,6 +232,48 @@ def test_a_wrong_file_fails_the_set_up(tmp_path, monkeypatch, check, response, m
 def test_a_conflict_rules_out_an_effect_unless_the_id_was_sent_before(tmp_path, first, expected):
     description = describe(tmp_path, LIST, f"[{first}, {BOOK}]")
     assert asyncio.run(call(description, ["200", "409"], "submit", "order", 1)) == expected
+
+
+@pytest.mark.parametrize(
+    ("script", "other", "message"),
+    [
+        ("rm rows/{id}", "", None),
+        ("echo {id}", "", "it still lists 9[0-9]+ after an acknowledged cancel"),
+        (
+            "rm rows/{id}",
+            ' }\nd = { command = "ls rows", exactly_once = "order"',
+            'checks.d: .* add gone = "cancel"',
+        ),
+    ],
+)
+def test_the_set_up_tries_a_deletion(tmp_path, monkeypatch, script, other, message):
+    monkeypatch.setattr(invariant_client, "_MISTAKE_SECONDS", 0)
+    monkeypatch.setattr(setup, "_POLL_SECONDS", 0)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "rows").mkdir()
+    operations = f'"touch rows/{{id}}"\ncancel = {{ command = "{script}", deletes = "order" }}'
+    description = describe(tmp_path, f'command = "ls rows", gone = "cancel"{other}', operations)
+    open_client = partial(DescribedSystem(description).open_invariant_client, LocalCluster(0), "api")
+    with pytest.raises(SetupError, match=message) if message else nullcontext():
+        asyncio.run(verify_invariant(description.invariant, open_client, 0))
+
+
+def test_no_running_peer_answers_for_a_replica(tmp_path):
+    description = describe(tmp_path, in_shell("echo {node}") + ", every_replica = true")
+    assert asyncio.run(call(description, [], "run_check", "c", "db-1")) == ["db-1"]
+
+
+@pytest.mark.parametrize(
+    ("check", "limits"),
+    [
+        ('command = "redis-cli -h 127.0.0.1 lrange done 0 50"', [50, 51]),
+        (in_shell("python3 list20.py | tail -n70"), [70, 71]),
+        ('call = "list", arguments = { limit = 33 }', [33, 34]),
+        ('request = "GET /?limit=51", next = "n"', []),
+    ],
+)
+def test_a_check_may_name_its_own_limit(tmp_path, check, limits):
+    assert [*filter(describe(tmp_path, check).invariant.checks["c"].may_limit_to, range(200))] == limits
 
 
 SIGNED = (
