@@ -10,49 +10,49 @@ Rules
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping
-from random import Random
 
-from splitbrain.harness.generator import Context, Generator, Operation, Source
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.harness.generator import Context, Generator, Step
 from splitbrain.harness.history import Op
 
-_CREATIONS_PER_DELETION = 3
+_LIVING_PER_DELETED = 2
 _RECENT_IDS = 5
 _RECENT_SHARE = 0.6
 
 
-class LivingIds:
-    """The acknowledged IDs that no operation has tried to delete."""
+class Deletions(msgspec.Struct, frozen=True):
+    """A generator that gives each deletion an earlier ID. One that is not due creates an ID instead."""
 
-    def __init__(self, creators: Mapping[str, str], random: Random) -> None:
-        """`creators` has, for each deleting operation, the one whose IDs it gets."""
-        self._creators, self._random = creators, random
-        self._ids: dict[str, list[int]] = {name: [] for name in creators.values()}
-        self._counts: Counter[str] = Counter()
+    turns: Generator
+    """All operations in turn, each with a new ID."""
+    creators: Mapping[str, str]
+    """For each deleting operation, the one whose IDs it gets."""
+    living: dict[str, tuple[int, ...]] = {}
+    """For each of those, its acknowledged IDs that no operation has tried to delete."""
+    sent: dict[str, int] = {}
+    """How often each deleting operation was sent."""
 
-    def record(self, event: Op) -> None:
-        if event.f != "submit" or not isinstance(event.value, int):  # a decline has a text
-            return
-        name = str(event.key)
-        if event.type == "ok" and name in self._ids:
-            self._ids[name].append(event.value)
-            self._counts[name] += 1
-        elif event.type == "invoke" and name in self._creators:
-            self._counts[name] += 1
-            if event.value in (ids := self._ids[self._creators[name]]):  # as before a crash image
-                ids.remove(event.value)
+    def op(self, context: Context) -> Step:
+        if not isinstance(step := self.turns.op(context), tuple):
+            return step
+        operation, name, following = step[0], str(step[0].key), replace(self, turns=step[1])
+        if (creator := self.creators.get(name)) is None:
+            return operation, following
+        ids, count = self.living.get(creator, ()), self.sent.get(name, 0) + 1
+        if len(ids) <= _LIVING_PER_DELETED * count * [*self.creators.values()].count(creator):
+            return replace(operation, key=creator), following
+        choices = min(len(ids), _RECENT_IDS) if context.random.random() < _RECENT_SHARE else len(ids)
+        position = len(ids) - 1 - int(context.random.random() * choices)
+        living = self.living | {creator: ids[:position] + ids[position + 1 :]}
+        return replace(operation, value=ids[position]), replace(
+            following, living=living, sent=self.sent | {name: count}
+        )
 
-    def update(self, source: Generator, context: Context, event: Op) -> Source:
-        self.record(event)
-        return source.update(context, event)
-
-    def build_submission(self, name: str, new_id: int) -> Operation:
-        """Return the operation for a turn of `name`. A deletion that is not due creates an ID instead."""
-        if (creator := self._creators.get(name)) is None:
-            return Operation("submit", new_id, name)
-        ids, rivals = self._ids[creator], [*self._creators.values()].count(creator)
-        if not ids or (self._counts[name] + 1) * rivals * _CREATIONS_PER_DELETION > self._counts[creator]:
-            return Operation("submit", new_id, creator)
-        first = max(0, len(ids) - _RECENT_IDS) if self._random.random() < _RECENT_SHARE else 0
-        return Operation("submit", ids.pop(self._random.randrange(first, len(ids))), name)
+    def update(self, context: Context, event: Op) -> Generator:
+        name, is_declined = str(event.key), isinstance(event.value, str)
+        if (event.f, event.type) != ("submit", "ok") or is_declined or name not in self.creators.values():
+            return self
+        return replace(self, living=self.living | {name: (*self.living.get(name, ()), event.value)})

@@ -52,7 +52,7 @@ from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.cluster import OperationFollowingCluster
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads._invariant_deletions import LivingIds
+from splitbrain.workloads._invariant_deletions import Deletions
 from splitbrain.workloads._invariant_polls import CountWatch, Overtime
 
 BACKLOG_SECONDS = 60.0
@@ -79,15 +79,10 @@ class InvariantWorkload(Workload):
         if not (invariant := _get_invariant(test)).operations:
             return gen.repeat(Operation("probe", key="connection"))
         # The IDs do not come from the seed, because a replay may find the data of an earlier run.
-        turns = enumerate(_iter_operation_names(invariant), secrets.choice(FIRST_IDS))
-        if not invariant.deletions:
-            return (Operation("submit", new_id, name) for new_id, name in turns)
+        first_id, names = secrets.choice(FIRST_IDS), _iter_operation_names(invariant)
+        turns = (Operation("submit", new_id, name) for new_id, name in enumerate(names, first_id))
         creators = {name: deletion.creator for name, deletion in invariant.deletions.items()}
-        living = LivingIds(creators, test.make_random_generator(self.name))
-        if test.resumption is not None:
-            for event in test.resumption.events:
-                living.record(event)
-        return gen.on_update(living.update, (living.build_submission(name, new_id) for new_id, name in turns))
+        return Deletions(gen.to_generator(turns), creators) if creators else turns
 
     def get_burst_size(self, test: Test) -> int:
         return GROUP_SIZE if _get_invariant(test).list_grouped_operations() else 1

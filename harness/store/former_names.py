@@ -55,6 +55,9 @@ _PATTERNS = {
     "repeated-ids": "The check “{}” failed: repeated IDs",
     "refused-ids": "The check “{}” failed: refused IDs",
     "not-empty": "The check “{}” failed: not empty",
+    # These are newer, but their names must tell the checks apart too.
+    "deleted-ids": "The check “{}” failed: deleted IDs are not gone",
+    "replicas-differ": "The check “{}” failed: replicas differ",
 }
 _KEYS_BY_TITLE = {row.title: key for key, row in kinds.KINDS.items()}
 

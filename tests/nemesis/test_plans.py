@@ -81,6 +81,10 @@ def test_each_fault_has_its_own_times():
     faults = play("pause:n1[start=1 every=3 duration=0.5 times=3],partition:n2[start=2 duration=6]")
     assert spans(faults, "pause") == [(1, 1.5), (4, 4.5), (7, 7.5)]
     assert spans(faults, "partition") == [(2, 8)]
+    assert {(fault.kind, fault.start.begun.value) for fault in faults} == {
+        ("pause", "n1"),
+        ("partition", "n2"),
+    }
 
 
 def test_a_fault_follows_each_end_of_another_and_hits_the_same_node():

@@ -74,6 +74,26 @@ def test_the_operations_of_a_group_start_together(tmp_path):
     ]
 
 
+def test_deletions_share_a_third_of_the_ids_and_never_get_one_twice(tmp_path):
+    deletions = "".join(f'{name} = {{ request = "DELETE /{{id}}", deletes = "book" }}\n' for name in "ab")
+    tables = TABLES.replace(
+        "[checks]", f'{deletions}[checks]\nc = {{ request = "GET /", gone = ["a", "b"] }}'
+    )
+    write_project(tmp_path, "racy", tables)
+    test = SimpleNamespace(system=create_system_from_file(str(tmp_path / "app.toml")), resumption=None)
+    living, ages = {}, {"a": [], "b": []}
+    for op in simulate_successes(
+        gen.clients(gen.limit(400, InvariantWorkload().generator(test))), concurrency=5
+    ):
+        if (op.key, op.type) == ("book", "ok"):
+            living[op.value] = op.index
+        elif op.key in ages and op.type == "invoke":
+            ages[op.key].append(op.index - living.pop(op.value))
+    for some in ages.values():
+        assert 45 <= len(some) <= 50
+        assert min(some) < 20 and max(some) > 200
+
+
 def test_overbooking_is_found(tmp_path):
     write_project(tmp_path, "racy")
     found = get_only_run(run_test(tmp_path, "--system=app.toml", "--time-limit=2s"))
