@@ -39,7 +39,7 @@ _PARTS = {b"fork_server": "workers", b"netns.hub": "hub and inits", b"client_hos
 """The parts of the harness, by a word of their command lines. The inits include FUSE and the tracer."""
 _COUNTS = ("runs", "passed", "operations", "faults")
 _TIMES = ("wall", "system", *_PARTS.values(), "other", "harness")
-_WARM_UP = """
+WARM_UP = """
 import compileall, sys, time
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 for name in "splitbrain", "harness", "checkers", "nemesis", "workloads":
@@ -51,7 +51,7 @@ while process.is_running():
 _WITHOUT_RERUNS = """
 from splitbrain.harness.cli import main
 from splitbrain.harness.night import scheduler, work
-scheduler.EntryJob = lambda **fields: work.EntryJob(**fields | {"seconds": 0})
+scheduler.EntryJob = lambda overtime_seconds=None, **fields: work.EntryJob(**fields | {"seconds": 0})
 main()
 """
 SPLITBRAIN = (sys.executable, "-c", _WITHOUT_RERUNS)
@@ -116,7 +116,7 @@ def _find_part(command: bytes) -> str | None:
 
 def measure_hunt(tree: Path, trials: Sequence[Trial], jobs: int, root: Path) -> Mapping[str, float]:
     """Run trials of one system with a source tree, in the store `root`. Raises MeasurementFailed."""
-    run_python(tree, "-c", _WARM_UP, *{trial["workload"] for trial in trials})
+    run_python(tree, "-c", WARM_UP, *{trial["workload"] for trial in trials})
     directory = store.create_timestamped_directory(root / night.FOLDER)
     write_unfinished_hunt(directory, trials)
     command = [*SPLITBRAIN, "hunt", "--resume", f"--jobs={jobs}", f"--store={root}"]
