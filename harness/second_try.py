@@ -40,6 +40,7 @@ from splitbrain.harness.store.commands import has_run_options
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.test import Test, get_online_checkers
+from splitbrain.harness.workers import cutoff
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.world import (
     AMONG_NODES,
@@ -126,7 +127,8 @@ def run_with_second_try(
     except KeyboardInterrupt:
         if directory is None:
             raise
-        message = f"stopped by Ctrl-C before it was known whether {need.option} is needed"
+        cause = "the budget ran out" if cutoff.has_passed() else "stopped by Ctrl-C"
+        message = f"{cause} before it was known whether {need.option} is needed"
         stopped = store.ProblemRecord(kind="interrupted", message=message, code="stopped")
         return replace(first, results=amend_results(first.results, problems=[stopped]))
     second_try.on_decision(second is not None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import signal
+import time
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -62,7 +63,7 @@ def add_hunt_command(commands: Any) -> None:
 
 
 def _run_hunt_command(options: argparse.Namespace) -> int:
-
+    began = time.monotonic()
     root = Path(read_options(options).store)
     try:
         machines = night.create_worker_pool(options)
@@ -71,7 +72,7 @@ def _run_hunt_command(options: argparse.Namespace) -> int:
         raise CommandError(str(error)) from error
     signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
     with closing(writer):
-        code = _run_hunt_and_print_summary(writer, space, root, machines)
+        code = _run_hunt_and_print_summary(writer, space, root, machines, began)
     if options.json:
         machine_output.add_night(options.document, writer.record, root)
         night.add_failures(options.document, root, writer.folder)
@@ -147,7 +148,7 @@ def _format_resume_hint(writer: NightRecordWriter, root: Path) -> str:
 
 
 def _run_hunt_and_print_summary(
-    writer: NightRecordWriter, space: TrialSpace, root: Path, machines: WorkerPool
+    writer: NightRecordWriter, space: TrialSpace, root: Path, machines: WorkerPool, began: float
 ) -> int:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.obstacles import HuntAborted
@@ -157,7 +158,7 @@ def _run_hunt_and_print_summary(
     night.print_world_warnings(build_placeholder_trials(space.fixed), root)
     stopped: tuple[str, int] | None = None
     try:
-        session.run_hunt(writer, space, root, machines, print_line)
+        session.run_hunt(writer, space, root, machines, print_line, began)
     except KeyboardInterrupt:
         stopped = f"stopped by Ctrl-C: {_format_resume_hint(writer, root)}", INTERRUPTED
     except StoreError as error:
@@ -171,7 +172,7 @@ def _run_hunt_and_print_summary(
             f"Index: {writer.folder / 'index.html'}",
         ]:
             print_line(line)
-    if stopped is None and not writer.record.entries:
+    if stopped is None and all(entry.reason_code == record.OUT_OF_TIME for entry in writer.record.entries):
         print_line("The budget is too short for one trial: raise --budget.")
     if stopped is None:
         return EXIT_CODES[summary.outcome]

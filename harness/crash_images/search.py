@@ -5,11 +5,13 @@ Rules
 1. Only the thorough check finds a failure. The quick check tells it which images to try first.
 2. A sign that most images have is normal for a lone node. Any other gets a few thorough checks, and more for
    an exit. Every third thorough check goes to the next place in turn, because a loss may give no sign.
-3. The other checks pause while failures are examined, because they saturate the machine. A search for several
-   failures examines them together after its budget, so that it waits for their time bounds only once.
+3. The other checks pause while failures are examined, because they saturate the machine. They go on while
+   those checks only wait for a time bound. A search for several failures examines them together after its
+   budget, so that it waits for their bounds only once.
 4. No check begins after the budget, except for a sign of an exit that has had none, and for the triage.
-5. Quick checks get half of the slots. A thrifty search ends after `_LEAST_SHARE` of its budget, once each
-   place has had a quick check, and each unusual sign a thorough one, in this run or an earlier one.
+   A hunt's cut-off ends those too.
+5. Quick checks get half of the pool's fixed slots. In a thrifty search, they get one once each place has had
+   a quick check, in this run or an earlier one. Such a search also ends with its hunt's budget.
 6. Some of the power cuts in turn also undo what only ext4 and XFS would keep, until one of them fails. Unless
    that failure would be red, it waits for the end of the budget.
 """
@@ -41,6 +43,7 @@ from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.crash_images.triage import Check, Observation, Tally, Triage
 from splitbrain.harness.store.failure_kinds import CRASH, join_key
 from splitbrain.harness.store.signatures import choose_title
+from splitbrain.harness.workers import cutoff
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import JobGroup, JobResult, WorkerPool
@@ -51,12 +54,10 @@ _POSIX_SHARE = 0.3
 _LOGGED_MAX = 3
 _WAITING_MAX = 12
 """How many failed images may wait for the end of the budget. Each keeps its files."""
-_LEAST_SHARE = 0.4
-_THOROUGH_MIN = 4
 _FAST_CONTROL_SECONDS = 20.0
 """If the whole control took less under the search's load, that load does not explain a missed recovery."""
-_STUCK_MAX = 4
-"""How many clusters may wait for their time bound without taking up one of the pool's slots."""
+_TRIAGE_SECONDS = 10.0
+"""What a thrifty search leaves of its hunt's budget for the last failures, besides the overtime."""
 _PROGRESS_SECONDS = 10.0
 
 
@@ -91,24 +92,27 @@ class ImageSearch:
         """The running checks of the cluster, by their jobs' directories."""
         self._kept_directories: set[Path] = set()
         self._untried = {place for place in self.points.counts if not earlier.quick[place]}
-        self._deadline = self._latest_end = math.inf
-        self._slots_min, self._stuck_max, self._control_seconds = 0, 0, math.inf
+        self._deadline = self._control_seconds = math.inf
+        self._slots_min, self._is_thrifty, self._is_triage_waiting = 0, False, False
 
     def run(
         self, pool: LocalPool, seconds: float, print_line: Callable[[str], None], *, is_thrifty: bool = False
     ) -> None:
         """Fill `triage.confirmed`, and close the pool. Raises NoImages."""
         triage, printed = self.triage, time.monotonic()
-        self._latest_end, self._slots_min = printed + seconds, pool.least
-        self._stuck_max = min(_STUCK_MAX, pool.most - pool.least)
-        earliest_end = printed + seconds * (_LEAST_SHARE if is_thrifty else 1)
+        self._deadline, self._slots_min, self._is_thrifty = printed + seconds, pool.least, is_thrifty
         if is_thrifty:
+            self._deadline = min(self._deadline, triage.deadline - _TRIAGE_SECONDS)
             triage.known_findings = {
                 label.removeprefix(_FINDING) for label in self._earlier if label.startswith(_FINDING)
             }
         with closing(JobGroup[ImageJob](pool)) as group:
             while not triage.is_full():
-                self._deadline = self._latest_end if self._has_more_to_learn() else earliest_end
+                if cutoff.has_passed():
+                    abandoned = sum(check.role == "first" for check in self._checks.values())
+                    self.tally.undecided += ["the hunt's budget ran out"] * max(1, abandoned)
+                    return
+                self._is_triage_waiting = self._are_only_bounds_awaited(group.running.values())
                 if self._is_paused() or time.monotonic() >= self._deadline:
                     triage.examine_waiting()
                 self._stop_spare_quick_jobs([one.job for one in group.running.values()])
@@ -120,8 +124,9 @@ class ImageSearch:
                         triage.examine_waiting()
                     else:
                         triage.examine_failed_control()
-                expect(ORDINARY_SECONDS, "in the crash images")  # the jobs have their own watchdogs
-                for ended in group.wait(1.0):
+                # The jobs have their own watchdogs, and no cut-off may cost their failures.
+                expect(ORDINARY_SECONDS, "in the crash images", is_cleaning_up=True)
+                for ended in group.wait(0.5):
                     self._learn(ended)
                 for one in group.running.values():
                     self._learn_quick_updates(one)
@@ -142,34 +147,34 @@ class ImageSearch:
 
     def list_suspicious_places(self) -> set[str]:
         """Return the places of unchecked signs and waiting failures. They keep their turn in the next run."""
-        return {one.point.place for one in self.triage.waiting} | {
+        return {one.point.place for one in (*self.triage.waiting, *self.triage.examined)} | {
             self._signs.suspects[sign][0].place for sign in self.list_unchecked_signs()
         }
 
     # --- What to check next
 
     def _start_jobs(self, group: JobGroup[ImageJob], pool: WorkerPool) -> None:
-        while True:
-            jobs, slots = [*group.running.values()], pool.get_concurrency_limit()
-            late = time.monotonic() - 2 * self._control_seconds
-            stuck = sum(one.began < late and isinstance(one.job, ThoroughJob) for one in jobs)
-            if len(jobs) >= max(slots, self._slots_min + min(stuck, self._stuck_max)):
-                return
-            if (job := self._choose_job([one.job for one in jobs])) is None:
+        while len(group.running) < pool.get_concurrency_limit():
+            if (job := self._choose_job([one.job for one in group.running.values()])) is None:
                 return
             group.start(job, job.directory.with_suffix(".txt"))
 
     def _is_paused(self) -> bool:
         waiting = sum(map(self.triage.would_be_red, self.triage.waiting))
-        return bool(self.triage.examined) or waiting >= self._waiting_max
+        return (bool(self.triage.examined) and not self._is_triage_waiting) or waiting >= self._waiting_max
 
-    def _has_more_to_learn(self) -> bool:
-        has_new_sign = any(not self._earlier.get(sign) for sign in self.list_unchecked_signs())
-        return has_new_sign or bool(self._untried) or len(self._started) < _THOROUGH_MIN
+    def _are_only_bounds_awaited(self, running: Collection[JobResult[ImageJob]]) -> bool:
+        """Return whether the triage's checks have far outlasted the control, and no load excuses them."""
+        examining = {directory for directory, check in self._checks.items() if check.failure is not None}
+        starts = [progress.began for progress in running if progress.job.directory in examining]
+        is_fast = self._control_seconds <= _FAST_CONTROL_SECONDS
+        return is_fast and max(starts, default=math.inf) < time.monotonic() - 2 * self._control_seconds
 
     def _count_quick_slots(self) -> int:
         is_over = time.monotonic() >= self._deadline and self._signs.by_point
-        return 0 if self._is_paused() or is_over else self._slots_min // 2
+        if self._is_paused() or is_over:
+            return 0
+        return 1 if self._is_thrifty and not self._untried else self._slots_min // 2
 
     def _stop_spare_quick_jobs(self, running: Collection[ImageJob]) -> None:
         for job in [one for one in running if isinstance(one, QuickJob)][self._count_quick_slots() :]:
@@ -243,7 +248,7 @@ class ImageSearch:
             recording_file=self._file,
             directory=self._make_directory(),
             points=points,
-            deadline=self._latest_end,
+            deadline=self._deadline,
         )
 
     def _make_directory(self) -> Path:

@@ -213,6 +213,14 @@ class Triage:
     def list_unconfirmed(self) -> list[Failure]:
         return [*self.examined, *self.waiting, *filter(None, [self._failed_control])]
 
+    def list_overdue(self) -> list[Failure]:
+        """Return the failures that would be new and red, if the end of a budget has left them unconfirmed."""
+        if time.monotonic() <= self.deadline and self.is_full():
+            return []
+        names = self._list_names()
+        red = (failure for failure in self.list_unconfirmed() if not failure.results.is_open)
+        return [failure for failure in red if self.would_be_red(failure) and not failure.is_among(names)]
+
     # --- What to check next
 
     def examine_waiting(self) -> None:

@@ -46,6 +46,7 @@ from splitbrain.harness.store import (
 )
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.night import ImageStatistics
+from splitbrain.harness.store.records import UNCONFIRMED
 from splitbrain.harness.store.run_directory import CRASH_IMAGE, LOCK, UNCONFIRMED_IMAGE
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.signatures import list_keys, split_by_symptom
@@ -62,6 +63,11 @@ from splitbrain.harness.worlds.disk import journal
 _JOBS_MIN = 2
 _JOBS_PER_CORE = 4
 """A check mostly waits, for an election or for a node to stay idle."""
+_WAITING_FACTOR = 2
+"""How many times as many checks may run if they leave the processors idle."""
+_TRIAL_CORES = 1.2
+"""What the checks of a hunt's trial may use, however busy the other trials keep the machine."""
+_MEMORY_BYTES_PER_CORE = 600 << 20
 _JOBS_PER_PROCESS = 200
 _FAILURES_MAX = 6
 """The most failures of one trial of a hunt."""
@@ -70,14 +76,17 @@ _FAILURES_MAX = 6
 def create_image_pool(*, has_fixed_jobs: bool = False) -> LocalPool:
     """Return the pool for one run's images.
 
-    In a worker of a night or a hunt, it is small, and grows by the same measure of load as their pool. If
+    In a worker of a night or a hunt, it is small, and grows while its checks wait or the machine has room. If
     that pool `has_fixed_jobs`, the run keeps to its one job, which has room for a cluster and a lone node.
     """
     most = _JOBS_MIN if has_fixed_jobs else max(_JOBS_MIN, capacity.count_parallel_runs(_JOBS_PER_CORE))
     least = min(most // 2, _JOBS_PER_CORE) if is_worker() else 3 * most // 4
+    cores = capacity.count_usable_cores()
     return LocalPool(
         max(_JOBS_MIN, least),
-        most=most,
+        most=most if has_fixed_jobs else _WAITING_FACTOR * most,
+        cores=min(_TRIAL_CORES, 0.6 * cores),
+        memory_bytes=_MEMORY_BYTES_PER_CORE * cores * (1 if is_worker() else 2),
         jobs_per_process=_JOBS_PER_PROCESS,
         preload=preload_modules,
         imports_main=not is_worker(),
@@ -115,11 +124,12 @@ def check_images(
             counts, seconds = search.points.counts, wish.duration or DEFAULT_SECONDS
             say(f"{counts.total():,} points at {len(counts):,} places; checking them for {seconds:g} s")
             pool = create_image_pool(has_fixed_jobs=supervisor.has_fixed_jobs)
-            # Only a hunt's own trials may end early: it has other uses for their time.
+            # Only a hunt's own trials may end early, with its budget.
             is_thrifty = supervisor.is_one_of_many and wish.is_optional
-            failures = search.triage.confirmed
+            failures, unconfirmed = search.triage.confirmed, list[Failure]()
             try:
                 search.run(pool, seconds, say, is_thrifty=is_thrifty)
+                unconfirmed = search.triage.list_overdue()
             except (NoImages, OSError, KeyboardInterrupt) as error:
                 if not failures:
                     _keep_unconfirmed_image(
@@ -130,7 +140,7 @@ def check_images(
                     failures[0].results = _add_interrupt(failures[0].results)
                 else:
                     failures[0].results.untested.append(f"Further crash images: {error}.")
-            if not failures and results.outcome in store.KEPT:
+            if not (failures or unconfirmed) and results.outcome in store.KEPT:
                 failures += search.triage.open[: _FAILURES_MAX if on_further else 1]
             with defer_ctrl_c():
                 if failures:
@@ -139,6 +149,10 @@ def check_images(
                     _add_logged_errors(results, search.tally, directory)
                 for finding in search.triage.portability_findings[:1]:
                     checked = replace(checked, results=_store_finding(checked.results, finding, directory))
+                if unconfirmed:
+                    checked = replace(
+                        checked, results=_add_unconfirmed(checked.results, unconfirmed, directory)
+                    )
                 checked.results.untested += recording.notes
                 table.add(search)
                 checked = replace(checked, results=_add_summary(checked.results, search, table.earlier))
@@ -276,6 +290,14 @@ def _keep_unconfirmed_image(failure: Failure | None, results: Results, directory
         _pack_image(failure, directory, file := directory / UNCONFIRMED_IMAGE)
         command = shlex.join(["splitbrain", "replay", "--trust", str(file)])
         results.untested.append(f"Whether an image's failure is a bug ({failure.symptom}): {command}")
+
+
+def _add_unconfirmed(results: Results, failures: list[Failure], directory: Path) -> Results:
+    """Keep the first of the failed images that the search had no time for, and name them all."""
+    _keep_unconfirmed_image(failures[0], results, directory)
+    titles = "; ".join(dict.fromkeys(format_title(failure.symptom) for failure in failures))
+    message = f"A crash image failed, and there was no time to confirm it ({titles})."
+    return amend_results(results, problems=[ProblemRecord(kind="doubt", message=message, code=UNCONFIRMED)])
 
 
 def _copy_preparations(recorded: Path, run: Path) -> None:

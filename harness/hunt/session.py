@@ -56,6 +56,7 @@ def run_hunt(
     root: Path,
     machines: WorkerPool,
     print_line: Callable[[str], None],
+    began: float | None = None,
 ) -> None:
     """Run a hunt's trials until its time budget is spent, and pass each line of progress to `print_line`.
 
@@ -75,7 +76,9 @@ def run_hunt(
             trials.generate_trials(space, record, places, images),
             _ProgressPrinter(record, print_line),
         )
-        scheduler = Scheduler(writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts)
+        scheduler = Scheduler(
+            writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts, began=began
+        )
         budget = result.format_duration(scheduler.compute_remaining_seconds())
         print_line(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
         for notice in format_fallback_notices([hunt.fallback]):
@@ -90,6 +93,8 @@ def run_hunt(
                 print_line(f"Later trials leave out {names}: {why}")
             if scheduler.compute_remaining_seconds() > 0 and entry.reason_code != OUT_OF_TIME:
                 obstacles.record_trial_or_abort(entry)
+            if scheduler.compute_remaining_seconds() <= 0:
+                continue  # the scheduler updates the index once, after the last trial
             if entry.trial_runs[1:] or entry.failed_image or time.monotonic() - indexed > _INDEX_SECONDS:
                 index.update_or_print_error(root, sys.stdout)
                 indexed = time.monotonic()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -38,6 +39,8 @@ from splitbrain.harness.store.night import (
     TrialRecord,
 )
 from splitbrain.harness.store.night import read_plan as read_plan
+from splitbrain.harness.store.records import UNCONFIRMED
+from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 from splitbrain.harness.store.signatures import choose_title
 from splitbrain.harness.store.standings import Standing
 
@@ -79,6 +82,8 @@ class HuntSummary:
     needed_share: str | None = None
     kept: Sequence[KeptTally] = ()
     run_directories: Sequence[str] = ()
+    unconfirmed: Sequence[str] = ()
+    """The runs with a crash image that failed too late to be confirmed."""
 
     @property
     def red_failures(self) -> list[FailureGroup]:
@@ -123,6 +128,8 @@ class HuntSummary:
         if red := self.red_failures:
             outcomes = (trial.trial_runs[0].outcome for group in red for trial in group.all_trials)
             return pick_most_severe_outcome(FAILED.intersection(outcomes))
+        if self.unconfirmed:
+            return "unknown"
         return "valid" if 2 * self.conclusive_trial_count > self.outcomes.total() else "unknown"
 
     @property
@@ -207,7 +214,8 @@ def summarize(record: NightRecord) -> HuntSummary:
     judged_faults: set[str] = set()
     for entry in record.entries:
         if not entry.trial_runs:
-            if entry.state in ("skipped", "interrupted") and entry.reason_code not in (OUT_OF_TIME, STOPPED):
+            has_begun = entry.state == "interrupted" and entry.reason_code != STOPPED
+            if has_begun or (entry.state == "skipped" and entry.reason_code != OUT_OF_TIME):
                 outcomes["unknown"] += 1
                 doubts[entry.reason].append(entry)
             continue
@@ -269,6 +277,11 @@ def summarize(record: NightRecord) -> HuntSummary:
         needed_share=find_needed_share(record),
         kept=tally_kept_failures([record]),
         run_directories=sorted(record.list_runs()),
+        unconfirmed=[
+            str(run.folder)
+            for run in record.list_first_runs()
+            if run.trial and UNCONFIRMED in run.trial.problems
+        ],
     )
 
 
@@ -302,6 +315,13 @@ def list_terminal_topics(summary: HuntSummary, root: Path) -> list[list[terminal
             else f"  again:  {cause.command}",
         ]
         for cause in summary.doubts
+    ]
+    doubts[:0] = [
+        [
+            "A crash image failed too late to be confirmed.",
+            f"  again:  splitbrain replay --trust {shlex.quote(str(root / run / UNCONFIRMED_IMAGE))}",
+        ]
+        for run in summary.unconfirmed
     ]
     logged = [
         [

@@ -21,6 +21,7 @@ from msgspec import structs
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.judge import causes
 from splitbrain.harness.judge.checker import Checker
+from splitbrain.harness.judge.cutoff import is_sound_on_prefix
 from splitbrain.harness.judge.judgement import collect_sentences
 from splitbrain.harness.judge.operations import can_weaken, is_write
 from splitbrain.harness.judge.outages import SURVIVES
@@ -40,8 +41,6 @@ from splitbrain.harness.verdict import (
     Verdict,
 )
 
-_SOUND_ON_PREFIX = ("linearizable", "transactions", "unique-ids", "bank", "counter", "lifecycle")
-"""The checkers that need no final reads. Others can mistake a lag at the end of a prefix for a loss."""
 _PREFIX_EVENTS_MAX = 1_000_000
 """How many events all prefixes of a history may have together. Each is checked anew."""
 
@@ -174,7 +173,7 @@ class _Violation:
     def _check_prefixes(self) -> Verdict | None:
         """Return a violation that was observed before the fault that could have excused it."""
         found = self._found
-        is_sound = found.checker in _SOUND_ON_PREFIX or found.details.get("linearizable") is True
+        is_sound = is_sound_on_prefix(found)
         for earlier, events in self._list_prefixes():
             is_located = any(one.operations and max(one.operations) < events for one in found.evidence)
             if not (is_sound or is_located or causes.has_untimed_evidence(found)):

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.history import FAIL, INFO, OK, OPEN, History
 from splitbrain.harness.history.cells import Column, Pool
-from splitbrain.harness.judge import doubts, refusals, restarts
+from splitbrain.harness.judge import cutoff, doubts, refusals, restarts
 from splitbrain.harness.judge.outages import SURVIVES, ExemptOutages, note_unsurvivable_faults
 from splitbrain.harness.judge.outcomes import WEIGHT, problem_to_outcome, verdict_to_outcome
 from splitbrain.harness.store import KEPT, Outcome, ProblemRecord, Results
@@ -53,6 +53,7 @@ def judge_run(
     problems = [replace(one, excuse=restarts.excuse_problem(one)) for one in problems]
     tolerated = [one for one in problems if _is_tolerated(one)]
     problems = [one for one in problems if not _is_tolerated(one)]
+    verdicts = [cutoff.doubt_if_cut_off(verdict, problems, history) for verdict in verdicts]
     verdicts, problems = refusals.doubt_failures(history, verdicts, problems)
     findings = [one.error for one in problems if one.kind == "logged" and one.error is not None]
     limits = [one.message for one in problems if one.kind == "untested"]

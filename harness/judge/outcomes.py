@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from splitbrain.harness.store import Outcome, ProblemRecord
+from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.verdict import Verdict
 
 WEIGHT: Sequence[Outcome] = (
@@ -43,4 +44,4 @@ def verdict_to_outcome(verdict: Verdict) -> Outcome:
 
 def problem_to_outcome(problem: ProblemRecord) -> Outcome:
     """Return the outcome that a run with only this problem would have, if nothing excused it."""
-    return _BY_PROBLEM.get(problem.kind, "unknown")
+    return "unknown" if problem.code == CUT_OFF else _BY_PROBLEM.get(problem.kind, "unknown")

@@ -12,8 +12,9 @@ Rules
 5. A winner keeps only the faults that fired before its failure. If others keep missing in its first round of
    measurements, it loses those too, and the measurements begin anew. Without a winner, the first script is
    measured, less the faults that several trials have missed.
-6. A cluster on a damaged image may be awaited for minutes. Long after the budget, such measurements are
-   abandoned in spite of rule 3. They count as passes, which can only make the proof longer.
+6. Once those rounds are over, all runs are abandoned within a tenth of the budget, in spite of rule 3. So is,
+   much later, a first round on damaged images, which may be awaited for minutes. Abandoned measurements count
+   as passes, which can only make the proof longer.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from splitbrain.harness.keeping.images import ImageExperiment
 from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Labels, Observation, has_untried_images
 from splitbrain.harness.keeping.problem import Problem
 from splitbrain.harness.kept.needs import format_needs
+from splitbrain.harness.workers.cutoff import compute_overtime_seconds
 
 _TRIAL_SHARE = 0.5
 _TRIES_MAX = 3
@@ -96,6 +98,7 @@ class RouteSearch:
     def run(self, pool: ExperimentPool, budget: float, runs_max: int) -> None:
         """Spend about `budget` seconds, with up to `runs_max` measurements. Raises RerunsCannotStart."""
         began = printed = time.monotonic()
+        deadline = began + budget + compute_overtime_seconds(budget, 0.0)
         while True:
             while pool.has_room:
                 end = time.monotonic() - began + self._run_seconds
@@ -108,27 +111,32 @@ class RouteSearch:
                 self._runs[pool.start(run.candidate.experiment)] = run
             if not pool.running:
                 break
-            if self._is_overdue(began + budget):
+            if self._is_overdue(deadline, min(runs_max, pool.slots)):
                 self._say(f"out of time, with {pool.running} still running")
                 break
             for ended in pool.wait(1.0):
                 self._learn(ended)
                 printed = time.monotonic()
-            self._review_misses(min(runs_max, pool.slots))
+            if time.monotonic() < deadline or not self.repeats[0]:  # otherwise a third round is not worth it
+                self._review_misses(min(runs_max, pool.slots))
             self._check_starts(_FAILED_STARTS_MAX + pool.running)
             if time.monotonic() - printed > _PROGRESS_SECONDS:
                 printed = time.monotonic()
-                self._say(f"{pool.running} running")
+                why = "; the entry needs a round of trials and one of measurements, even after the budget"
+                self._say(f"{pool.running} running{why if printed > deadline else ''}")
         self._check_starts(1)
         for run in self._list_measurements():
             if run.seen is not None:
                 self._problem.add_related_keys(run.seen)
 
-    def _is_overdue(self, deadline: float) -> bool:
-        measurements = self._list_measurements() if isinstance(self.experiment, ImageExperiment) else []
-        return (
-            bool(measurements) and time.monotonic() > max(deadline, measurements[0].began) + _OVERTIME_SECONDS
-        )
+    def _is_overdue(self, deadline: float, round_size: int) -> bool:
+        first_round = self._list_measurements()[:round_size]
+        if not first_round:
+            return False
+        if all(run.seen for run in first_round):
+            return time.monotonic() > deadline
+        is_far_over = time.monotonic() > max(deadline, first_round[0].began) + _OVERTIME_SECONDS
+        return is_far_over and isinstance(self.experiment, ImageExperiment)
 
     def _review_misses(self, round_size: int) -> None:
         ended = [run.seen for run in self._list_measurements() if run.seen]

@@ -110,6 +110,9 @@ def _find_obstacle(again: JudgedRun, others: Collection[str]) -> str:
     for standing in results.standings:
         if standing.doubt or standing.is_unchecked:
             return standing.doubt or standing.obstacle
+    for problem in results.problems:
+        if problem.kind == "interrupted":
+            return problem.message
     if results.counted_outcome not in store.KEPT:
         return results.summary.partition("\n")[0]
     effects = {split_label(label)[0] for label in list_labels_before(again.history, again.record.roles)}

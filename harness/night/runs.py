@@ -44,11 +44,13 @@ from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord, night
 from splitbrain.harness.store.needed_share import NEEDED_SHARE, SHARING_IN_VAIN
 from splitbrain.harness.store.night import EntryRecord, Role, RunRecord
+from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.store.repeats import FaultSet
 from splitbrain.harness.store.signatures import (
     shows_known_result,
 )
 from splitbrain.harness.test import Test
+from splitbrain.harness.workers import cutoff
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _CROSS_CHECK_SHARE = 0.5
@@ -93,7 +95,7 @@ class EntryRuns:
 
     @property
     def seconds_left(self) -> float:
-        return 0.0 if self.is_stopped else self._deadline - time.monotonic()
+        return 0.0 if self.is_stopped or cutoff.has_passed() else self._deadline - time.monotonic()
 
     @property
     def is_simulated(self) -> bool:
@@ -136,11 +138,13 @@ class EntryRuns:
 
     def _perform_cross_check(self, record: TestRecord) -> JudgedRun:
         needed = _CROSS_CHECK_SHARE * record.time_limit / record.speed
-        if self.is_stopped or (self.seconds_left < needed and not self.is_simulated):
-            raise NoRerun("stopped by Ctrl-C" if self.is_stopped else "the budget ran out")
+        if self.is_stopped and not cutoff.has_passed():
+            raise NoRerun("stopped by Ctrl-C")
+        if cutoff.has_passed() or (self.seconds_left < needed and not self.is_simulated):
+            raise NoRerun("the budget ran out")
         done = self.perform(RunRequest("cross-check", record))
         if done.outcome is None:
-            raise NoRerun("it was interrupted")
+            raise NoRerun("the budget ran out" if cutoff.has_passed() else "it was interrupted")
         return self._judged[done.folder]
 
     def _run_once(self, record: TestRecord, request: RunRequest) -> RunRecord:
@@ -202,7 +206,10 @@ class EntryRuns:
         if any(problem.kind == "interrupted" for problem in results.problems):
             self.is_stopped = True  # the run has absorbed the Ctrl-C, and no rerun may follow
         if (why := _find_aborting_problem(results)) is not None:
-            self.mark_interrupted(why.message, night.STOPPED if why.kind == "interrupted" else "")
+            if why.code == CUT_OFF:
+                self.mark_interrupted(_describe_cutoff(why, results), night.OUT_OF_TIME)
+            else:
+                self.mark_interrupted(why.message, night.STOPPED if why.kind == "interrupted" else "")
             return
         request.on_verdict(results)
         if done.role == "cross-check" or any(standing.is_unchecked for standing in results.standings):
@@ -296,7 +303,18 @@ def _copy_without_faults(options: RunOptions, entry: EntryRecord) -> RunOptions:
     )
 
 
+def _describe_cutoff(problem: ProblemRecord, results: Results) -> str:
+    doubted = [
+        verdict.checker
+        for verdict in results.verdicts
+        if verdict.outcome == "safety" and verdict.excuse and verdict.excuse.rule == CUT_OFF
+    ]
+    return (
+        f"{problem.message}, with a possible violation ({', '.join(doubted)})" if doubted else problem.message
+    )
+
+
 def _find_aborting_problem(results: Results) -> ProblemRecord | None:
-    """Return the problem if Ctrl-C or a full disk ended the run before it showed a failure, or else None."""
+    """Return the problem if Ctrl-C, the budget or a full disk ended the run before it showed a failure."""
     whys = [problem for problem in results.problems if problem.kind in ("interrupted", "store")]
     return whys[0] if whys and results.outcome in ("unknown", *store.KEPT) else None

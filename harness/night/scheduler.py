@@ -14,6 +14,7 @@ Rules
 5. No entry starts without enough free disk space for its files.
 6. A hunt's entries are drawn one at a time, whenever no planned entry fits in the remaining time.
 7. If the pool gives up a worker that has stalled, its run is `unknown`, and the night goes on.
+8. A hunt's trials are cut off soon after its budget (`harness.workers.cutoff`). A night's runs are finished.
 """
 
 from __future__ import annotations
@@ -48,6 +49,7 @@ from splitbrain.harness.store.night import (
     NightRecordWriter,
     read_plan,
 )
+from splitbrain.harness.workers.cutoff import compute_overtime_seconds
 from splitbrain.harness.workers.interrupts import defer_ctrl_c
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import Stall, Worker, WorkerPool
@@ -56,6 +58,8 @@ from splitbrain.harness.worlds.catalogue import get_world_traits
 _OVERHEAD_SECONDS = 20.0
 """The estimated time of a run besides its main phase: set-up, recovery and checking."""
 _RECENT_TRIALS = 20
+_CHECK_SECONDS_MIN = 15.0
+"""The least time for which a hunt's own crash images are worth checking. They end with the budget."""
 _SWEEP_SECONDS = 10.0
 """The least time for which a sweep is worth starting."""
 _FREE_DISK_BYTES = 64 << 20
@@ -89,11 +93,12 @@ class Scheduler:
         *,
         drawn: Iterator[plan.Trial] | None = None,
         on_change: Callable[[int], None] = lambda number: None,
+        began: float | None = None,
     ) -> None:
         """Prepare to run the night whose record `writer` holds, in the store at `root`.
 
         For a hunt, `drawn` supplies the random trials. `on_change` is called with an entry's index whenever
-        that entry changes.
+        that entry changes. `began` is when the command started, by `time.monotonic`.
         """
         self._drawn = drawn
         self._on_change = on_change
@@ -115,6 +120,10 @@ class Scheduler:
         self._selector = selectors.DefaultSelector()
         self._spent_before = self.record.spent_seconds
         self._began = time.monotonic()
+        self._overtime_seconds = math.inf
+        if self.record.hunt is not None:
+            startup = 0.0 if began is None else self._began - began
+            self._overtime_seconds = compute_overtime_seconds(self.compute_remaining_seconds(), startup)
         self._next_save = self._began
         self._is_saved = True
 
@@ -211,6 +220,7 @@ class Scheduler:
                 entry=entry,
                 store=str(self._root),
                 seconds=self.compute_remaining_seconds(),
+                overtime_seconds=self._overtime_seconds,
                 trial=self._build_trial_context(entry.workload),
                 options=self._demands[number].options,
                 workers=workers,
@@ -410,4 +420,6 @@ class _EntryRequirements:
         checks = (images.duration or DEFAULT_SECONDS) + _OVERHEAD_SECONDS if images else 0.0
         turns = SharedTable(run.system, len(run.nodes)) if images else None
         planned = run.time_limit / run.speed + checks
-        return cls(options, planned + overhead, places, turns, planned)
+        is_elastic = images is not None and images.is_optional and bool(entry.plan_names)
+        spare = checks - _CHECK_SECONDS_MIN if is_elastic else 0.0
+        return cls(options, planned - spare + overhead, places, turns, planned)

@@ -11,6 +11,7 @@ Rules
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -40,12 +41,14 @@ from splitbrain.harness.secrecy import hide_recent_secrets
 from splitbrain.harness.store import night
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 from splitbrain.harness.store.standings import KeptRecord
-from splitbrain.harness.workers import capacity, pool
+from splitbrain.harness.workers import capacity, cutoff, pool
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 TRIALS_PER_CORE_MAX = 12
 
+_MEMORY_BYTES_PER_CORE = 1300 << 20
+"""No further trial starts beyond this. Running trials still grow, above all by their crash images."""
 _TRIALS_PER_PROCESS = 20
 """A worker's later trials find their modules and kernels loaded. Replacing it at times bounds its memory."""
 _SIMULATED_NICENESS = 10
@@ -60,6 +63,8 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     seconds: float
     """The time that is left of the budget. It limits sweeps, reruns and shrinking, but ends no run that has
     begun."""
+    overtime_seconds: float = math.inf
+    """The time from the end of the budget to the cut-off, which does end a run."""
     trial: TrialContext | None = None
     options: RunOptions | None = None
     """The entry's options. Without them, the worker decodes the entry."""
@@ -72,7 +77,12 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     """The kept failures of the entry's system."""
 
     def run(self, send_update: Callable[[EntryRecord], None]) -> None:
-        EntryRunner(self, send_update).run()
+        with cutoff.cut_off_after(self.cutoff_seconds):
+            EntryRunner(self, send_update).run()
+
+    @property
+    def cutoff_seconds(self) -> float:
+        return self.seconds + self.overtime_seconds
 
     @property
     def niceness(self) -> int:
@@ -184,7 +194,11 @@ def create_trial_pool(workloads: Sequence[str], jobs: int | None = None) -> Loca
     """
     most = jobs or TRIALS_PER_CORE_MAX * capacity.count_usable_cores()
     return LocalPool(
-        jobs, most=most, jobs_per_process=_TRIALS_PER_PROCESS, preload=partial(_preload_modules, [*workloads])
+        jobs,
+        most=most,
+        jobs_per_process=_TRIALS_PER_PROCESS,
+        preload=partial(_preload_modules, [*workloads]),
+        memory_bytes=_MEMORY_BYTES_PER_CORE * capacity.count_usable_cores(),
     )
 
 

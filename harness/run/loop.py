@@ -30,7 +30,8 @@ The simulator's invariants, or an online checker, may find a broken promise duri
 at once, lets the user inspect the cluster (`inspect`), and continues with the close.
 
 If anything else ends the main phase early, such as Ctrl-C or a failed injection, the heal still follows. Only
-a second Ctrl-C skips it, and the world is shut down even then.
+a second Ctrl-C skips it, and the world is shut down even then. The cut-off of a hunt's trial
+(`harness.workers.cutoff`) skips it too, unless the nodes outlive the run.
 """
 
 from __future__ import annotations
@@ -71,6 +72,7 @@ from splitbrain.harness.run.startup import start_system
 from splitbrain.harness.store import StoreError, calls
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.chosen_load import record_chosen_load, record_recovery_bound
+from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.store.run_directory import UNFINISHED
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -79,9 +81,11 @@ from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.systems.waiting import note_waiting, show_waiting
 from splitbrain.harness.test import OnlineChecker, Test, get_traits
+from splitbrain.harness.workers import cutoff
 from splitbrain.harness.workers.pace import RunPace
 from splitbrain.harness.worlds import (
     Cluster,
+    ClusterOfExistingNodes,
     Exit,
     InjectionError,
     PackageInstallingWorld,
@@ -231,6 +235,10 @@ class _TestRunner:
         self.phases: PhaseRunner | None = None
         self._reached_speed = 1
         self._measured_writes = MeasuredWrites()
+        self._cuttable: asyncio.Task[Any] | None = None
+        """The run's task, while the cut-off may end it."""
+        self._cancelled: asyncio.Task[Any] | None = None
+        """The same, once the cut-off has cancelled it."""
         self._pace = self._create_pace()
 
     def _create_pace(self) -> RunPace:
@@ -250,7 +258,7 @@ class _TestRunner:
         with suppress(OSError):  # writing the history reports a full disk
             (self.directory / UNFINISHED).touch()
         try:
-            with self._handle_ctrl_c():
+            with self._handle_ctrl_c(), self._watch_cutoff():
                 await self._run_on_cluster(recorder)
         finally:
             recorder.close()
@@ -293,6 +301,7 @@ class _TestRunner:
                 self._measured_writes.report_missing_writes(self.test, self.problems)
             except StoppedAtViolation:
                 pass  # the violation is among the problems already
+            self._cuttable = None
             await self._write_calls(cluster, recorder)
             await self._pause_for_inspection(cluster)
         # after the set-up, the interpreter handles InjectionError
@@ -300,6 +309,7 @@ class _TestRunner:
             code = error.code if isinstance(error, SetupError) and isinstance(error.code, str) else None
             self.problems.add("setup", self.exits.add_restarts_to_message(str(error)), code=code)
         finally:
+            self._spare_from_cutoff()
             self._begin_phase("close")
             self.collector.update(cluster)
             if cluster is not None:
@@ -472,6 +482,8 @@ class _TestRunner:
         self.exits.record_event(event, None if self.phases is None else self.phases.cluster)
         self.collector.add_saved_values()
         self._pace.on_event(event.time / 1e9, is_fault=event.process == NEMESIS)
+        if self._cuttable is not None and cutoff.has_passed():
+            asyncio.get_running_loop().call_soon(self._cut_off)
         self.observer.on_event(event)
         if event.type != "invoke" and self.phases is not None:
             self.phases.on_event(event)
@@ -514,6 +526,38 @@ class _TestRunner:
         )
         if is_final and self.phases is not None:  # the image has failed, so the recovery need not time out
             self.phases.driver.abandon()
+
+    @contextmanager
+    def _watch_cutoff(self) -> Iterator[None]:
+        """Let the cut-off end the block, by a cancellation or by StoppedAtViolation."""
+        loop, self._cuttable = asyncio.get_running_loop(), asyncio.current_task()
+        # The loop's own timers follow --speed. In virtual time, the next event notices the cut-off.
+        alarm = cutoff.call_at_cutoff(lambda: loop.call_soon_threadsafe(self._cut_off))
+        try:
+            with nullcontext() if isinstance(loop, VirtualTimeLoop) else alarm:
+                yield
+        except asyncio.CancelledError:
+            if self._cancelled is None or self._cancelled.cancelling():
+                raise
+
+    def _cut_off(self) -> None:
+        task, self._cuttable = self._cuttable, None
+        if task is None:
+            return
+        self._pace.on_cutoff()
+        self.problems.add("interrupted", f"The budget ran out in the {self.phase} phase", code=CUT_OFF)
+        if self.phases is not None and isinstance(self.phases.cluster, ClusterOfExistingNodes):
+            self.phases.stop()
+            return
+        self._cancelled = task
+        task.cancel()
+        if self.phases is not None:
+            self.phases.driver.abandon()
+
+    def _spare_from_cutoff(self) -> None:
+        self._cuttable = None
+        if self._cancelled is not None:
+            self._cancelled.uncancel()  # the shutdown has timeouts of its own
 
     @contextmanager
     def _handle_ctrl_c(self) -> Iterator[None]:

@@ -62,7 +62,7 @@ class Problem:
         doubt        something that a pass needs was not seen; it excuses nothing, and names the remedy
         logged       a node logged an error and survived; it becomes one of `Results.log_findings`
         untested     a limit of what the run shows; it becomes one of `Results.untested`
-        interrupted  the user pressed Ctrl-C; the history so far is checked
+        interrupted  the user pressed Ctrl-C, or a hunt's budget ran out; the history so far is checked
     """
     message: str
     at: float | None = None

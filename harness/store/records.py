@@ -153,6 +153,12 @@ class TestRecord(Spec, frozen=True, kw_only=True):
         return replace(super().build_system_options(nodes, adopted=adopted), roles=self.roles)
 
 
+CUT_OFF = "cut-off"
+"""The code of the problem "interrupted" if the end of a hunt's budget has stopped the run."""
+UNCONFIRMED = "unconfirmed-image"
+"""The code of the doubt about a crash image that has failed too late in a budget to be confirmed."""
+
+
 class ProblemRecord(msgspec.Struct, kw_only=True):
     """A failure seen during a run, as stored in verdicts.json. See `harness.run.problems.Problem`."""
 

@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from functools import partial
@@ -19,8 +20,9 @@ from typing import IO, Any
 from splitbrain.harness.workers import capacity, child, processes
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, SharedExpectation, create_memory
 from splitbrain.harness.workers.fork_server import ForkedProcess, ForkServer
-from splitbrain.harness.workers.load import LoadGate
+from splitbrain.harness.workers.load import MEMORY_RESERVE_BYTES, LoadGate
 from splitbrain.harness.workers.pool import INTERRUPTED, Job
+from splitbrain.harness.workers.usage import CoreShare, MemoryShare
 from splitbrain.harness.workers.watchdog import Watchdog
 
 _OUTPUT_LINES = 3
@@ -40,12 +42,17 @@ class LocalPool:
         jobs_per_process: int = 1,
         preload: Callable[[Any], None] | None = None,
         imports_main: bool = False,
+        cores: float = 0.0,
+        memory_bytes: float = math.inf,
     ) -> None:
         """Allow `jobs` jobs at a time; by default one for each core, if there is enough memory.
 
-        Further jobs, up to `most` in all, are admitted while the machine has room. A process is replaced
-        after `jobs_per_process` jobs. With `preload`, processes are forked from one that has called it with
-        the first job. With `imports_main`, jobs can use what the program's `__main__` module defines.
+        Further jobs, up to `most` in all, are admitted while the machine has room, or while the jobs use
+        less than their `cores`. They must fit into `memory_bytes`.
+
+        A process is replaced after `jobs_per_process` jobs. With `preload`, processes are forked from one
+        that has called it with the first job. With `imports_main`, jobs can use what the program's
+        `__main__` module defines.
         """
         self.jobs = jobs
         self.least = jobs or capacity.count_parallel_runs()
@@ -55,6 +62,7 @@ class LocalPool:
         self._preload = preload if sys.platform == "linux" and hasattr(signal, "SIGCHLD") else None
         self._main_module = child.describe_main_module() if imports_main else {}
         self._gate = LoadGate()
+        self._cores, self._memory = CoreShare(cores) if cores else None, MemoryShare(memory_bytes)
         self._server: ForkServer | None = None
         self._workers: list[LocalWorker] = []
 
@@ -64,7 +72,12 @@ class LocalPool:
         busy = [worker for worker in self._workers if worker.is_busy]
         setups = sum(worker.is_setting_up() for worker in busy)
         has_room = self._gate.has_spare_capacity() and self._gate.has_room_for_setup(setups)
-        return max(self.least, min(len(busy) + has_room, self.most))
+        wanted = len(busy) + has_room
+        if self._cores and capacity.read_available_memory_bytes() >= MEMORY_RESERVE_BYTES:
+            wanted = max(wanted, self._cores.count_fitting_jobs(len(busy)))
+        if wanted > max(self.least, len(busy)):
+            wanted = int(min(wanted, self._memory.count_fitting_jobs(len(busy))))
+        return max(self.least, min(wanted, self.most))
 
     def start_worker(self, job: Job[Any], output: Path | None = None) -> LocalWorker:
         self._workers = [worker for worker in self._workers if not worker.stdout.closed]
@@ -148,6 +161,7 @@ class LocalWorker:
             self._output = output
         self.is_busy, self._has_finished_job = True, False
         self._jobs_left -= 1
+        self._watchdog.cutoff = time.monotonic() + job.cutoff_seconds
         if job.niceness > max(0, os.getpriority(os.PRIO_PROCESS, 0)):  # only root may lower it
             with suppress(ProcessLookupError):
                 os.setpriority(os.PRIO_PROCESS, self.process.pid, job.niceness)
@@ -176,7 +190,8 @@ class LocalWorker:
         return update
 
     def confirm_update_saved(self) -> None:
-        self._expectation.write(ORDINARY_SECONDS, "after its last result")
+        is_late = time.monotonic() > self._watchdog.cutoff  # only reports are left to write
+        self._expectation.write(ORDINARY_SECONDS, "after its last result", is_cleaning_up=is_late)
         self._send(child.CONFIRM)
 
     def interrupt(self) -> None:

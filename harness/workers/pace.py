@@ -34,12 +34,17 @@ class RunPace:
         self._scale = max(1.0, nodes / _SIMULATED_NODES_AT_REAL_TIME) ** 2 if is_virtual else 1.0
         self._is_foreign = is_foreign
         self._phase = ""
-        self._is_injecting = False
+        self._is_injecting = self._is_cut_off = False
         self._next_announcement = 0.0
         self._phase_end: float | None = None
 
     def on_phase(self, phase: str) -> None:
         self._phase, self._phase_end = phase, None
+        self._announce()
+
+    def on_cutoff(self) -> None:
+        """Announce that all that the run still does is cleaning up."""
+        self._is_cut_off = True
         self._announce()
 
     def on_event(self, seconds: float, *, is_fault: bool) -> None:
@@ -54,7 +59,7 @@ class RunPace:
             self._announce()
 
     def _announce(self) -> None:
-        if self._phase == "close":
+        if self._phase == "close" or self._is_cut_off:
             expect(_CLOSE_SECONDS, "in the shutdown or the checkers", is_cleaning_up=True)
             return
         is_setting_up = self._phase == "setup"

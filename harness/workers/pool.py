@@ -10,6 +10,7 @@ Rules
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -52,6 +53,11 @@ class Job(msgspec.Struct, Generic[Update]):
     @property
     def niceness(self) -> int:
         return 0
+
+    @property
+    def cutoff_seconds(self) -> float:
+        """The time from the job's start to its cut-off (`harness.workers.cutoff`)."""
+        return math.inf
 
     def is_process_reusable(self) -> bool:
         """Return whether the worker that has just run this job may run another."""

@@ -40,6 +40,14 @@ def refresh_status(process: ProcessStatus) -> ProcessStatus | None:
     return now if now is not None and now.started == process.started else None
 
 
+def read_memory_bytes(pid: int) -> int:
+    """Return the process's proportional set size, which divides each shared page among its users, or 0."""
+    try:
+        return int(Path(f"/proc/{pid}/smaps_rollup").read_bytes().partition(b"\nPss:")[2].split()[0]) << 10
+    except (OSError, IndexError):
+        return 0
+
+
 def is_runnable(pid: int) -> bool:
     """Return whether a thread of the process runs, or waits for a processor."""
     return any(thread.state == "R" for thread in _read_statuses(f"/proc/{pid}/task"))

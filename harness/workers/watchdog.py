@@ -7,12 +7,15 @@ Rules
 3. A worker that wants a processor is charged only for the processor time that it gets.
 4. A stalled worker is first continued and interrupted, so that it can remove its cluster. Then it is killed,
    with every process that it has started.
+5. After its job's cut-off, a worker gets only a moment for anything but cleaning up (`cutoff`).
 """
 
 from __future__ import annotations
 
+import math
 import signal
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -24,6 +27,7 @@ from splitbrain.harness.workers.pool import Stall
 TICK_SECONDS = 0.5
 _STOPPED_SECONDS = 15.0
 _CLEAN_UP_SECONDS = 30.0
+_REACTION_SECONDS = 3.0
 
 
 class Watchdog:
@@ -40,6 +44,8 @@ class Watchdog:
         """Why the worker is being ended. It is set before the first signal."""
         self.is_impatient = False
         """Whether the owner waits for the worker to end, so that a stop is not waited out."""
+        self.cutoff = math.inf
+        """That of the worker's job, by `time.monotonic`."""
         self._pid = pid
         self._first_status = processes.read_status(pid)
         self._send_signal = send_signal
@@ -63,7 +69,7 @@ class Watchdog:
     def _wait_for_stall(self) -> Stall | None:
         expected: Expectation | None = None
         before = self._first_status
-        spent = stopped = 0.0
+        spent = overdue = stopped = 0.0
         while not self._is_closed.wait(TICK_SECONDS):
             now = self._read_status()
             cpu_seconds = now.cpu_seconds - before.cpu_seconds if now and before else 0.0
@@ -73,15 +79,22 @@ class Watchdog:
             if stopped and (self.is_impatient or stopped >= min(_STOPPED_SECONDS, self._overrun_seconds)):
                 return Stall(f"its worker was killed, because a signal had stopped it for {stopped:g} s")
             if (latest := self._expectation.read()) != expected:
-                expected, spent = latest, 0.0
+                expected, spent, overdue = latest, 0.0, 0.0
                 continue
-            spent += min(cpu_seconds, TICK_SECONDS) if processes.is_runnable(self._pid) else TICK_SECONDS
+            charge = min(cpu_seconds, TICK_SECONDS) if processes.is_runnable(self._pid) else TICK_SECONDS
+            spent += charge
+            overdue += charge if self._is_overdue(latest) else 0.0
+            if overdue >= _REACTION_SECONDS:
+                return Stall(f"its worker was killed, because it hung {latest.activity} after the budget")
             if spent >= latest.seconds + self._overrun_seconds:
                 return Stall(
                     f"its worker was killed, because it made no progress {latest.activity} for "
                     f"{spent:.0f} s; if it was only slow, raise --limit={limits.OVERRUN.name}=SECONDS"
                 )
         return None
+
+    def _is_overdue(self, latest: Expectation) -> bool:
+        return time.monotonic() > self.cutoff and math.isfinite(latest.seconds) and not latest.is_cleaning_up
 
     def _end_worker(self) -> None:
         descendants = self._list_descendants()  # the worker's exit would orphan them
@@ -94,6 +107,8 @@ class Watchdog:
             # After only one interrupt, a run would still wait for the recovery.
             if tick == 1 and not self._expectation.read().is_cleaning_up:
                 self._signal(signal.SIGINT)
+            if tick > 1 and self._is_overdue(self._expectation.read()):
+                break
         descendants += self._list_descendants()
         self._signal(signal.SIGKILL)
         processes.kill_survivors(descendants)

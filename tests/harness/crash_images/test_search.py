@@ -43,7 +43,7 @@ def test_each_last_change_gets_a_turn_before_any_gets_a_second(tmp_path):
 
 @pytest.mark.parametrize(
     ("is_worker", "has_fixed_jobs", "sizes"),
-    [(False, False, (48, 64)), (True, False, (4, 64)), (True, True, (2, 2))],
+    [(False, False, (48, 128)), (True, False, (4, 128)), (True, True, (2, 2))],
 )
 def test_only_a_run_on_its_own_takes_the_machine(monkeypatch, is_worker, has_fixed_jobs, sizes):
     monkeypatch.setattr(images.capacity, "count_parallel_runs", lambda per_core: 16 * per_core)

@@ -1,0 +1,146 @@
+"""What the end of a hunt's budget does to the work that is still under way."""
+
+import asyncio
+import math
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness import assembly, store
+from splitbrain.harness.crash_images.triage import Triage
+from splitbrain.harness.history import History
+from splitbrain.harness.index.hunt import format_summary, summarize
+from splitbrain.harness.judge.judgement import judge_run
+from splitbrain.harness.night import plan
+from splitbrain.harness.night.work import EntryJob, TrialContext
+from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.run.progress import PhaseRecorder
+from splitbrain.harness.runner import Run, run_and_check
+from splitbrain.harness.store import night
+from splitbrain.harness.store.records import CUT_OFF
+from splitbrain.harness.verdict import Evidence, Verdict
+from splitbrain.harness.workers import cutoff
+from tests.support.privileges import require_fuse
+
+MEMORY = ["--system=memory", "--world=memory", "--time-limit=0.5", "--rate=200", "--seed=1"]
+
+
+def build_run(workload, *words):
+    options = parse_run_options([*MEMORY, *words], "hunt")
+    record = resolve.build_test_record(options, workload, options.nemesis)
+    return Run(record, assembly.build_test(record), resolve.build_world(options))
+
+
+def cut_off_in(monkeypatch, phase):
+    original = PhaseRecorder.on_phase
+
+    def on_phase(self, name):
+        original(self, name)
+        if name == phase:
+            monkeypatch.setattr(cutoff, "has_passed", lambda: True)
+
+    monkeypatch.setattr(PhaseRecorder, "on_phase", on_phase)
+
+
+def run_trial(root, words, overtime=math.inf):
+    """Return the summary of a hunt with one trial, and that trial."""
+    entry, options = plan.build_trial(parse_run_options(words, "hunt"), "register", 1)
+    entry.state, context = "running", TrialContext(known_causes=[], events={})
+    EntryJob(
+        entry=entry,
+        store=str(root),
+        options=options,
+        trial=context,
+        seconds=0,
+        overtime_seconds=overtime,
+        has_fixed_jobs=True,
+    ).run(lambda update: None)
+    record = night.NightRecord(
+        started="",
+        plan=night.PlanRecord(path=None, text=""),
+        budget_seconds=1,
+        versions={},
+        entries=[entry],
+        hunt=night.HuntRecord(options=[], seed=1),
+    )
+    return summarize(record), entry
+
+
+@pytest.mark.parametrize("budget", [60, 180, 600, 28800])
+def test_the_start_and_the_reports_fit_into_a_tenth_of_the_budget(budget):
+    assert 3 + cutoff.compute_overtime_seconds(budget, 3) + 5 <= budget / 10
+
+
+@pytest.mark.parametrize("method", ["await_ready", "has_finished_recovering"])
+def test_a_system_that_hangs_is_neither_awaited_nor_blamed(tmp_path, method):
+    async def hang(*arguments):
+        await asyncio.Event().wait()
+
+    run = build_run("register", "--time-limit=0.05")
+    setattr(run.test.system, method, hang)
+    run.test.system.get_max_recovery_seconds = lambda options: 1e6
+    with cutoff.cut_off_after(0.3):
+        results = run_and_check(run, tmp_path).results
+    assert (results.outcome, results.problems[0].code) == ("unknown", CUT_OFF)
+
+
+@pytest.mark.parametrize(
+    ("workload", "words", "phase", "outcome"),
+    [
+        ("set", ["--setting=fault=lose-writes"], "recovery", "invalid"),
+        ("set", [], "recovery", "unknown"),
+        ("queue", [], "final", "unknown"),
+        ("register", ["--world=sim", "--system=proconsul", "--nodes=1"], "main", "unknown"),
+    ],
+)
+def test_a_run_keeps_its_failure_and_gains_none(tmp_path, monkeypatch, workload, words, phase, outcome):
+    cut_off_in(monkeypatch, phase)
+    results = run_and_check(build_run(workload, *words), tmp_path).results
+    assert (results.outcome, results.problems[0].code) == (outcome, CUT_OFF)
+
+
+@pytest.mark.parametrize(
+    ("checker", "kind", "outcome"),
+    [
+        ("delivery", "lost", "unknown"),
+        ("invariant", "missing", "unknown"),
+        ("own", "wrong", "unknown"),
+        ("invariant", "repeated", "invalid"),
+        ("revisions", "early-progress", "invalid"),
+    ],
+)
+def test_only_what_is_missing_is_doubted(checker, kind, outcome):
+    evidence = [Evidence(summary="", operations=[], kind=kind)]
+    verdicts = [Verdict(checker=checker, valid="invalid", summary="", evidence=evidence)]
+    problem = store.ProblemRecord(kind="interrupted", message="", code=CUT_OFF)
+    assert judge_run(History([]), verdicts, [problem]).outcome == outcome
+    assert judge_run(History([]), verdicts, []).outcome == "invalid"
+
+
+def test_a_trial_that_is_cut_off_is_reported_and_can_be_resumed(tmp_path):
+    summary, entry = run_trial(tmp_path, [*MEMORY, "--time-limit=3000"], overtime=0.3)
+    assert (entry.state, entry.reason_code, summary.outcome) == ("interrupted", night.OUT_OF_TIME, "unknown")
+    assert "No verdict in 1 trial: The budget ran out" in "\n".join(format_summary(summary, tmp_path))
+
+
+@pytest.mark.timeout(900)
+def test_an_image_that_fails_too_late_is_kept_and_prevents_a_pass(tmp_path, monkeypatch):
+    require_fuse()
+    for file in Path(__file__).parents[1].glob("crash_images/server.*"):
+        shutil.copy(file, tmp_path)
+    learn = Triage.learn
+
+    def learn_until_failure(self, check, seen):
+        learn(self, check, seen)
+        monkeypatch.setattr(cutoff, "has_passed", lambda: bool(self.waiting))
+
+    monkeypatch.setattr(Triage, "learn", learn_until_failure)
+    words = [f"--system={tmp_path}/server.toml", "--world=netns", "--time-limit=2", "--setting=MODE=in-place"]
+    summary, entry = run_trial(tmp_path, [*words, "--nemesis=crash-images:kill[duration=300]"])
+    image = tmp_path / entry.runs[0].folder / "unconfirmed.image"
+    assert entry.outcome == "unknown" and image.exists()
+    assert f"splitbrain replay --trust {image}" in "\n".join(format_summary(summary, tmp_path))
+    summary.outcomes["valid"] = 9
+    assert (summary.outcome, replace(summary, unconfirmed=()).outcome) == ("unknown", "valid")
