@@ -18,6 +18,7 @@ It is an `asyncio.Protocol` on the cluster's transport, without buffers, tasks o
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ssl import SSLContext
@@ -27,15 +28,20 @@ from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.support.compression import decompress_body
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.tls_client import connect_with_tls
 from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds.endpoints import get_endpoints
 
 HEAD_BYTES_MAX = 64 * 1024
 """The most bytes that may arrive before the status line and headers are complete."""
 
 ANSWER_BYTES_MAX = 256 * 1024 * 1024
 """The most bytes of a whole response. proconsul's may have 64 MiB before base64 encoding."""
+
+_HEAD_END = re.compile(rb"\n\r?\n")
+_FOLD = re.compile(rb"\r?\n[ \t]+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +58,15 @@ class HttpResponse:
     def text(self) -> str:
         """Return the body as text, without surrounding whitespace."""
         return self.body.decode(errors="replace").strip()
+
+
+def decompress_response(response: HttpResponse) -> HttpResponse:
+    """Return the response with a plain body, and without its `Content-Encoding`. Raises ValueError."""
+    if not response.body or "content-encoding" not in response.headers:
+        return response
+    headers = {**response.headers}
+    body = decompress_body(response.body, headers.pop("content-encoding"), ANSWER_BYTES_MAX)
+    return response if body is response.body else HttpResponse(response.status, headers, body)
 
 
 class HttpClient:
@@ -73,11 +88,16 @@ class HttpClient:
         port: int,
         headers: Mapping[str, str] | None = None,
         tls: SSLContext | None = None,
+        server_name: str | None = None,
     ) -> None:
         """Create a client. Every request has `headers`, unless it has its own with the same names.
 
-        With `tls`, it speaks HTTPS.
+        With `tls`, it speaks HTTPS, and asks for the certificate of `server_name` if that is given.
         """
+        endpoints = get_endpoints(cluster)
+        actual_port, default_port = endpoints.get_port(port), 443 if tls or endpoints.has_tls else 80
+        self._host = node if actual_port == default_port else f"{node}:{actual_port}"
+        self._server_name = server_name
         self._tls = tls
         self._headers = headers or {}
         self._cluster = cluster
@@ -91,12 +111,14 @@ class HttpClient:
         """Send one request, and return the response, whatever its status.
 
         `path` includes the query, and must be percent-encoded. Raises `Refused` if the request was not sent,
-        and `Indeterminate` if it was sent but no complete response arrived.
+        and `Indeterminate` if it was sent but no complete response arrived. A body in gzip or deflate is
+        decompressed, unless the caller has sent its own `Accept-Encoding`.
         """
         if not path.isascii() or not path.isprintable() or " " in path:
             raise ValueError(f"{path!r} is not percent-encoded")
         given = {**self._headers, **(headers or {})}
-        host = "" if "host" in map(str.lower, given) else f"Host: {self._node}\r\n"
+        names = {*map(str.lower, given)}
+        host = "" if "host" in names else f"Host: {self._host}\r\n"
         head = f"{method} {path} HTTP/1.1\r\n{host}Content-Length: {len(body)}\r\n"
         for name, value in given.items():
             if not f"{name}{value}".isprintable():
@@ -105,7 +127,11 @@ class HttpClient:
         connection = self._connection
         if connection is None or not connection.is_open():
             connection = self._connection = await self._connect()
-        return await connection.send_request(head.encode() + b"\r\n" + body)
+        response = await connection.send_request(head.encode() + b"\r\n" + body)
+        try:
+            return response if "accept-encoding" in names else decompress_response(response)
+        except ValueError as error:
+            raise Indeterminate(f"{self._node}: {error}") from error
 
     async def _connect(self) -> _Connection:
         connection = _Connection(self._node)
@@ -113,7 +139,14 @@ class HttpClient:
             if self._tls is None:
                 await self._cluster.connect(lambda: connection, self._node, self._port)
             else:
-                await connect_with_tls(self._cluster, connection, self._node, self._port, self._tls)
+                await connect_with_tls(
+                    self._cluster,
+                    connection,
+                    self._node,
+                    self._port,
+                    self._tls,
+                    server_name=self._server_name,
+                )
         except ConnectionRefusedError as error:
             raise Refused(
                 f"{self._node}: nothing listens on port {self._port}", code=ErrorCode.NO_CONNECTION
@@ -138,6 +171,19 @@ async def request_once(
         return await client.request("GET", path)
 
 
+def _normalize_head(head: bytes) -> bytes:
+    """Remove what llhttp rejects and other clients accept: folds, bare line feeds, and a repeated length."""
+    lines, lengths = [], set[bytes]()
+    for line in _FOLD.sub(b" ", head).splitlines():
+        name, _, value = line.partition(b":")
+        if name.lower() == b"content-length":
+            if value.strip() in lengths:
+                continue
+            lengths.add(value.strip())
+        lines.append(line)
+    return b"\r\n".join(lines) + b"\r\n"
+
+
 class _Connection(asyncio.Protocol):
     """The asyncio protocol for one HTTP connection. It also implements the callbacks of the response
     parser."""
@@ -148,7 +194,9 @@ class _Connection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._answer: asyncio.Future[HttpResponse] | None = None
         """The response to the request in flight."""
+        self._is_head_request = False
         # The part of the response that has arrived:
+        self._unparsed_head = b""
         self._parser = HttpResponseParser(self)
         self._bytes = 0
         self._status = 0
@@ -170,7 +218,7 @@ class _Connection(asyncio.Protocol):
         assert self._transport is not None
         self._reset_response()
         answer: asyncio.Future[HttpResponse] = self._loop.create_future()
-        self._answer = answer
+        self._answer, self._is_head_request = answer, request.startswith(b"HEAD ")
         self._transport.write(request)
         try:
             return await answer
@@ -195,6 +243,21 @@ class _Connection(asyncio.Protocol):
         self._keep_alive = False
         self.abort()
 
+    def _parse(self, data: bytes) -> None:
+        """Give the data to the parser, but a status line and its headers only once they are complete."""
+        data, self._unparsed_head = self._unparsed_head + data, b""
+        while self._answer is not None and not self._status and b"HTTP/".startswith(data[:5]):
+            if (end := _HEAD_END.search(data)) is None:
+                self._unparsed_head = data
+                return
+            self._parser.feed_data(_normalize_head(data[: end.end()]))
+            data = data[end.end() :]
+        if self._is_head_request and self._status and self._answer is not None:
+            self.on_message_complete()
+            self._keep_alive = False  # the parser would take the next response for the announced body
+        elif data:
+            self._parser.feed_data(data)
+
     # --- Callbacks of the transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -202,7 +265,7 @@ class _Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         try:
-            self._parser.feed_data(data)
+            self._parse(data)
         except (HttpParserError, HttpParserUpgrade) as error:
             self._fail_request(f"the answer is not HTTP/1.1: {error.__context__ or error}")
             return

@@ -17,13 +17,14 @@ async def connect_with_tls(
     port: int,
     context: ssl.SSLContext,
     greeting: bytes = b"",
+    server_name: str | None = None,
 ) -> TlsConnection:
     """Connect `inner` to a node's port, and return its transport after the handshake. Raises OSError.
 
     `greeting` is sent in plaintext first. In TLS 1.3 a server rejects the client's certificate only after the
     client's handshake is complete, so `inner` sees that as a lost connection.
     """
-    connection = TlsConnection(inner, context, greeting)
+    connection = TlsConnection(inner, context, greeting, server_name)
     transport, _ = await cluster.connect(lambda: connection, node, port)
     try:
         await connection.await_handshake()
@@ -36,12 +37,18 @@ async def connect_with_tls(
 class TlsConnection(asyncio.Protocol, asyncio.Transport):
     """The protocol of a TCP connection, and the transport of the protocol inside its TLS session."""
 
-    def __init__(self, inner: asyncio.Protocol, context: ssl.SSLContext, greeting: bytes) -> None:
+    def __init__(
+        self,
+        inner: asyncio.Protocol,
+        context: ssl.SSLContext,
+        greeting: bytes,
+        server_name: str | None = None,
+    ) -> None:
         super().__init__()
         self._inner = inner
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._outgoing.write(greeting)
-        self.session = context.wrap_bio(self._incoming, self._outgoing)
+        self.session = context.wrap_bio(self._incoming, self._outgoing, server_hostname=server_name)
         self._handshake_ended = asyncio.Event()
         self._is_established = False
         self._error: Exception | None = None
@@ -72,6 +79,10 @@ class TlsConnection(asyncio.Protocol, asyncio.Transport):
             self._error = ConnectionResetError(f"TLS: {error.reason}")
             self.abort()
         self._flush()
+
+    def eof_received(self) -> None:
+        if self._is_established:  # many servers close the connection without ending the TLS session
+            self._inner.eof_received()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._handshake_ended.set()

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
+import zlib
 from collections.abc import Callable, Coroutine
 from typing import Any, cast
 
 import pytest
 
 from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.support.compression import decompress_body
 from splitbrain.harness.systems.support.http import ANSWER_BYTES_MAX, HEAD_BYTES_MAX, HttpClient, HttpResponse
 from splitbrain.harness.worlds import Cluster
 
@@ -97,7 +100,9 @@ def run(scenario: Callable[[Server], Coroutine[Any, Any, None]]) -> None:
 def test_a_request_is_sent_as_it_stands() -> None:
     async def scenario(server: Server) -> None:
         _, peer = await server.ask("PUT", b"hello")
-        assert peer.received == (b"PUT /v1/kv/a?raw HTTP/1.1\r\nHost: n1\r\nContent-Length: 5\r\n\r\nhello")
+        assert peer.received == (
+            b"PUT /v1/kv/a?raw HTTP/1.1\r\nHost: n1:8500\r\nContent-Length: 5\r\n\r\nhello"
+        )
 
     run(scenario)
 
@@ -112,7 +117,16 @@ def test_a_path_that_is_not_encoded_is_a_bug_and_not_sent(path: str) -> None:
     run(scenario)
 
 
+PACKED = gzip.compress(b"hi", mtime=0)
 ANSWERS = {
+    "in gzip": (
+        b"HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: 22\r\n\r\n" + PACKED,
+        HttpResponse(200, {"content-length": "22"}, b"hi"),
+    ),
+    "with a fold, bare line feeds and its length twice": (
+        b"HTTP/1.1 200 OK\nA: b\r\n c\nContent-Length: 3\ncontent-length:3\n\n\n\n ",
+        HttpResponse(200, {"a": "b c", "content-length": "3"}, b"\n\n "),
+    ),
     "with a length": (OK, HttpResponse(200, {"content-length": "2"}, b"hi")),
     "without a body": (
         b"HTTP/1.1 204 No Content\r\nX-Index: 7\r\n\r\n",
@@ -182,6 +196,50 @@ def test_a_body_without_a_length_ends_with_the_connection() -> None:
             await task
 
     run(scenario)
+
+
+@pytest.mark.parametrize(
+    "rest", [b"Content-Length: 2\r\n\r\n", b"Content-Length: 0\r\n\r\n", b"\r\n", b"\r\nhi"]
+)
+def test_the_response_to_head_ends_with_its_headers(rest):
+    async def scenario(server):
+        task, peer = await server.ask("HEAD")
+        peer.say(b"HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\n" + rest)
+        assert (await task).body == b""
+        task, peer = await server.ask()
+        peer.say(OK)
+        assert (await task).body == b"hi"
+
+    run(scenario)
+
+
+def test_a_caller_that_asks_for_a_coding_gets_it():
+    async def scenario(server):
+        server.client = HttpClient(server, "n1", 80, {"Accept-Encoding": "gzip"})
+        task, peer = await server.ask()
+        peer.say(ANSWERS["in gzip"][0])
+        assert (await task).body == PACKED
+        assert b"Host: n1\r\n" in peer.received
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("coding", "body"),
+    [
+        ("GZIP", PACKED),
+        ("deflate", zlib.compress(b"hi")),
+        ("deflate", zlib.compress(b"hi", wbits=-15)),
+        ("gzip, identity,deflate", zlib.compress(PACKED)),
+    ],
+)
+def test_only_a_whole_body_within_the_limit_is_decompressed(coding, body):
+    assert decompress_body(body, coding, 100) == b"hi"
+    with pytest.raises(ValueError, match="more than 1 bytes"):
+        decompress_body(body, coding, 1)
+    for cut in range(1, len(body)):
+        with pytest.raises(ValueError, match="is not valid"):
+            decompress_body(body[:cut], coding, 100)
 
 
 def test_what_could_not_be_sent_is_refused() -> None:
