@@ -104,15 +104,18 @@ class CrashTracker:
 
         The end of the log, which that message quotes, may show only a start that has not failed yet.
         """
+        headline, *log = message.split("\n")
+        return "\n".join([headline, *self.describe_restarts(), *log])
+
+    def describe_restarts(self) -> list[str]:
+        """Return a line with the last exit of each node that its policy has restarted."""
         restarted = [one for one in self._crashes if one.facts.is_covered]
         counts = Counter(one.exit.node for one in restarted)
-        lines = [
+        return [
             f"{node} exited {'once' if counts[node] == 1 else f'{counts[node]} times'} and was restarted: "
             f"{crash.exit.status}{_quote_cause(crash)}"
             for node, crash in {one.exit.node: one for one in restarted}.items()
         ]
-        headline, *log = message.split("\n")
-        return "\n".join([headline, *lines, *log])
 
     def find_awaited_exits(self, cluster: Cluster) -> dict[str, ExitRecord]:
         """Return the last exit of each node whose exits are all excused so far.

@@ -66,6 +66,7 @@ from splitbrain.harness.run.problems import Problem as Problem
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
 from splitbrain.harness.run.secret_sources import SecretCollector
+from splitbrain.harness.run.setup_errors import iter_latest_errors
 from splitbrain.harness.run.setup_record import write_setup_record
 from splitbrain.harness.run.speed import accelerate_cluster, list_speed_problems
 from splitbrain.harness.run.startup import start_system
@@ -97,7 +98,7 @@ from splitbrain.harness.worlds import (
 )
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from splitbrain.harness.worlds.cluster import CallWatchingCluster
-from splitbrain.harness.worlds.errors import InvariantReport
+from splitbrain.harness.worlds.errors import BEFORE_WORKLOAD, InvariantReport
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.harness.worlds.services import WorldWithServices
 from splitbrain.harness.worlds.skew import ClusterTimeScale
@@ -228,6 +229,7 @@ class _TestRunner:
         self.collector = SecretCollector(test, directory)
         self.exits = CrashTracker(get_log_patterns(test.system), self.collector.secrets)
         self.phase = ""
+        self._setup_status: str | None = None
         self.errors: dict[str, str] = {}
         """The last error of each function's operations."""
         self._error_codes: dict[str, str | None] = {}
@@ -274,6 +276,8 @@ class _TestRunner:
     async def _run_on_cluster(self, recorder: Recorder) -> None:
         self._begin_phase("setup")
         cluster: Cluster | None = None
+        if self.test.resumption is None and self.test.nemesis.startup is None:
+            self._setup_status = BEFORE_WORKLOAD
         try:
             configure_world(self.world, self.test)
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
@@ -284,7 +288,7 @@ class _TestRunner:
                 speed = await accelerate_cluster(cluster, self.test.options.speed)
                 self._reached_speed = speed.factor
                 if self.test.resumption is None:
-                    with self._show_progress_of_setup():
+                    with self._show_progress_of_setup(cluster):
                         await self._start_system(cluster)
                 elif self.test.options.assertions:
                     enable_assertions(cluster)
@@ -307,7 +311,8 @@ class _TestRunner:
         # after the set-up, the interpreter handles InjectionError
         except (SetupError, InjectionError) as error:
             code = error.code if isinstance(error, SetupError) and isinstance(error.code, str) else None
-            self.problems.add("setup", self.exits.add_restarts_to_message(str(error)), code=code)
+            message = self.exits.add_restarts_to_message(str(error))
+            self.problems.add("setup", message, code=code, status=self._setup_status)
         finally:
             self._spare_from_cutoff()
             self._begin_phase("close")
@@ -403,15 +408,24 @@ class _TestRunner:
             raise UnwritableHistory(f"{directory}: {error.strerror}") from error
         return directory
 
-    def _show_progress_of_setup(self) -> AbstractContextManager[None]:
+    def _show_progress_of_setup(self, cluster: Cluster) -> AbstractContextManager[None]:
         # A timer of ours would change a simulated run.
         is_simulated = isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
         if is_simulated or not isinstance(self.world, ConfigurableWorld):
             return nullcontext()
-        return show_waiting(self.world.tell)
+
+        def list_errors() -> list[str]:
+            self.collector.update(cluster)
+            errors = (*self.exits.describe_restarts(), *iter_latest_errors(cluster))
+            return [*map(self.collector.secrets.hide, errors)]
+
+        return show_waiting(self.world.tell, list_errors)
 
     async def _start_system(self, cluster: Cluster) -> None:
-        self.starting = asyncio.create_task(start_system(self.test, cluster))
+        def on_ready() -> None:
+            self._setup_status = None
+
+        self.starting = asyncio.create_task(start_system(self.test, cluster, on_ready))
         try:
             await self.starting
         except asyncio.CancelledError:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from collections.abc import Callable
 from functools import partial
 
 from splitbrain.harness.errors import describe_exception
@@ -35,11 +36,12 @@ AFTERMATH_SECONDS = 3.0
 """The rest after faults during start-up. Checkers do not know of them, so late messages must have arrived."""
 
 
-async def start_system(test: Test, cluster: Cluster) -> None:
+async def start_system(test: Test, cluster: Cluster, on_ready: Callable[[], None] = lambda: None) -> None:
     """Install and start the system, form its cluster, and wait until every node serves requests. Raises
     SetupError.
 
-    If the test uses a cluster that is already running, only wait.
+    If the test uses a cluster that is already running, only wait. `on_ready` is called before the first step
+    that depends on the workload.
     """
     system, options, started = test.system, test.options, asyncio.get_running_loop().time()
     if distances := options.compute_wan_latencies():
@@ -55,6 +57,7 @@ async def start_system(test: Test, cluster: Cluster) -> None:
     await _call_adapter(system, "await_ready", cluster, options, READY_TIMEOUT)
     if options.client and not isinstance(system, DescribedSystem):  # which verifies its own clients
         await round_trip.verify_client(system, cluster, options, READY_TIMEOUT)
+    on_ready()
     began = asyncio.get_running_loop().time()
     await await_serving_nodes(test, cluster, READY_TIMEOUT)
     if isinstance(system, DescribedSystem):

@@ -23,6 +23,7 @@ from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.suite import DIRECTORY
 from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
+from splitbrain.harness.suite.starts import record_start, skip_if_start_has_failed
 from splitbrain.harness.terminal import make_lines_printable
 from splitbrain.harness.worlds import node_logs
 
@@ -73,6 +74,8 @@ class PromiseTestRun:
         from splitbrain.harness import execution
         from splitbrain.harness.run.recorder import UnwritableHistory
 
+        if self._background is None:
+            skip_if_start_has_failed(self._config, self._test)
         try:
             directory, results = self._execute_run()
         except execution.MissingDependency as missing:
@@ -80,6 +83,7 @@ class PromiseTestRun:
         except (store.StoreError, UnwritableHistory) as error:
             pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
         record_outcome(self._properties, self._record.name, directory, results)
+        record_start(self._config, self._test, results)
         if _is_interrupted(results):
             pytest.exit(f"interrupted; {self._record.name} so far: {results.outcome}, see {directory}")
         xfail_if_open(results)

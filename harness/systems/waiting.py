@@ -1,41 +1,90 @@
-"""Tells the user what a long set-up is waiting for, so that a mistake shows before its timeout."""
+"""Tells the user what a long set-up is waiting for, so that a mistake shows before its timeout.
+
+An error that repeats does not end the set-up early, because a system that starts slowly repeats one too.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import re
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
 PROGRESS_SECONDS = 10.0
-_LENGTH_MAX = 300
+"""How often an unchanged reason is shown again. A new one is shown within half of that."""
+_STUCK_SECONDS = 2.0
+"""How long a reason must have recurred before the nodes' errors are shown with it."""
+_LENGTH_MAX = 800
 
-_latest: ContextVar[list[str] | None] = ContextVar("latest", default=None)
-"""A list, because the tasks of a set-up get copies of the context."""
+
+class _Progress:
+    """The reasons of one set-up. Two texts are the same if only their numbers and IDs differ."""
+
+    def __init__(
+        self, tell: Callable[[str], None], list_errors: Callable[[], Iterable[str]], now: Callable[[], float]
+    ) -> None:
+        self.tell = tell
+        self._list_errors = list_errors
+        self._now = now
+        self._reason = ""
+        self._is_stuck = False
+        self._first_seen: dict[str, float] = {}
+        self._just_shown = ""
+        self._shown_errors: set[str] = set()
+
+    def note(self, reason: str) -> None:
+        self._reason, now = " ".join(reason.split())[:_LENGTH_MAX], self._now()
+        self._is_stuck = now - self._first_seen.setdefault(_mask(self._reason), now) >= _STUCK_SECONDS
+
+    def show(self) -> None:
+        errors = {_mask(error): error for error in self._list_errors()} if self._is_stuck else {}
+        new = [f"  {error[:_LENGTH_MAX]}" for key, error in errors.items() if key not in self._shown_errors]
+        self._shown_errors.update(errors)
+        if new or _mask(self._reason) != self._just_shown:
+            self.tell("\n".join([f"still setting up: {self._reason}", *new]))
+            self._just_shown = _mask(self._reason)
+        else:
+            self._just_shown = ""
+
+
+def _mask(text: str) -> str:
+    return re.sub(r"\b(?=[^\W\d]*\d)\w+", "#", text)
+
+
+_progress: ContextVar[_Progress | None] = ContextVar("progress", default=None)
 
 
 def note_waiting(reason: str) -> None:
     """Record what the set-up is doing, or why it has to wait. Outside a set-up, this has no effect."""
-    if (latest := _latest.get()) is not None:
-        latest[:] = [reason]
+    if (progress := _progress.get()) is not None:
+        progress.note(reason)
+
+
+def warn_in_setup(message: str) -> None:
+    """Show a mistake that does not keep the run from starting. Outside a set-up, this has no effect."""
+    if (progress := _progress.get()) is not None:
+        progress.tell(f"warning: {message}")
 
 
 @contextmanager
-def show_waiting(tell: Callable[[str], None]) -> Iterator[None]:
-    """Pass the latest reason to `tell` at intervals."""
+def show_waiting(
+    tell: Callable[[str], None], list_errors: Callable[[], Iterable[str]] = tuple
+) -> Iterator[None]:
+    """Pass the latest reason to `tell` at intervals. `list_errors` returns the nodes' latest errors."""
     import asyncio  # clients import this package on hosts, where start-up time counts
 
-    loop, latest = asyncio.get_running_loop(), list[str]()
+    loop = asyncio.get_running_loop()
+    progress = _Progress(tell, list_errors, loop.time)
     timer: asyncio.TimerHandle
 
     def tick() -> None:
         nonlocal timer
-        for reason in latest:
-            tell(f"still setting up: {' '.join(reason.split())[:_LENGTH_MAX]}")
-        timer = loop.call_later(PROGRESS_SECONDS, tick)
+        progress.show()
+        timer = loop.call_later(PROGRESS_SECONDS / 2, tick)
 
-    token, timer = _latest.set(latest), loop.call_later(PROGRESS_SECONDS, tick)
+    token, timer = _progress.set(progress), loop.call_later(PROGRESS_SECONDS / 2, tick)
     try:
         yield
     finally:
         timer.cancel()
-        _latest.reset(token)
+        _progress.reset(token)

@@ -5,6 +5,9 @@ from __future__ import annotations
 SLOW_START = "slow-start"
 """The code of a `SetupError` for a node that runs, but did not become ready in time."""
 
+BEFORE_WORKLOAD = "before-workload"
+"""The status of a set-up's problem that arose before the workload or a fault had any part in the run."""
+
 
 class SetupError(Exception):
     """An error that prevents a run from starting, such as a missing program or a system that did not come up.

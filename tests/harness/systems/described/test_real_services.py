@@ -254,3 +254,25 @@ def test_a_failing_start_shows_its_progress_and_the_exits_before_the_last_start(
     found = run_file(tmp_path, f"{IDS}nodes = 1\nrestart = 'always'\ncommand = 'sh -c \"{script}\"'")
     assert "still setting up: n1 is not ready: " in found["text"]
     assert re.search(r"n1 exited \d+ times and was restarted: exit status 1; .*: no home", found["text"])
+
+
+def test_a_setup_that_fails_is_not_repeated_for_each_workload(tmp_path):
+    text = (
+        IDS.replace('"ids"', '"ids", "register"') + 'http.read = "x {key}"\nhttp.write = "x {key} {value}"\n'
+    )
+    found = run_file(tmp_path, text + "nodes = 1\ncommand = 'sleep 60'\nprepare = 'false'")
+    assert found["outcome"] == "setup failed"
+    assert "its set-up is that of ids-none, which failed" in found["text"]
+
+
+@pytest.mark.nightly
+def test_a_repeating_error_is_shown_with_the_nodes_errors_and_a_slow_start_still_succeeds(tmp_path):
+    text = f"""{IDS}
+requests_to = "api"
+service.api.command = "{SERVER}"
+service.worker.command = "sh -c 'echo ERROR no queue yet; sleep 20; touch up; sleep 600'"
+setup = {{ service = "worker", command = "ls up" }}
+"""
+    found = run_file(tmp_path, text)
+    assert found["outcome"] == "valid", found["text"]
+    assert re.search(r"setup: exit status 2: .*\n  worker logged: ERROR no queue yet", found["text"])
