@@ -22,7 +22,7 @@ from splitbrain.harness.systems.described.actions import (
 from splitbrain.harness.systems.described.commands import COMMAND_PLACEHOLDERS, split_command
 from splitbrain.harness.systems.described.credentials import is_saved_secret
 from splitbrain.harness.systems.described.reading import Port, Reader, Responses, Text
-from splitbrain.harness.systems.described.responses import COOKIE, HEADER
+from splitbrain.harness.systems.described.responses import COOKIE, HEADER, PATTERN
 from splitbrain.harness.systems.described.templates import (
     fill_placeholders,
     find_json_error,
@@ -33,7 +33,7 @@ from splitbrain.harness.systems.described.templates import (
 OK_STATUSES = (200, 201, 204)
 
 _FORMS = ("request", "command", "call")
-_FORM_OF_KEY = {"body": "request", "headers": "request", "arguments": "call"}
+_FORM_OF_KEY = {"body": "request", "headers": "request", "tls": "request", "arguments": "call"}
 _ROLES_OF_KEY = {
     "missing": "read, delete, scan, read_counter_value, dequeue",
     "mismatch": "cas, create",
@@ -41,9 +41,10 @@ _ROLES_OF_KEY = {
     "equals": "[leader]",
     "next": "scan and [checks]",
     "each": "scan",
+    "login": "the top-level `setup`",
 }
 _ONLY_IN_LAST = ("value", "decode", "equals", "next", "each")
-_MEANINGS: Sequence[Meaning] = ("ok", "missing", "mismatch", "conflict", "fail", "redirect")
+_MEANINGS: Sequence[Meaning] = ("ok", "missing", "mismatch", "conflict", "fail", "redirect", "logged_out")
 _STATUSES = {
     "request": (range(200, 600), 'a status, or a status and a part of the body, as in "503 no leader"'),
     "command": (range(256), 'an exit status, or one and a part of the output, as in "1 not found"'),
@@ -68,7 +69,7 @@ class Role:
     rare_values: Sequence[str] = ()
     """Further placeholders, which a `call` gets only if its `arguments` use them."""
     keys: Collection[str] = ()
-    """Which of `missing`, `mismatch`, `conflict`, `equals`, `next` and `each` it allows."""
+    """Which of `missing`, `mismatch`, `conflict`, `equals`, `next`, `each` and `login` it allows."""
     has_result: bool = True
     ok: Sequence[int] = OK_STATUSES
     """The statuses that acknowledge a request by default."""
@@ -91,6 +92,7 @@ class SharedRules(msgspec.Struct, forbid_unknown_fields=True):
 
     fail: Responses = []
     redirect: Responses = []
+    logged_out: Responses = []
     headers: dict[str, str] = {}
     via: str | None = None
 
@@ -110,6 +112,9 @@ class ActionKeys(msgspec.Struct, forbid_unknown_fields=True):
     conflict: Responses = []
     fail: Responses = []
     redirect: Responses = []
+    logged_out: Responses = []
+    login: bool | None = None
+    tls: bool | None = None
     value: str | None = None
     decode: list[Literal["base64", "json"]] = []
     save: dict[str, str] = {}
@@ -150,6 +155,11 @@ def read_shared_rules(reader: Reader) -> SharedRules:
     return reader.convert(own, SharedRules, "http.")
 
 
+def _has_login(setup: object) -> bool:
+    actions = setup if isinstance(setup, list) else [setup]
+    return any(isinstance(action, dict) and action.get("login") for action in actions)
+
+
 def _iter_saved_names(item: object) -> Iterator[str]:
     """Yield the names that a part of the TOML saves. It need not be valid."""
     if isinstance(item, dict):
@@ -187,6 +197,7 @@ class _ActionReader:
             "decode": given.decode,
             "save": self._read_save(given.save),
             "is_shared": self._role.shares,
+            "is_login": bool(given.login),
             "equals": given.equals,
             "next": given.next,
             "each": None if given.each is None else self._read_each(given.each),
@@ -228,6 +239,8 @@ class _ActionReader:
                 what = "only the last action has a result" if self._role.has_result else "it has no result"
                 remedy = 'to use a value in a later action, write save = { NAME = "path" }'
                 raise fail(f"{key}.{name}", f"{what}; {remedy}")
+        if given.value and given.value.startswith(PATTERN):
+            raise fail(f"{key}.value", "a pattern is only for `save`; let a `command` print the value")
         return forms[0]
 
     def _read_service(self, name: str | None) -> str | None:
@@ -256,11 +269,30 @@ class _ActionReader:
                 raise self._reader.fail(key, f"{name!r} is no name; use letters, digits, - and _")
             if name in (*self._built_in, *_PROTOCOL_FIELDS, "cursor"):
                 raise self._reader.fail(key, f"{{{name}}} is taken; choose another name")
-            if path.endswith("?") or path.strip() in (HEADER, COOKIE):
+            if path.startswith(PATTERN):
+                self._check_pattern(path.removeprefix(PATTERN), f"{key}.{name}")
+            elif path.endswith("?") or path.strip() in (HEADER, COOKIE):
                 remedy = f'give a path such as "data.id", "{HEADER}NAME", "{COOKIE}NAME", or "." for all'
                 raise self._reader.fail(f"{key}.{name}", f"{path!r} names no value; {remedy}")
         text = str(self._reader.content) if save else ""
         return {name: Saved(path, is_saved_secret(name, path, text)) for name, path in save.items()}
+
+    def _check_pattern(self, pattern: str, key: str) -> None:
+        try:
+            groups = re.compile(pattern).groups
+        except (re.error, OverflowError, RecursionError) as error:
+            raise self._reader.fail(key, f"the pattern is no regular expression: {error}") from error
+        if groups > 1 or not pattern:
+            raise self._reader.fail(key, "the pattern needs one group for the value; write others as (?:...)")
+
+    def _read_tls(self, given: ActionKeys) -> bool:
+        content = self._reader.content
+        if given.tls is False and content.get("tls") and content.keys() & {"compose", "manifests"}:
+            remedy = "remove that, and give tls = true to the requests that need it"
+            raise self._reader.fail(
+                f"{self._key}.tls", f"the file's `tls` covers all ports of containers; {remedy}"
+            )
+        return bool(content.get("tls")) if given.tls is None else given.tls
 
     def _read_each(self, item: object) -> Action:
         role = Role(values=("key", *self._role.values), required=("key",), keys=("missing",))
@@ -305,7 +337,8 @@ class _ActionReader:
             name: frozenset(match[2] for match in list_placeholders(one) if not match[1]) & saved
             for name, one in shared.items()
         }
-        return Request(f"{reader.file}: {key}", line[1], line[2], given.body, headers, awaited, **common)
+        place, has_tls = f"{reader.file}: {key}", self._read_tls(given)
+        return Request(place, line[1], line[2], given.body, headers, awaited, has_tls, **common)
 
     def _read_command(self, text: str, key: str, common: Mapping[str, Any]) -> Command:
         reader = self._reader
@@ -346,16 +379,25 @@ class _ActionReader:
     def _read_rules(self, given: ActionKeys, form: str) -> list[Rule]:
         rules = self._parse_rules(given, _MEANINGS, self._key, form)
         if form == "request":
-            rules += self._parse_rules(read_shared_rules(self._reader), ("fail", "redirect"), "http", form)
+            meanings: Sequence[Meaning] = ("fail", "redirect", "logged_out")
+            shared = self._parse_rules(read_shared_rules(self._reader), meanings, "http", form)
+            rules += (
+                rule for rule in shared if rule.meaning != "logged_out" or not self._role.precedes_setup
+            )
         if given.ok is None and form != "call":  # the client program says what is `ok`
             rules += (Rule(status, "", "ok") for status in (self._role.ok if form == "request" else [0]))
-        return sorted(rules, key=lambda rule: not rule.text)
+        # The text of ok = "302 /admin/" is also in a redirect to /admin/login/.
+        return sorted(
+            rules, key=lambda rule: (not rule.text, not (rule.text and rule.meaning == "logged_out"))
+        )
 
     def _parse_rules(self, table: object, meanings: Sequence[Meaning], key: str, form: str) -> list[Rule]:
         rules: dict[tuple[int, str], Rule] = {}
         fail, (statuses, example) = self._reader.fail, _STATUSES[form]
         for meaning in meanings:
             listed = getattr(table, meaning)
+            if meaning == "logged_out" and listed and not _has_login(self._reader.content.get("setup")):
+                raise fail(f"{key}.{meaning}", "add login = true to the actions of `setup` that log in")
             for response in listed if isinstance(listed, list) else [] if listed is None else [listed]:
                 match = re.fullmatch(r"([0-9]{1,3})(?: (.+))?", str(response))
                 if match is None or int(match[1]) not in statuses:

@@ -14,7 +14,7 @@ from typing import Literal
 from splitbrain.harness.systems.described.credentials import Credentials
 from splitbrain.harness.systems.described.templates import list_placeholders
 
-Meaning = Literal["ok", "missing", "mismatch", "conflict", "fail", "redirect"]
+Meaning = Literal["ok", "missing", "mismatch", "conflict", "fail", "redirect", "logged_out"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +54,8 @@ class Action:
     """The values that later actions use, by the name of their placeholder."""
     is_shared: bool = False
     """Whether the saved values last for the whole run, and not only for the rest of the list."""
+    is_login: bool = False
+    """Whether this action of `setup` is performed again when the login has ended."""
     equals: str | int | float | bool | None = None
     next: str | None = None
     """The dotted path to the cursor or link of a listing's next page."""
@@ -92,6 +94,7 @@ class Request(Action):
     headers: Mapping[str, str] = field(default_factory=dict)
     awaited: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """The saved names in each header of `[http]`. Until they are saved, the header is left out."""
+    has_tls: bool = False
 
     def list_templates(self) -> Iterable[str]:
         return self.path, self.body, *self.headers.values()
@@ -141,5 +144,7 @@ def has_placeholder(actions: Iterable[Action], name: str) -> bool:
 
 
 def is_query(action: Action) -> bool:
-    """Return whether the action is a GET that sends no operation's ID."""
-    return isinstance(action, Request) and action.method == "GET" and not action.has_placeholder("id")
+    """Return whether the action is a GET or a HEAD that sends no operation's ID."""
+    return (
+        isinstance(action, Request) and action.method in ("GET", "HEAD") and not action.has_placeholder("id")
+    )

@@ -9,7 +9,8 @@ from typing import Any
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.described.actions import Action
 from splitbrain.harness.systems.described.description import Description
-from splitbrain.harness.systems.described.performer import ActionContext, Performer
+from splitbrain.harness.systems.described.logins import Logins
+from splitbrain.harness.systems.described.performer import ActionContext, Performer, log_in
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.worlds import Cluster
 
@@ -30,6 +31,10 @@ class DescribedPart(System):
         if self._run is None or self._run[0] is not cluster:
             list_values = partial(self._list_values, cluster, options)
             context = ActionContext(list_values, options.client, {**self.description.variables})
+            context.tls = self.description.options.get("tls", context.tls)
+            if login := [action for action in self.description.setup if action.is_login]:
+                perform = partial(log_in, cluster, context, self.description.via)
+                context.logins = Logins(login, options.client_nodes, context.saved, perform)
             self._run = cluster, options, context
         return self._run[2]
 

@@ -11,6 +11,7 @@ from itertools import pairwise
 
 from splitbrain.harness.systems.described import SCRIPT_SUFFIXES
 from splitbrain.harness.systems.described.reading import Reader
+from splitbrain.harness.systems.described.templates import JOINED_LIST, find_word_lists
 
 COMMAND_PLACEHOLDERS = ("node", "number", "address", "port", "data", "nodes", "addresses", "first", "here")
 
@@ -31,13 +32,18 @@ def split_command(reader: Reader, text: str, key: str, *, is_local: bool = True)
     """Split a command into words. It runs in another directory, so the names of programs become
     absolute."""
     try:
-        words = shlex.split(text)
+        words = _split_outside_lists(text)
     except ValueError as error:
         raise reader.fail(key, str(error).lower()) from error
     if not words:
         raise reader.fail(key, "it is empty")
     if "\0" in text:
         raise reader.fail(key, "it has a zero byte, which no argument can hold")
+    for word in words:
+        if len(find_word_lists(word)) > 1:
+            raise reader.fail(
+                key, f"{word} has two lists; write one, as in {{peers:{{node}}={{address}}|words}}"
+            )
     code = [word for option, word in pairwise(words) if _CODE_OPTION.fullmatch(option)]
     for part in (text, *code):
         if space := _UNUSUAL_SPACE.search(_QUOTED.sub("_", part)):
@@ -54,6 +60,12 @@ def split_command(reader: Reader, text: str, key: str, *, is_local: bool = True)
         for number, word in enumerate(words)
     ]
     return [word.replace("{here}", here) for word in located]
+
+
+def _split_outside_lists(text: str) -> list[str]:
+    """Split like a shell, but keep a list such as `{others:--peer {address}|words}` in one word."""
+    masked = JOINED_LIST.sub(lambda match: re.sub(r"\s", "\0", match[0]), text)
+    return [word.replace("\0", " ") for word in shlex.split(masked)]
 
 
 def _locate_program(reader: Reader, word: str, *, is_first: bool) -> str:

@@ -45,4 +45,9 @@ class Description(Deployment, Traffic, Guarantees, Administration):
             replaced |= {"compose", "manifests", "image", "share"}
         if replaced & {"containers", "pods"}:
             replaced.add("services")
+        kept = self.options.keys() - replaced
+        if not any(
+            chosen.get(name) or name in kept for name in ("compose", "manifests", "containers", "pods")
+        ):
+            replaced.add("tls")  # the file's requests speak TLS themselves
         return {name: value for name, value in self.options.items() if name not in replaced}

@@ -187,7 +187,7 @@ def _describe_doubt(
     else:  # a rule without a text would match every response
         remedy = f'say what a success contains, as in ok = "{status} TEXT"'
     if reply.response.target:
-        remedy = f"if a login has ended, log in within each operation and check; otherwise, {remedy}"
+        remedy = f"if a login has ended, list the response under `logged_out` in [http]; otherwise, {remedy}"
     error = reply.doubt(f"the response {shown} {'reports an error' if is_error else what}; {remedy}")
     error.code = ErrorCode.ERROR_IN_RESPONSE if is_error else ErrorCode.UNFAMILIAR_RESPONSE
     return error

@@ -34,7 +34,6 @@ from splitbrain.harness.systems.described.responses import format_json as format
 from splitbrain.harness.systems.described.responses import split_rows as split_rows
 from splitbrain.harness.systems.described.templates import fill_placeholders as fill_placeholders
 from splitbrain.harness.systems.described.traffic import ARGUMENTS
-from splitbrain.harness.systems.support.http import HttpClient
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.responses import note_server
 from splitbrain.harness.systems.support.streams import open_stream
@@ -275,10 +274,12 @@ class TableClient:
         if port is None:
             if not cluster.is_process_running(host):
                 raise Refused(f"{host} does not run", code=ErrorCode.NO_CONNECTION)
-        elif any(
-            isinstance(one, Request) and one.port == port and not one.service for one in description.actions
-        ):
-            async with use_client(HttpClient(cluster, host, port)) as client:
+        elif requests := [
+            action
+            for action in description.actions
+            if isinstance(action, Request) and action.port == port and not action.service
+        ]:
+            async with use_client(self._performer.create_http_client(requests[0], host, host)) as client:
                 await client.request("OPTIONS", "/")  # the kernel accepts a connection to a paused process
         else:
             (await open_stream(cluster, host, port))[1].close()

@@ -118,6 +118,7 @@ class Launcher:
         }
         with suppress(SetupError, KeyError):
             values["data"] = f"{cluster.get_home_directory(host)}/data"
+            values |= {f"data:{peer}": f"{cluster.get_home_directory(peer)}/data" for peer in peers}
         return values
 
     def _find_addresses(self, hosts_by_name: Mapping[str, Sequence[str]]) -> dict[str, str]:

@@ -19,7 +19,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described.actions import Command
 from splitbrain.harness.systems.described.load_script import ScriptRunner
 from splitbrain.harness.systems.described.performer import Performer
-from splitbrain.harness.systems.described.templates import fill_placeholders
+from splitbrain.harness.systems.described.templates import fill_words
 from splitbrain.harness.worlds import ClientError, InjectionError, SetupError
 
 Counts = Mapping[str, float]
@@ -193,7 +193,7 @@ class Load:
                 return 127, str(error).encode()
             return response.status, response.body + response.errors
         values = self._performer.list_values(self._command, self._node, {})
-        argv = [fill_placeholders(word, values) for word in self._command.words]
+        argv = fill_words(self._command.words, values)
         result: tuple[int, bytes] = await self._runner.run(argv, self._directory)
         return result
 

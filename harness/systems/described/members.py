@@ -19,7 +19,7 @@ from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.leader import list_named_nodes
 from splitbrain.harness.systems.described.services import WithServices
 from splitbrain.harness.systems.described.setup import repeat_until_done
-from splitbrain.harness.systems.described.templates import fill_placeholders, format_value
+from splitbrain.harness.systems.described.templates import fill_words, format_value
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.worlds import Cluster
 
@@ -78,7 +78,7 @@ class WithMembership(WithServices):
                 return await self.remove_and_wipe_node(cluster, options, node)  # the response was lost
         context, contact = self.get_context(cluster, options), self.find_contact(cluster, options, node)
         values = {**context.list_values(node), **context.saved, "first": cluster.address(contact), **saved}
-        arguments = [fill_placeholders(word, values) for word in membership.arguments]
+        arguments = fill_words(membership.arguments, values)
         await self.rejoin(cluster, options, node, saved, arguments=arguments)
         if membership.starts_first:
             await self._change(cluster, options, node, membership.join, is_member=True)

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.described.actions import Action, Call, Command, Request
 from splitbrain.harness.systems.described.system import DescribedSystem
-from splitbrain.harness.systems.described.templates import fill_placeholders, list_placeholders
+from splitbrain.harness.systems.described.templates import fill_placeholders, fill_words, list_placeholders
 from splitbrain.harness.systems.described.traffic import REQUESTS_BY_WORKLOAD
 
 _PLAIN_SEGMENT = re.compile(r"[a-z_-]{0,16}|v\d|\{[\w|]+\}")
@@ -51,12 +51,17 @@ def _format_with_service(action: Action) -> str:
 def format_action(action: Action, values: Mapping[str, object]) -> str:
     """Return a whole request, command or call. Texts whose placeholders are all in `values` are filled."""
 
+    def is_known(text: str) -> bool:
+        return all(not match[1] and match[2] in values for match in list_placeholders(text))
+
     def fill(text: str) -> str:
-        is_known = all(not match[1] and match[2] in values for match in list_placeholders(text))
-        return action.credentials.hide(fill_placeholders(text, values) if is_known else text)
+        return action.credentials.hide(fill_placeholders(text, values) if is_known(text) else text)
 
     if isinstance(action, Command):
-        return shlex.join(map(fill, action.words))
+        words: list[str] = []
+        for word in action.words:
+            words += fill_words([word], values) if is_known(word) else [word]
+        return shlex.join(map(action.credentials.hide, words))
     if isinstance(action, Call):
         return json.dumps({"f": action.function, **action.arguments}, ensure_ascii=False, default=str)
     assert isinstance(action, Request)

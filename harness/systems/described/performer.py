@@ -6,14 +6,16 @@ Rules
    A timeout, a response that the file does not list and an exit status other than 0 leave that unknown.
 2. A list whose later action is refused has an unknown outcome, because an earlier one has taken effect.
 3. A value is hidden from the moment it is saved, before any message quotes the response that has it.
+4. After a new login, an action is sent again only if the file says that its rejection had no effect. Even a
+   401 may come from a second service, after the first has done its part.
 """
 
 from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import msgspec
@@ -24,17 +26,21 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described import pages
 from splitbrain.harness.systems.described.actions import Action, Call, Command, Meaning, Request, Rule
 from splitbrain.harness.systems.described.doubts import Doubts
+from splitbrain.harness.systems.described.logins import Logins, Session
 from splitbrain.harness.systems.described.responses import MISSING, Reply, Response, UnexpectedResponse
 from splitbrain.harness.systems.described.templates import (
     fill_argument,
     fill_body,
     fill_placeholders,
     fill_url,
+    fill_words,
 )
 from splitbrain.harness.systems.support import client_program
-from splitbrain.harness.systems.support.http import HttpClient
+from splitbrain.harness.systems.support.http import HttpClient, decompress_response
+from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.harness.worlds.cluster import ClusterWithSparedServices
+from splitbrain.harness.worlds.endpoints import get_endpoints, parse_endpoints
 
 Values = Mapping[str, object]
 
@@ -43,6 +49,9 @@ _COMMAND_SECONDS = 86_400.0
 _CANNOT_RUN = (126, 127)
 """The exit statuses of a shell that cannot execute a program, or cannot find it."""
 _DENIED = (401, 403)
+_SESSIONS_MAX = 3
+"""How many sessions an action may try: its own, the latest of another node, and a new one."""
+_SERVER_NAME = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)
 
 
 @dataclass
@@ -61,6 +70,11 @@ class ActionContext:
     listings: pages.ListingSizes = field(default_factory=pages.ListingSizes)
     started: set[str] = field(default_factory=set)
     """The places of the commands whose program is known to exist."""
+    answering_ports: set[int] = field(default_factory=set)
+    """The ports on which a request has got a response."""
+    tls: str = "on"
+    """The client's certificate for the requests that use HTTPS, in the form of `--tls`."""
+    logins: Logins | None = None
 
 
 class Performer:
@@ -73,7 +87,9 @@ class Performer:
     def __init__(self, cluster: Cluster, context: ActionContext) -> None:
         self.cluster = cluster
         self.context = context
-        self._connections: dict[tuple[str, int], HttpClient] = {}
+        self._connections: dict[tuple[str, int, str | None], HttpClient] = {}
+        self._sessions: dict[str, Session] = {}
+        """Those of the current list of actions, by node. A form's token may be valid in only one session."""
         self._programs: dict[str, client_program.ProgramClient] = {}
 
     async def close(self) -> None:
@@ -122,6 +138,7 @@ class Performer:
 
         That reply is no refusal. `values` gains what the actions save.
         """
+        self._sessions.clear()
         for number, action in enumerate(actions):
             try:
                 reply = await send(action, values)
@@ -131,7 +148,8 @@ class Performer:
                 if not number:
                     raise
                 why = f"refused after its first request: {error}"
-                raise Indeterminate(why, status=error.status) from error
+                code = error.code if error.code == ErrorCode.LOGIN_REJECTED else None
+                raise Indeterminate(why, code=code, status=error.status) from error
             if reply.meaning != "ok":
                 break
         return reply
@@ -143,7 +161,28 @@ class Performer:
 
         It goes to its `service`, or else to `node`. `via` is a proxy that passes requests on to `node`.
         """
-        host = self.find_host(action, node)
+        host, logins = self.find_host(action, node), self.context.logins
+        if logins is None or not self.context.is_set_up:
+            return self._accept(await self._send_once(action, host, values, via), values)
+        login_node = logins.choose_node(host, node)
+        if login_node not in self._sessions:
+            self._sessions[login_node] = await logins.await_session(login_node)
+        for _ in range(_SESSIONS_MAX):
+            session = self._sessions[login_node]
+            reply = await self._send_once(action, host, {**session, **values}, via)
+            if not _is_login_rejected(reply, logins.names - values.keys()):
+                return self._accept(reply, values)
+            logins.report_rejection(login_node, session)
+            del self._sessions[login_node]
+            if reply.rule is None:
+                break
+            self._sessions[login_node] = await logins.await_session(login_node)
+            if self._sessions[login_node] is session:
+                break
+        self.context.doubts.record(reply)
+        raise _describe_ended_login(reply, logins.get_failure(login_node))
+
+    async def _send_once(self, action: Action, host: str, values: Values, via: str | None) -> Reply:
         known = self.list_values(action, host, values)
         implied: Meaning | None = None
         self.context.doubts.begin(action)
@@ -159,7 +198,7 @@ class Performer:
         except KeyError as error:
             raise SetupError(f"{action.place}: {{{error.args[0]}}} has no value yet") from None
         rule = _find_rule(action, response) or (implied and Rule(response.status, "", implied))
-        return self._accept(Reply(action, host, response, rule), values)
+        return Reply(action, host, response, rule)
 
     async def run_command(self, command: Command, node: str) -> Response:
         """Run a command, and return its response without reading it."""
@@ -196,18 +235,26 @@ class Performer:
             self.context.doubts.record(reply)
         if reply.rule is None:
             error = _describe_unlisted(reply)
-            raise _describe_rejected_login(error) if self._is_login_rejected(reply, values) else error
+            if self.context.is_set_up and _is_login_rejected(
+                reply, self.context.saved.keys() - values.keys()
+            ):
+                raise _describe_rejected_login(error)
+            raise error
         return reply
 
-    def _is_login_rejected(self, reply: Reply, own: Values) -> bool:
-        """Return whether the response denies access to an action that has sent a value of the set-up."""
-        sent = (reply.action.placeholders & self.context.saved.keys()) - own.keys()
-        return self.context.is_set_up and bool(sent) and reply.response.status in _DENIED
+    def create_http_client(self, request: Request, host: str, server_name: str | None) -> HttpClient:
+        """Return a new client for the request's port. The caller closes it."""
+        assert request.port is not None
+        if not request.has_tls or get_endpoints(self.cluster).has_tls:  # the world then adds TLS itself
+            return HttpClient(self.cluster, host, request.port)
+        try:
+            tls = parse_endpoints(None, self.context.tls).get_tls_context()
+        except ValueError as error:
+            why = f"`tls` must name a certificate and its unencrypted key in PEM: {error.__cause__}"
+            raise SetupError(f"{request.place}: {why} ({self.context.tls})") from error
+        return HttpClient(self.cluster, host, request.port, tls=tls, server_name=server_name)
 
     async def _request(self, request: Request, host: str, values: Values) -> Response:
-        assert request.port is not None
-        if (host, request.port) not in self._connections:
-            self._connections[host, request.port] = HttpClient(self.cluster, host, request.port)
         headers = {
             name: fill_placeholders(text, values)
             for name, text in request.headers.items()
@@ -217,23 +264,42 @@ class Performer:
             raise UnexpectedResponse(f"{request.place}: a value in the header {name} has a control character")
         if request.body and "content-type" not in map(str.lower, headers):
             headers["Content-Type"] = "application/json"
-        content_type = next((text for name, text in headers.items() if name.lower() == "content-type"), "")
+        content_type = _get_header(headers, "content-type")
         path, body = fill_url(request.path, values), fill_body(request.body, values, content_type).encode()
         if not re.fullmatch(r"/[!-~]*", path):  # a `|raw` value, such as a saved link
             try:
                 path = pages.resolve_link("/", path)
             except ValueError:
                 raise UnexpectedResponse(f"{request.place}: its path is no link") from None
-        response = await self._connections[host, request.port].request(request.method, path, body, headers)
+        return await self._exchange(request, host, path, body, headers)
+
+    async def _exchange(
+        self, request: Request, host: str, path: str, body: bytes, headers: Mapping[str, str]
+    ) -> Response:
+        assert request.port is not None
+        named = _SERVER_NAME.match(_get_header(headers, "host") or host)
+        server_name = named[0] if named and request.has_tls else None
+        if (key := (host, request.port, server_name)) not in self._connections:
+            self._connections[key] = self.create_http_client(request, host, server_name)
+        try:
+            response = await self._connections[key].request(request.method, path, body, headers)
+        except Indeterminate as error:
+            if request.has_tls or request.port in self.context.answering_ports:
+                raise
+            raise Indeterminate(f"{error}; if port {request.port} speaks HTTPS, set tls = true") from error
+        self.context.answering_ports.add(request.port)
+        try:
+            response = decompress_response(response)
+        except ValueError as error:
+            raise UnexpectedResponse(f"{request.place}: {error}") from error
         return Response(
             response.status, response.body, response.headers, path=path, closed_after=response.closed_after
         )
 
     async def _run(self, command: Command, host: str, values: Values) -> Response:
-        variables = [f"{name}={text}" for name, text in command.env.items()]
-        argv = [
-            fill_placeholders(one, values) for one in (*["env"] * bool(variables), *variables, *command.words)
-        ]
+        argv = fill_words(command.words, values)
+        if variables := [fill_placeholders(f"{name}={text}", values) for name, text in command.env.items()]:
+            argv = ["env", *variables, *argv]
         if any("\0" in word for word in argv):
             raise UnexpectedResponse(f"{command.place}: a value in the command has a zero byte")
         try:
@@ -273,6 +339,47 @@ class Performer:
         return response, "conflict" if is_conflict else "fail"
 
 
+async def log_in(
+    cluster: Cluster,
+    context: ActionContext,
+    via: str | None,
+    actions: Sequence[Action],
+    nodes: Sequence[str],
+    saved: dict[str, object],
+) -> None:
+    """Perform a login as the set-up did, but with `saved` in place of the values that other clients see."""
+    async with use_client(Performer(cluster, replace(context, saved=saved, is_set_up=False))) as performer:
+        for action in actions:
+            for node in nodes:
+                reply = await performer.send(action, node, {}, via)
+                if reply.meaning != "redirect":
+                    break
+            if reply.meaning != "ok":
+                raise reply.refuse()
+
+
+def _get_header(headers: Mapping[str, str], name: str) -> str:
+    return next((text for given, text in headers.items() if given.lower() == name), "")
+
+
+def _is_login_rejected(reply: Reply, names: Collection[str]) -> bool:
+    """Return whether the file says so, or access is denied to an action that has sent one of these values."""
+    # A rule such as fail = "403 sold out" names another reason.
+    has_no_reason = reply.rule is None or (reply.meaning == "fail" and not reply.rule.text)
+    is_denied = has_no_reason and reply.response.status in _DENIED
+    return reply.meaning == "logged_out" or (is_denied and not reply.action.placeholders.isdisjoint(names))
+
+
+def _describe_ended_login(reply: Reply, failure: str) -> Refused | Indeterminate:
+    why = f"{reply.action.place}: the login was rejected with {reply.describe()}"
+    if failure:
+        why += f"; a new login failed: {failure}"
+    elif reply.rule is None:
+        why += f"; if such a request has no effect, add logged_out = {reply.response.status} to send it again"
+    kind = UnexpectedResponse if reply.rule is None else Refused
+    return kind(why, code=ErrorCode.LOGIN_REJECTED, status=reply.response.status)
+
+
 def _find_rule(action: Action, response: Response) -> Rule | None:
     for rule in action.rules:
         if rule.status == response.status and response.has_text(rule.text):
@@ -288,6 +395,8 @@ def _describe_unlisted(reply: Reply) -> Indeterminate:
     action, status = reply.action, reply.response.status
     if isinstance(action, Request):
         why = f"{action.place} got the unexpected response {reply.describe()}{_suggest_rule(action, status)}"
+        if status in (302, 303) and any(action.awaited.values()) and not action.is_shared:
+            why += "; if a login has ended, list the response under `logged_out` in [http]"
         return (UnexpectedResponse if status < 500 else Indeterminate)(why, status=status)
     kind = (
         UnexpectedResponse if isinstance(action, Command) and status in (0, *_CANNOT_RUN) else Indeterminate
@@ -296,7 +405,7 @@ def _describe_unlisted(reply: Reply) -> Indeterminate:
 
 
 def _describe_rejected_login(error: Indeterminate) -> Indeterminate:
-    remedy = "if a login may expire, or end with a restart, log in within each operation and check"
+    remedy = "if a login may expire, or end with a restart, add login = true to its actions in `setup`"
     return type(error)(f"{error}; {remedy}", code=ErrorCode.LOGIN_REJECTED, status=error.status)
 
 
@@ -306,7 +415,7 @@ def _suggest_rule(request: Request, status: int) -> str:
         return f"; add redirect = {status} to [http]"
     if status not in (301, 302, 303):
         return ""
-    if request.method == "GET":
+    if request.method in ("GET", "HEAD"):
         return f"; if the request had no effect, add redirect = {status} to it"
     otherwise = f", or redirect = {status} if it certainly had none" * (status != 303)
     return f"; add ok = {status} to the request if it took effect{otherwise}"

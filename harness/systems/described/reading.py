@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Annotated, Any, TypeVar
@@ -17,6 +17,7 @@ from splitbrain.harness.systems.described.credentials import collect_credentials
 from splitbrain.harness.systems.described.templates import (
     FILTERS,
     PLACEHOLDER,
+    find_list_mistake,
     list_placeholders,
 )
 from splitbrain.harness.worlds import SetupError
@@ -33,6 +34,18 @@ Count = Annotated[int, msgspec.Meta(ge=1)]
 
 Names = str | Annotated[list[str], msgspec.Meta(min_length=1)]
 
+MOVE_TO_TOP = "move it above the first [table] if it is about the whole system"
+"""TOML puts a key that follows a table's heading into that table."""
+
+_TABLES_OF_NAMES = ("settings", "env", "headers", "operations", "checks", "maintenance", "promises")
+"""The tables that accept any name as a key."""
+_HOMES = {
+    "login": "add login = true to the actions of `setup` that log in",
+    "within": "it belongs in [checks]",
+    **dict.fromkeys(("headers", "logged_out", "redirect", "via"), "it belongs in [http]"),
+}
+_UNLIKELY_NAMES = ("promises", "survives", "failover", "recovery", "requests_to", "nodes", "rate", "tls")
+
 
 class InvalidSystemFile(Exception):
     """A system file has a mistake. The message names the file, the key and the remedy."""
@@ -46,6 +59,8 @@ class Reader:
         self.file = file
         self.content = content
         self.directory = os.path.dirname(file)
+        self._top_keys = top_keys
+        self._strays = dict(self._iter_stray_keys(content, ""))
         self.variables = self._read_compose_variables()
         """The variables that only Compose's `.env` has, as "env:NAME"."""
         self.credentials = collect_credentials(content, self.variables)
@@ -54,8 +69,26 @@ class Reader:
         self.shared_names: list[str] = []
         """The names that those have saved for the whole run."""
         self.warnings: list[str] = []
-        self._top_keys = top_keys
         self._warn_of_other_defaults()
+        for place, name in self._strays.items():
+            if name in _UNLIKELY_NAMES:
+                self.warn(place, f"it is only a name in this table; {MOVE_TO_TOP}")
+
+    def _iter_stray_keys(self, table: Mapping[str, Any], prefix: str) -> Iterator[tuple[str, str]]:
+        """Yield the place and the name of each key that the top level lacks, and a table of names has."""
+        for key, inner in table.items():
+            if not isinstance(inner, dict) or prefix.count(".") > 2:
+                continue
+            yield from self._iter_stray_keys(inner, f"{prefix}{key}.")
+            for name, value in inner.items():
+                is_lacking = name in self._top_keys and name not in self.content
+                if key not in _TABLES_OF_NAMES or not is_lacking:
+                    continue
+                is_meant = (
+                    f"{{{name}}}" in str(self.content) if key == "settings" else isinstance(value, dict)
+                )
+                if not is_meant:
+                    yield f"{prefix}{key}.{name}", name
 
     def _warn_of_other_defaults(self) -> None:
         """Warn where Compose and the file give a variable different values. Either may be secret."""
@@ -94,6 +127,11 @@ class Reader:
         return os.path.normpath(os.path.join(self.directory, path))
 
     def fail(self, key: str, why: str) -> InvalidSystemFile:
+        for place, name in self._strays.items():
+            table = place.rpartition(".")[0]
+            if key.partition("[")[0] in (place, name, table):
+                why = f"`{name}` is in the table [{table}]; {MOVE_TO_TOP}; otherwise, {why}"
+                break
         return InvalidSystemFile(f"{self.file}: {key}: {why}")
 
     def warn(self, key: str, why: str) -> None:
@@ -104,9 +142,10 @@ class Reader:
             if key not in known:
                 near = get_close_matches(key, known, 1)
                 remedy = f"did you mean {near[0]}?" if near else f"there are {', '.join(known)}"
-                # TOML puts a key that follows a table's heading into that table.
-                if prefix and key in self._top_keys and key not in self.content and not near:
-                    remedy = f"move it above the first [table] if it is about the whole system; {remedy}"
+                if prefix and key in self._top_keys and key not in self.content:
+                    remedy = f"{MOVE_TO_TOP}; {remedy}"
+                elif not prefix and key in _HOMES:
+                    remedy = _HOMES[key]
                 raise self.fail(prefix + key, f"no such key; {remedy}")
 
     def convert(self, table: object, kind: type[_Table], prefix: str) -> _Table:
@@ -131,6 +170,8 @@ class Reader:
     def check_placeholders(self, text: str, known: Sequence[str], key: str) -> None:
         if re.search(r"\{env:[\w$}]", PLACEHOLDER.sub("", text)):
             raise self.fail(key, "write an environment variable as {env:NAME} or {env:NAME:-default}")
+        if mistake := find_list_mistake(text):
+            self.warn(key, mistake)
         for match in list_placeholders(text):
             is_set = match[2] in os.environ or f"env:{match[2]}" in self.variables
             if match[1] and ":-" not in match[0] and not is_set:
@@ -140,4 +181,5 @@ class Reader:
                 remedy = f"there are {', '.join(known)}; for the text itself, write {{{match[2]}|literal}}"
                 raise self.fail(key, f"no placeholder {match[0]}; {remedy}")
             if match[3] not in (None, *FILTERS):
-                raise self.fail(key, f"{match[0]}: the filters are {', '.join(FILTERS)}")
+                of_lists = "a list of replicas may end with |words or |commas"
+                raise self.fail(key, f"{match[0]}: the filters are {', '.join(FILTERS)}; {of_lists}")

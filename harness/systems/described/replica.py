@@ -13,7 +13,12 @@ from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.performer import ActionContext, Performer
 from splitbrain.harness.systems.described.responses import MISSING, Reply
 from splitbrain.harness.systems.described.service import Service
-from splitbrain.harness.systems.described.templates import fill_placeholders, format_value, list_placeholders
+from splitbrain.harness.systems.described.templates import (
+    fill_placeholders,
+    fill_words,
+    format_value,
+    list_placeholders,
+)
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.systems.waiting import note_waiting
@@ -79,8 +84,8 @@ class Replica:
             await self.prepare()
             values = {**self._list_values(self.options, self.host), **self._context.saved, **self._saved}
             try:
-                words = (self._fill(word, values) for word in self.options.agent or self._command)
-                argv = [word for word in words if word is not None]
+                words = self.options.agent or self._command
+                argv = fill_words((word for word in words if self._fill(word, values) is not None), values)
             except KeyError as error:
                 raise SetupError(f"--agent: there is no placeholder {{{error.args[0]}}}") from error
             filled = {name: self._fill(text, values) for name, text in self.service.env.items()}
@@ -169,9 +174,12 @@ class Replica:
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while self._cluster.is_process_running(self.host):
-                    with suppress(Refused, Indeterminate, OSError):
-                        if not await self.explain_not_ready():
+                    try:
+                        if not (why := await self.explain_not_ready()):
                             return True
+                    except (Refused, Indeterminate, OSError) as error:
+                        why = str(error) or "it does not answer"
+                    note_waiting(f"{self.host} is not ready: {why}")
                     await asyncio.sleep(_POLL_SECONDS)
         return False
 

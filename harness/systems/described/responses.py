@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import html
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -21,6 +22,8 @@ MISSING = object()
 """The value of a response that lacks a path which ends with "?"."""
 HEADER, COOKIE = "header:", "cookie:"
 """The prefixes of the paths of `save` that do not refer to the body."""
+PATTERN = "regex:"
+"""The prefix of a regular expression in `save`."""
 
 _SHOWN_MAX = 200
 _OUTPUT_MAX = 600
@@ -137,6 +140,8 @@ class Reply:
     def extract_saved_value(self, name: str) -> Any:
         """Return the value that the action saves under a name. Raises UnexpectedResponse."""
         path, headers = self.action.save[name].path, self.response.headers
+        if path.startswith(PATTERN):
+            return self._search(path.removeprefix(PATTERN), name)
         if path.startswith(HEADER):
             value, others = headers.get(path.removeprefix(HEADER).strip().lower()), [*headers]
         elif path.startswith(COOKIE):
@@ -152,6 +157,16 @@ class Reply:
             raise self.doubt(f"the response has no `{path}`, but {', '.join(others) or 'none'}")
         return value
 
+    def _search(self, pattern: str, name: str) -> str:
+        """Return the group of the pattern's first match in the body, or the whole match if it has none."""
+        match = re.search(pattern, self.read_whole_body().replace("\r\n", "\n"), re.MULTILINE)
+        if match is None or not (found := match[match.re.groups]):
+            raise self.doubt(f"the pattern of {{{name}}} finds nothing in {self.describe()}")
+        if re.search("html|xml", self.response.headers.get("content-type", "").lower()):
+            # Without a semicolon, "&copy=1" is a parameter of a link.
+            return re.sub(r"&#?\w+;", lambda reference: html.unescape(reference[0]), found)
+        return found
+
     def read_whole_body(self) -> str:
         """Return the body as text, without the quotes of a JSON string. A call without a `value` has none."""
         body = self.response.parse_json_or_none()
@@ -164,7 +179,8 @@ class Reply:
             body = msgspec.json.decode(self.response.body)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             if path:
-                raise self.doubt(f"not JSON: {self.describe()}") from None
+                advice = f"; `save` takes a part of a text with '{PATTERN}PATTERN'" if remedy else ""
+                raise self.doubt(f"not JSON: {self.describe()}{advice}") from None
             body = self.response.text()
         try:
             return follow_path(body, split_path(path))

@@ -24,6 +24,7 @@ from splitbrain.harness.systems.described.setup import repeat_until_done
 from splitbrain.harness.systems.described.templates import format_value
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.systems.support.queries import use_client
+from splitbrain.harness.systems.waiting import warn_in_setup
 from splitbrain.harness.worlds import Cluster
 
 _VERSION_SECONDS = 20.0
@@ -114,9 +115,10 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
         # As JSON, 3.10 would be 3.1. Some programs print their version as an error.
         text = reply.read_whole_body() or reply.response.errors.decode(errors="replace")
         if reply.action.value is not None:
-            text = "" if (value := reply.extract_value()) is MISSING else format_value(value)
+            text = "" if (value := reply.extract_value()) in (MISSING, None) else format_value(value)
         if not text.strip():
-            raise reply.doubt("its result is empty")
+            warn_in_setup(f"{reply.action.place}: its result is empty, so reports name no version")
+            return
         self._version = reply.credentials.hide(text).strip().splitlines()[0][:_VERSION_LENGTH_MAX]
 
 

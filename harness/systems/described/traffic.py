@@ -87,7 +87,7 @@ class Traffic:
 def read_traffic(reader: Reader) -> Traffic:
     top = reader.read_top(TrafficKeys)
     reader.check_keys(top.http, (*ARGUMENTS, *SharedRules.__struct_fields__), "http.")
-    role = Role(shares=True, precedes_setup=True, ok=(*OK_STATUSES, 202))
+    role = Role(keys=("login",), shares=True, precedes_setup=True, ok=(*OK_STATUSES, 202))
     return Traffic(
         setup=() if top.setup is None else read_actions(reader, top.setup, "setup", role),
         requests={name: _read_row(reader, name, one) for name, one in top.http.items() if name in ARGUMENTS},

@@ -1,6 +1,7 @@
 """Requests, commands and calls in every role: how they are read, performed and hidden."""
 
 import asyncio
+import gzip
 import json
 import re
 import subprocess
@@ -12,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain import Indeterminate, Options, Refused, SetupError
-from splitbrain.harness.systems.described import setup
+from splitbrain.harness.systems.described import logins, setup
 from splitbrain.harness.systems.described.credentials import Credentials, is_saved_secret
 from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
 from splitbrain.harness.systems.described.system import create_system_from_file
@@ -72,7 +73,7 @@ def machine(tmp_path):
             for header in headers:
                 self.send_header(*header)
             self.end_headers()
-            self.wfile.write(body.encode())
+            self.wfile.write(body if isinstance(body, bytes) else body.encode())
 
         do_GET = do_PUT = do_POST = do_OPTIONS = serve  # noqa: N815
 
@@ -122,6 +123,25 @@ def operation(*actions):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
+        (
+            'setup = { command = "x", save = { a = "regex:(" } }',
+            "save.a: the pattern is no regular expression",
+        ),
+        ('setup = { command = "x", save = { a = "regex:(a)(b)" } }', "needs one group"),
+        ('version = { command = "x", value = "regex:a" }', "a pattern is only for `save`"),
+        ('version = { command = "x", login = true }', "it is only for the top-level `setup`"),
+        ('login = "x"', "login: no such key; add login = true"),
+        (LOGIN + "http.logged_out = 401", "http.logged_out: add login = true"),
+        ('setup = "x {nodes|words}={addresses|words}"', "has two lists"),
+        ('setup = "x {node|words}"', "a list of replicas may end with |words"),
+        ('setup = "x {peers:{adress}|words}"', "no placeholder {adress}"),
+        (
+            'command = "x"\n[settings]\nsurvives = ["kill"]',
+            "`survives` is in the table [settings]; move it above",
+        ),
+        ('[env]\npromises = ["set"]', "`promises` is in the table [env]; move it above"),
+        ("[maintenance]\nnodes = 5", "`nodes` is in the table [maintenance]; move it above"),
+        ('[http]\nfailover = "6s"', "http.failover: no such key; move it above"),
         ("setup = []", "setup: it is empty"),
         (r'setup = "x\u0000"', "setup: it has a zero byte"),
         ("setup = 1", "setup: must be a table"),
@@ -222,6 +242,56 @@ def test_lists_of_peers_and_a_scripts_own_braces():
     assert fill_placeholders(text, values) == "1.1:93,2.2:93 a=http://1.1,b=http://2.2 1 {a:1} {peers:x}"
 
 
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ("{addresses:1|words}", ["10.0.0.1:1", "10.0.0.2:1"]),
+        ("--{node}={nodes|words}/", ["--a=a/", "--a=b/"]),
+        ("{peers:{node}:{port}{data}|words} {data}", ["a:80/a a/data", "b:80/b b/data", "/a a/data"]),
+        ("{others:--peer {number}|words}", ["--peer", "2"]),
+        ("{peers:{data}|commas}", ["/a a/data,/b b/data"]),
+        ("'echo {nodes|words}'", ["echo a b"]),
+        ("{peers:{node}{data}}", ["a/a a/data,b/a a/data"]),  # as in release 0.4.0
+    ],
+)
+def test_a_list_of_peers_becomes_arguments(load, machine, arguments, expected):
+    machine.get_home_directory = lambda node: f"/{node} {node}"
+    system = load(f'http.generate_unique_id = "printf %s@ {arguments}"')
+    assert call(system, machine, "generate_unique_id", "ids").split("@")[:-1] == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ('setup = "x {peers:{node}{data}}"', "is the node's own directory"),
+        ('setup = "x {peers:{node}|word}"', "has no filter"),
+        ("[env]\nnodes = 5", "env.nodes: it is only a name in this table; move it above"),
+        ('compose = "c.yaml"\n[settings]\nsurvives = ["kill"]', "settings.survives: it is only a name"),
+    ],
+)
+def test_a_likely_mistake_gets_a_warning(load, text, warning):
+    (found,) = load(text).description.warnings
+    assert warning in found
+
+
+@pytest.mark.parametrize(
+    ("text", "chosen", "has_option"),
+    [('command = "x"', {}, False), ('compose = "c.yaml"', {}, True), ("", {"containers": "a"}, True)],
+)
+def test_only_containers_get_the_files_tls_from_their_world(load, text, chosen, has_option):
+    assert ("tls" in load(f"tls = true\n{text}").description.select_options(chosen)) == has_option
+
+
+def test_a_body_is_decompressed_or_its_coding_is_named(load, machine):
+    system = load('http.read = { request = "GET /{key}", headers = { Accept-Encoding = "gzip, br" } }')
+    machine.responses["/k"] = [
+        (200, gzip.compress(b"7"), ("Content-Encoding", name)) for name in ("gzip", "br")
+    ]
+    assert call(system, machine, "read", "k") == 7
+    with pytest.raises(Indeterminate, match="remove br from the header Accept-Encoding"):
+        call(system, machine, "read", "k")
+
+
 # --- Saved values
 
 
@@ -230,6 +300,8 @@ def test_lists_of_peers_and_a_scripts_own_braces():
     [
         ("data.0.key", (200, '{"data": [{"key": "s3cr3t/+"}]}')),
         (".", (200, "s3cr3t/+\n")),
+        ("regex:value='(.*?)'>?", (200, "<input value='s3cr3t/&#x2B;'>", ("Content-Type", "text/html"))),
+        ("regex:^s3.*$", (200, "token:\r\ns3cr3t/+\r\nend")),
         (".", (200, '"s3cr3t/+"')),
         ("header:X-Key", (200, "", ("x-key", "s3cr3t/+"))),
         (
@@ -310,6 +382,81 @@ def test_a_rejected_login_is_told_from_other_errors(load, machine, headers, stat
     with pytest.raises(Indeterminate) as raised:
         call(load(LOGIN + headers + operation('{ request = "PUT /" }')), machine, "submit", "o", 1)
     assert (raised.value.code == "login-rejected") == is_login
+
+
+RENEWED = (
+    """
+setup = [{ request = "POST /register" }, { request = "POST /login", save = { token = "." }, login = true }]
+"""
+    + BEARER
+)
+
+
+def submit_in_rounds(system, machine, *rounds):
+    """Submit an operation to all nodes of each round at once, and return the results or errors."""
+
+    async def submit(node):
+        async with use_client(system.open_invariant_client(machine, node)) as client:
+            return await client.submit("o", 1)
+
+    async def main():
+        await system.run_setup(machine, OPTIONS, 30)
+        machine.requests.clear()
+        machine.connections.clear()
+        results = []
+        for nodes in rounds:
+            results += await asyncio.gather(*map(submit, nodes), return_exceptions=True)
+        return results
+
+    machine.responses.setdefault("/login", [(200, name) for name in ("first", "second", "third")])
+    return asyncio.run(main())
+
+
+def test_a_write_whose_rejection_is_not_listed_is_not_sent_again_after_the_new_login(load, machine):
+    machine.responses["/"] = [(401, ""), (200, "")]
+    error, result = submit_in_rounds(load(RENEWED + operation('{ request = "PUT /" }')), machine, "a", "a")
+    assert (isinstance(error, Indeterminate), error.code, result) == (True, "login-rejected", None)
+    assert machine.requests == [("/", "Bearer first"), ("/login", None), ("/", "Bearer second")]
+
+
+def test_only_the_action_that_was_logged_out_is_sent_again(load, machine):
+    actions = operation('{ request = "PUT /cart" }', '{ request = "PUT /pay", ok = "302 /shop" }')
+    machine.responses["/pay"] = [(302, "", ("Location", target)) for target in ("/shop/login", "/shop")]
+    system = load(f'{RENEWED}http.logged_out = "302 /login"\n{actions}')
+    assert submit_in_rounds(system, machine, "a") == [None]
+    assert [path for path, _ in machine.requests] == ["/cart", "/pay", "/login", "/pay"]
+
+
+@pytest.mark.parametrize("response", [(500, ""), (403, "sold out")])
+def test_another_error_causes_no_login(load, machine, response):
+    machine.responses["/"] = [response]
+    submit_in_rounds(load(RENEWED + operation('{ request = "PUT /", fail = "403 sold" }')), machine, "a", "a")
+    assert machine.requests == [("/", "Bearer first")] * 2
+
+
+def test_the_clients_of_a_node_share_one_new_login(load, machine):
+    machine.responses["/"] = [*[(401, "")] * 4, (200, "")]
+    submit_in_rounds(load(RENEWED + operation('{ request = "PUT /" }')), machine, "aaaa", "a")
+    assert machine.requests.count(("/login", None)) == 1
+
+
+def test_a_node_tries_the_latest_session_and_then_keeps_its_own(load, machine):
+    machine.responses["/"] = [(status, "") for status in (200, 401, 200, 401, 401, 200)]
+    system = load(RENEWED + operation('{ request = "PUT /", logged_out = 401 }'))
+    assert submit_in_rounds(system, machine, *"babab") == [None] * 5
+    sent = " ".join((token or path).split()[-1] for path, token in machine.requests)
+    assert sent == "first first /login second first second /login third second third"
+    assert "".join(node for node, _ in machine.connections) == "baaabbbbab"
+
+
+def test_a_new_login_that_fails_is_named_and_tried_again(load, machine, monkeypatch):
+    monkeypatch.setattr(logins, "_PAUSE_SECONDS", 0)
+    machine.responses["/login"] = [(200, "first"), (503, "no database"), (200, "second")]
+    machine.responses["/"] = [(401, ""), (401, ""), (200, "")]
+    system = load(RENEWED + operation('{ request = "PUT /", logged_out = 401 }'))
+    error, result = submit_in_rounds(system, machine, "a", "a")
+    assert (type(error), error.code, result) == (Refused, "login-rejected", None)
+    assert "no database" in str(error)
 
 
 def test_a_saved_value_that_no_header_can_hold_is_no_crash(load, machine):

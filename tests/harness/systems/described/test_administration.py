@@ -93,6 +93,12 @@ def test_the_version_is_the_first_line_as_printed(play, command):
     assert play(f'version = "{command}"', scenario) == "3.10"
 
 
+def test_an_empty_version_does_not_fail_the_setup(play):
+    assert (
+        play('version = "true"', lambda system, cluster: system.fetch_running_version(cluster, OPTIONS)) == ""
+    )
+
+
 async def replace_n1(system, cluster):
     """Return the new node's arguments, and the files that it has."""
     await cluster.run("n1", ["touch", "data/old"])

@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from splitbrain.harness.systems.support.certificates import AUTHORITY, format_private_key, issue_certificate
 from tests.support.commands import SPLITBRAIN, get_only_run, replace_in, run, run_test
 
 pytestmark = pytest.mark.usefixtures("real_processes")
@@ -165,3 +166,38 @@ def test_a_hunts_failure_under_a_load_is_shrunk_replayed_and_rechecked(tmp_path)
         done = run([*SPLITBRAIN, *words], tmp_path)
         assert done.returncode == status, done.stdout + done.stderr
     assert list_files_with_token(tmp_path) == []
+
+
+SERVE_WITH_TLS = """
+import ssl
+TOKEN += uuid.uuid4().hex
+context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+context.load_cert_chain(sys.path[0] + "/api.pem")
+context.load_verify_locations(sys.path[0] + "/authority.pem")
+context.verify_mode = ssl.CERT_REQUIRED
+context.sni_callback = lambda _, name, __: None if name == "api" else ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
+server = ThreadingHTTPServer(("", 8080), Api)
+server.socket = context.wrap_socket(server.socket, server_side=True)
+server.serve_forever()
+"""
+OVER_HTTPS = """
+tls = ["api.pem"]
+http.logged_out = 401
+operations.message = { request = "POST /messages/{id}" }
+checks.within = "200ms"
+checks.sent = { command = "cat data/sent", exactly_once = "message" }
+"""
+
+
+@pytest.mark.parametrize(
+    ("bug", "outcome"), [("none", "valid"), pytest.param("twice", "invalid", marks=pytest.mark.nightly)]
+)
+def test_a_login_over_https_is_renewed_after_each_restart(tmp_path, bug, outcome):
+    write_project(tmp_path, OVER_HTTPS)
+    (tmp_path / "api.pem").write_bytes(issue_certificate("api") + format_private_key("api"))
+    (tmp_path / "authority.pem").write_bytes(issue_certificate(AUTHORITY))
+    replace_in(tmp_path / "app.py", APPLICATION.splitlines()[-1], SERVE_WITH_TLS)
+    replace_in(tmp_path / "app.toml", '"POST /login",', '"POST /login", login = true,')
+    document = run_test(tmp_path, *KILLS, "--rate=20", f"--setting=BUG={bug}")
+    assert get_only_run(document)["outcome"] == outcome, document["text"]
+    assert list_files_with_token(tmp_path / "store") == []

@@ -35,4 +35,4 @@ def test_a_login_that_ends_with_a_restart_is_not_blamed_on_the_system(tmp_path):
         tmp_path, "--system=s.toml", "--nemesis=kill", "--time-limit=2", "--interval=1", "--rate=5"
     )
     assert get_only_run(document)["outcome"] == "unknown", document["text"]
-    assert "log in within each operation" in document["text"]
+    assert "add login = true" in document["text"]
