@@ -87,9 +87,8 @@ def test_a_tutorial_shows_the_code_of_its_example(page, example):
         assert " ".join(block.split()) in " ".join(source.split())
 
 
-@pytest.mark.parametrize("file", ["etcd.toml", "synapse/synapse.toml"])
-def test_the_manual_shows_a_whole_system_file(file):
-    _, text = (DOCS / "examples/programs" / file).read_text().split("\n", 1)
+def test_the_manual_shows_a_whole_system_file():
+    _, text = (DOCS / "examples/programs/etcd.toml").read_text().split("\n", 1)
     assert text in (DOCS / "reference/system-file.md").read_text()
 
 

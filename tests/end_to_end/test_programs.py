@@ -104,3 +104,26 @@ def test_etcd_gets_maintenance_and_new_members(run):
     logs = read_logs(run("etcd.toml", "valid", *options))
     for line in ("removed member", "defragmenting", "compact tree index"):
         assert line in logs
+
+
+def test_minio_gets_each_nodes_drive_as_an_argument(run):
+    require_programs("minio", "curl")
+    directory = run("minio.toml", "valid", "--nemesis=none", "--time-limit=5")
+    assert len([*directory.glob("nodes/*/data/test")]) == 4
+
+
+def test_a_valkey_cluster_forms_without_a_script_and_keeps_its_data(run):
+    require_programs("valkey-server", "valkey-cli", "django-admin")  # that environment has the client library
+    directory = run(
+        "valkey/valkey.toml", "valid", "--nemesis=kill:all[start=3 duration=1]", "--time-limit=12"
+    )
+    assert read_logs(directory).count("Cluster state changed: ok") >= 6
+
+
+def test_django_gets_a_new_login_over_https_after_a_restart(run):
+    require_programs("django-admin", "uvicorn", "openssl")
+    directory = run(
+        "django/django.toml", "valid", "--nemesis=kill:all[start=3 duration=1]", "--time-limit=15"
+    )
+    _, *starts = read_logs(directory).split("Uvicorn running on https://")
+    assert ['"POST /admin/login/ HTTP/1.1" 302' in log for log in starts] == [True, True]
