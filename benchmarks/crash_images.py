@@ -90,7 +90,9 @@ def measure_rate(recording: Recording, seconds: float, *, is_quick: bool) -> Non
             return QuickJob(recording_file=file, directory=directory, points=batch, deadline=began + seconds)
         return ThoroughJob(recording_file=file, directory=directory, point=batch[0])
 
-    updates = [one for one in run_jobs(make_job, began + seconds) if not isinstance(one, frozenset)]
+    updates = [
+        one for one in run_jobs(make_job, began + seconds) if isinstance(one, tuple | store.Results | str)
+    ]
     count = len({one[0] for one in updates if isinstance(one, tuple)}) + sum(
         one.outcome in store.KEPT | store.FAILED for one in updates if isinstance(one, store.Results)
     )

@@ -35,6 +35,8 @@ def score_row(row: Row, directory: Path) -> Score:
         results, judging = store.read_results(run), store.read_test_record(run).judging
         if judging is not None and judging.safety_only:
             score.others["under excluded faults"] += 1
+        elif run.name == "portability":  # it is not red
+            score.others["only as a portability finding"] += 1
         elif _is_reported(row, results):
             score.finds.append(run)
         else:

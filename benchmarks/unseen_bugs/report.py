@@ -117,6 +117,8 @@ def format_hunts(records: Mapping[Release, NightRecord] | Mapping[str, NightReco
 def _has_failed_again(cause: FailureGroup) -> bool | None:
     """Apply rule 5 of the benchmark. Return None if the cause was never rerun."""
     for entry in sorted(cause.trials, key=lambda one: one.judged_seconds):
+        if (image := entry.failed_image) and image.reruns:
+            return image.repeats > 0
         _, *reruns = (run.trial for run in entry.trial_runs if run.trial is not None)
         if reruns:
             return any(cause.name in one.symptoms for one in reruns[:_RERUNS])
