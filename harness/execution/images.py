@@ -20,7 +20,7 @@ import msgspec
 
 from splitbrain.harness import store
 from splitbrain.harness.crash_images import image
-from splitbrain.harness.crash_images.jobs import preload_modules
+from splitbrain.harness.crash_images.preloading import prepare_workers
 from splitbrain.harness.crash_images.recording import NoImages, RunRecorder
 from splitbrain.harness.crash_images.search import ImageSearch
 from splitbrain.harness.crash_images.triage import Failure, Tally
@@ -32,6 +32,7 @@ from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.images import note_portability_finding
 from splitbrain.harness.judge.judgement import amend_results
+from splitbrain.harness.kernels import dispatch
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.disk_limits import UNSEEN_SYNCS
@@ -88,7 +89,7 @@ def create_image_pool(*, has_fixed_jobs: bool = False) -> LocalPool:
         cores=min(_TRIAL_CORES, 0.6 * cores),
         memory_bytes=_MEMORY_BYTES_PER_CORE * cores * (1 if is_worker() else 2),
         jobs_per_process=_JOBS_PER_PROCESS,
-        preload=preload_modules,
+        preload=partial(prepare_workers, loads_kernels=dispatch.get_interpreter_budget() <= 0),
         imports_main=not is_worker(),
     )
 

@@ -52,6 +52,7 @@ from splitbrain.harness.worlds.capabilities import (
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns import temporary
+from splitbrain.harness.worlds.netns.hub_server import ForkedHub, HubServer
 from splitbrain.harness.worlds.netns.published import PublishedDirectory
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
 from splitbrain.harness.worlds.real.call_watching import CallWatching
@@ -91,6 +92,8 @@ _PROBE_SECONDS = 60.0
 _END_TIMEOUT_SECONDS = 30.0
 _LISTING_TIMEOUT_SECONDS = 5.0
 _LOG = "netns.log"
+
+_hub_server: HubServer | None = None
 
 
 class Netns(metaclass=KeepsOldNames):
@@ -306,6 +309,13 @@ def _build_hub_environment() -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
 
 
+def start_hub_server() -> HubServer:
+    """Make the clusters of this process and of its forks open faster. Raises OSError."""
+    global _hub_server
+    _hub_server = HubServer(_build_hub_environment())
+    return _hub_server
+
+
 class NetnsCluster(GoroutineHolds, CallWatching):
     """A `Cluster` of network namespaces. It is bound to the event loop on which `Netns.open` created it."""
 
@@ -317,7 +327,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             | RESET_CAPABILITIES
             | (DISK_CAPABILITIES if disks else frozenset())
         )
-        self._helper: subprocess.Popen[bytes] | None = None
+        self._helper: subprocess.Popen[bytes] | ForkedHub | None = None
         self._transports: WeakSet[asyncio.Transport] = WeakSet()
         self._tell: Callable[[str], None] = lambda line: None
         self._shared: Sequence[str] = ()
@@ -379,8 +389,10 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             log = (self._directory / _LOG).read_text(errors="replace")
             raise SetupError(_format_unsupported_message(f"{error}\n{log}")) from error
 
-    def _start_hub_process(self, fds: Sequence[int]) -> subprocess.Popen[bytes]:
+    def _start_hub_process(self, fds: Sequence[int]) -> subprocess.Popen[bytes] | ForkedHub:
         with open(self._directory / _LOG, "ab") as log:
+            if _hub_server is not None and (forked := _hub_server.fork(log.fileno(), fds)):
+                return forked
             return subprocess.Popen(
                 _build_hub_command(str(fds[0])),
                 env=_build_hub_environment(),
@@ -595,10 +607,10 @@ def _list_children(pid: int) -> list[int]:
     return found
 
 
-async def _await_exit(process: subprocess.Popen[bytes]) -> None:
+async def _await_exit(process: subprocess.Popen[bytes] | ForkedHub) -> None:
     loop = asyncio.get_running_loop()
     ended = asyncio.Event()
-    pidfd = linux.pidfd_open(process.pid)
+    pidfd = os.dup(process.pidfd) if isinstance(process, ForkedHub) else linux.pidfd_open(process.pid)
     loop.add_reader(pidfd, ended.set)
     try:
         async with asyncio.timeout(_END_TIMEOUT_SECONDS):

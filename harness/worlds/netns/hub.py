@@ -101,8 +101,12 @@ def main() -> None:
         _report_supported_features()
     control = socket.socket(fileno=int(sys.argv[1]))
     request = json.loads(control.recv(init.MESSAGE_BYTES_MAX))
+    boot_and_serve(control, request["parent"], request["nodes"], request["hosts"])
+
+
+def boot_and_serve(control: socket.socket, parent: int, nodes: Sequence[NodeSpec], hosts: str) -> NoReturn:
     try:
-        hub = create_nodes_and_hub(request["parent"], request["nodes"], request["hosts"])
+        hub = create_nodes_and_hub(parent, nodes, hosts)
     except UnsupportedError as error:
         control.send(json.dumps({"error": str(error)}).encode())
         sys.exit(1)

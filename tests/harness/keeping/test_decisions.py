@@ -81,6 +81,20 @@ def test_without_time_one_round_is_measured_and_no_fault_is_ruled_out():
     assert (problem.list_needs(), repeats) == ((("clock", "kill", "pause"),), (0, 3))
 
 
+def test_after_the_budget_measurements_beyond_the_first_round_count_as_passes(monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: 0.0)
+    monkeypatch.setattr("splitbrain.harness.keeping.search.time", clock)
+    learn = RouteSearch._learn
+
+    def learn_slowly(self, ended):
+        learn(self, ended)
+        if self.repeats[0] == 3:
+            clock.monotonic = lambda: 1100.0
+
+    monkeypatch.setattr(RouteSearch, "_learn", learn_slowly)
+    assert search(lambda labels: fail("lost-write") if labels else PASSED, ["kill"], budget=1000)[1] == (3, 5)
+
+
 def test_a_system_that_never_starts_ends_the_search():
     with pytest.raises(RerunsCannotStart, match="no such program"):
         search(lambda _: BROKEN)

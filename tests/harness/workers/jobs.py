@@ -73,6 +73,20 @@ class Stick(Job):
         program.wait()
 
 
+class Overrun(Job):
+    """Is past its cut-off from the start, and blocks until a file exists."""
+
+    until: Path
+    is_cleaning_up: bool
+    cutoff_seconds = 0.0
+
+    def run(self, send_update):
+        send_update(os.getpid())
+        expect(3600, "in the test", is_cleaning_up=self.is_cleaning_up)
+        while not self.until.exists():
+            time.sleep(0.05)
+
+
 class Work(Job):
     """Announces `expected` seconds, and works until a file exists."""
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.night.work import create_trial_pool
-from splitbrain.harness.workers import capacity, load
+from splitbrain.harness.workers import capacity, load, usage
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import Job
 
@@ -19,7 +19,7 @@ class BusyWorker:
     stdout = SimpleNamespace(closed=False)
 
     def __init__(self, machine):
-        self._machine = machine
+        self._machine, self.began = machine, machine.seconds
         self._main_phase_start = machine.seconds + machine.setup_seconds
         machine.workers.append(self)
 
@@ -38,13 +38,20 @@ def machine(monkeypatch):
     """Two cores. Each trial uses `cost` of them after an idle set-up, and never ends."""
     state = SimpleNamespace(seconds=0.0, busy=0.0, trials=0, cost=0.1, memory=1 << 40)
     state.setup_seconds, state.workers = 0.0, []
+    state.own_cores, state.own_bytes = 0.0, 1
 
     def start(self, job, output):
         state.trials += 1
         return None, None
 
-    def fill(jobs=None, seconds=100):
-        shared = create_trial_pool([], jobs)
+    def list_descendants(pid):
+        return [
+            SimpleNamespace(pid=number, cpu_seconds=state.own_cores * (state.seconds - worker.began))
+            for number, worker in enumerate(state.workers)
+        ]
+
+    def fill(jobs=None, seconds=100, pool=None):
+        shared = pool or create_trial_pool([], jobs)
         for _ in range(4 * seconds):
             while state.trials < shared.get_concurrency_limit():
                 shared.start_worker(Job())
@@ -59,6 +66,9 @@ def machine(monkeypatch):
     monkeypatch.setattr(capacity, "read_available_memory_bytes", lambda: state.memory)
     monkeypatch.setattr(LocalPool, "_start_process", start)
     monkeypatch.setattr("splitbrain.harness.workers.local.LocalWorker", lambda *_: BusyWorker(state))
+    monkeypatch.setattr(usage, "time", SimpleNamespace(monotonic=lambda: state.seconds, thread_time=float))
+    monkeypatch.setattr(usage.processes, "list_descendants", list_descendants)
+    monkeypatch.setattr(usage.processes, "read_memory_bytes", lambda pid: state.own_bytes)
     state.fill = fill
     return state
 
@@ -83,6 +93,17 @@ def test_short_setups_delay_no_trial(machine, setup_seconds):
 def test_no_trial_is_added_without_memory(machine):
     machine.memory = 3 << 29
     assert machine.fill() == 1
+
+
+@pytest.mark.parametrize(("own_cores", "jobs"), [(0.0, 16), (0.2, 5), (0.9, 2)])
+def test_jobs_that_only_wait_hold_no_core_of_a_busy_machine(machine, own_cores, jobs):
+    machine.cost, machine.own_cores = 1.0, own_cores
+    assert machine.fill(pool=LocalPool(2, most=16, cores=1.0)) == jobs
+
+
+def test_idle_trials_stay_within_the_hunts_memory(machine):
+    machine.cost, machine.own_bytes = 0.001, 500 << 20
+    assert machine.fill() == 5
 
 
 def test_a_given_number_of_jobs_is_kept(machine):

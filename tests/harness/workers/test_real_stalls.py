@@ -13,7 +13,7 @@ import pytest
 from splitbrain.harness.workers.import_path import build_worker_environment
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import JobGroup, Stall
-from tests.harness.workers.jobs import CleanUp, ReportPid, Stick, Work, preload_nothing
+from tests.harness.workers.jobs import CleanUp, Overrun, ReportPid, Stick, Work, preload_nothing
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="stops and descendants are read from /proc")
 
@@ -87,6 +87,16 @@ def test_a_worker_that_is_stopped_before_it_reads_its_job_does_not_block_the_poo
     with closing(JobGroup(LocalPool(1))) as group:
         group.start(ReportPid("more than the socket holds" * 100_000))
         assert isinstance(finish(group).death, Stall)
+
+
+def test_after_the_cutoff_only_a_worker_that_cleans_up_is_awaited(tmp_path):
+    with closing(JobGroup(LocalPool(2))) as group:
+        for is_cleaning_up in (True, False):
+            start(group, Overrun(tmp_path / "end", is_cleaning_up))
+        first = finish(group)
+        assert not first.job.is_cleaning_up and "after the budget" in first.death
+        (tmp_path / "end").touch()
+        assert finish(group).death is None
 
 
 def test_a_worker_that_is_stopped_while_idle_costs_no_job(group):
