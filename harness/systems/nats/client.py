@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -37,7 +38,8 @@ async def connect(
     `padding` is the average payload size of the messages that it publishes to the log stream. `config` has
     fields for the streams of the workload `lifecycle`.
     """
-    import nats
+    with _hide_module("aiohttp"):  # only WebSockets need it, and it doubles the start of a client host
+        import nats
 
     async def ignore_error(_: Exception) -> None:
         """Discard an error that the NATS library would log. The request that the error affects fails
@@ -52,6 +54,18 @@ async def connect(
     except (nats.errors.Error, OSError) as error:
         raise Refused(f"no connection: {str(error) or type(error).__name__}") from error
     return NatsClient(connection, padding, config)
+
+
+@contextmanager
+def _hide_module(name: str) -> Iterator[None]:
+    """Within the block, make the import of a module fail unless it is loaded."""
+    modules: dict[str, Any] = sys.modules
+    modules.setdefault(name, None)
+    try:
+        yield
+    finally:
+        if modules[name] is None:
+            del modules[name]
 
 
 class NatsClient:
