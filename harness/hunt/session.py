@@ -154,6 +154,9 @@ class _ProgressPrinter:
 
     def print_new_verdicts(self, trial_index: int) -> None:
         entry = self._record.entries[trial_index]
+        if trial_index == 0 and entry.state == "running":  # the other trials would repeat its set-up's errors
+            for line in entry.reason.splitlines():
+                self._say(line)
         for position in range(self._shown.get(trial_index, 0), len(entry.runs)):
             run = entry.runs[position]
             if run.trial is None:

@@ -18,6 +18,8 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+import msgspec
+
 from splitbrain.harness import store
 from splitbrain.harness.execution import (
     TrialSupervisor,
@@ -29,6 +31,7 @@ from splitbrain.harness.night.context import TrialContext
 from splitbrain.harness.night.runs import EntryRuns, RunRequest
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.secrecy.process import hide_recent_secrets
 from splitbrain.harness.store import Results, TestRecord, calls
 from splitbrain.harness.store.former_names import add_former_names
 from splitbrain.harness.store.night import RunRecord
@@ -39,7 +42,9 @@ from splitbrain.harness.store.signatures import (
     list_workload_symptoms,
 )
 from splitbrain.harness.systems.described import is_system_file
+from splitbrain.harness.systems.waiting import forward_waiting
 from splitbrain.harness.test import Test
+from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
 from splitbrain.harness.workers.interrupts import defer_ctrl_c
 
 STARTS_MAX = 3
@@ -83,7 +88,8 @@ class TrialRuns(EntryRuns):
         entry = self.entry
         for attempt in itertools.count(1):
             before = entry.outcome, entry.summary
-            run = super().perform(request)
+            with forward_waiting(self._send_setup_progress):
+                run = super().perform(request)
             if run.trial is None or run.outcome != "setup failed" or NOT_SET_UP not in run.trial.symptoms:
                 break
             attempts_max = STARTS_MAX - (not self.context.read_latest().has_started_system)
@@ -92,6 +98,12 @@ class TrialRuns(EntryRuns):
             run.role, (entry.outcome, entry.summary) = "failed start", before
             self.send_update(entry)
         return run
+
+    def _send_setup_progress(self, text: str) -> None:
+        """Tell the hunt what a set-up is waiting for, as long as the system may not start at all."""
+        if not (self.context.has_started_system or self.entry.outcome):
+            self.send_update(msgspec.structs.replace(self.entry, reason=hide_recent_secrets(text)))
+            expect(ORDINARY_SECONDS, "in the setup phase", is_setting_up=True)  # an update resets that
 
     def list_new_causes(self, run: RunRecord) -> list[str]:
         """Return the causes of a failed run that no earlier trial of the hunt had."""

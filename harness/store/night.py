@@ -240,7 +240,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     """The `TestRecord.fallback` of its runs."""
     state: State = "planned"
     reason: str = ""
-    """Why it was skipped, or what interrupted it."""
+    """Why it was skipped, what interrupted it, or what the set-up of a running trial is waiting for."""
     reason_code: str = ""
     """`OUT_OF_TIME` or `STOPPED`, which say nothing about the test; `NO_WORLD`; or else ""."""
     because: str = ""

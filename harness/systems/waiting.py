@@ -41,7 +41,9 @@ class _Progress:
         new = [f"  {error[:_LENGTH_MAX]}" for key, error in errors.items() if key not in self._shown_errors]
         self._shown_errors.update(errors)
         if new or _mask(self._reason) != self._just_shown:
-            self.tell("\n".join([f"still setting up: {self._reason}", *new]))
+            self.tell(text := "\n".join([f"still setting up: {self._reason}", *new]))
+            if (forward := _forward.get()) is not None:
+                forward(text)
             self._just_shown = _mask(self._reason)
         else:
             self._just_shown = ""
@@ -52,6 +54,7 @@ def _mask(text: str) -> str:
 
 
 _progress: ContextVar[_Progress | None] = ContextVar("progress", default=None)
+_forward: ContextVar[Callable[[str], None] | None] = ContextVar("forward", default=None)
 
 
 def note_waiting(reason: str) -> None:
@@ -64,6 +67,16 @@ def warn_in_setup(message: str) -> None:
     """Show a mistake that does not keep the run from starting. Outside a set-up, this has no effect."""
     if (progress := _progress.get()) is not None:
         progress.tell(f"warning: {message}")
+
+
+@contextmanager
+def forward_waiting(forward: Callable[[str], None]) -> Iterator[None]:
+    """Also pass to `forward` what the set-ups within the block show. A worker has no terminal."""
+    token = _forward.set(forward)
+    try:
+        yield
+    finally:
+        _forward.reset(token)
 
 
 @contextmanager

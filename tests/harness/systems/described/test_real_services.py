@@ -276,3 +276,5 @@ setup = {{ service = "worker", command = "ls up" }}
     found = run_file(tmp_path, text)
     assert found["outcome"] == "valid", found["text"]
     assert re.search(r"setup: exit status 2: .*\n  worker logged: ERROR no queue yet", found["text"])
+    hunt = run([*SPLITBRAIN, "hunt", "--system=s.toml", "--budget=40s", "--trials=1"], tmp_path)
+    assert "  worker logged: ERROR no queue yet" in hunt.stdout
