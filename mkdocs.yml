@@ -36,14 +36,18 @@ markdown_extensions:
 
 nav:
   - Home: index.md
-  - Tutorials:
+  - Start here:
       - tutorials/first-run.md
+      - tutorials/own-program.md
+      - judgement.md
+      - tutorials/every-night.md
+  - All pages: manual.md
+  - More tutorials:
       - tutorials/compose.md
       - tutorials/adapter.md
       - tutorials/simulation.md
       - tutorials/raft.md
       - tutorials/challenges.md
-      - tutorials/every-night.md
   - How to:
       - how-to/choose.md
       - how-to/hunt.md
@@ -79,7 +83,6 @@ nav:
       - reference/clocks.md
       - reference/simulator.md
   - Checking:
-      - judgement.md
       - reference/results.md
       - reference/failures.md
       - reference/kept-failures.md

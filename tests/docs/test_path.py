@@ -1,0 +1,117 @@
+"""The manual's main path, from the README to every night, is short, and its files and commands work."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness import store
+
+ROOT = Path(__file__).parents[2]
+DOCS = ROOT / "docs"
+EXAMPLES = DOCS / "examples" / "own-program"
+README = ROOT / "README.md"
+OWN_PROGRAM = DOCS / "tutorials" / "own-program.md"
+EVERY_NIGHT = DOCS / "tutorials" / "every-night.md"
+
+
+def needs(*programs):
+    return pytest.mark.skipif(
+        not all(map(shutil.which, programs)), reason=f"it needs {' and '.join(programs)}"
+    )
+
+
+def list_blocks(page, language):
+    return re.findall(rf"^```{language}\n(.*?)^```", page.read_text(), re.M | re.S)
+
+
+def read_outcome(directory):
+    return store.read_results(directory / "store" / "latest").outcome
+
+
+def run(commands, directory, exit_code=0):
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    done = subprocess.run(
+        ["sh", "-ec", commands],
+        cwd=directory,
+        env={**os.environ, "PATH": path},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == exit_code, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_the_path_stays_short():
+    pages = [README, DOCS / "tutorials" / "first-run.md", OWN_PROGRAM, DOCS / "judgement.md", EVERY_NIGHT]
+    words = [len(page.read_text().split()) for page in pages]
+    assert sum(words[:3]) <= 3000
+    assert sum(words) <= 6000
+
+
+def test_the_tutorials_show_whole_example_files():
+    shown = {*list_blocks(OWN_PROGRAM, "(?:toml|python)"), *list_blocks(EVERY_NIGHT, "toml")}
+    assert shown == {file.read_text() for file in EXAMPLES.iterdir() if file.suffix in (".toml", ".py")}
+
+
+@needs("etcd")
+@pytest.mark.usefixtures("real_processes")
+def test_the_system_file_of_the_readme_is_valid(tmp_path):
+    (system_file,) = list_blocks(README, "toml")
+    (tmp_path / "etcd.toml").write_text(system_file)
+    run(re.search(r"splitbrain test --system=etcd\.toml.*", README.read_text())[0], tmp_path)
+    assert read_outcome(tmp_path) == "valid"
+
+
+@needs("redis-server")
+@pytest.mark.usefixtures("real_processes")
+def test_redis_is_valid_without_faults(tmp_path):
+    configure, test, _ = list_blocks(OWN_PROGRAM, "sh")
+    shutil.copy(EXAMPLES / "redis.toml", tmp_path)
+    run(configure + test, tmp_path)
+    assert read_outcome(tmp_path) == "valid"
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    "file",
+    [
+        pytest.param("http.toml", marks=needs("node")),
+        pytest.param("cluster.toml", marks=needs("redis-server")),
+        pytest.param("workers.toml", marks=needs("pg_config", "psql")),
+    ],
+)
+@pytest.mark.usefixtures("real_processes")
+def test_another_kind_of_program_is_valid_without_faults(file, tmp_path):
+    _, test, _ = list_blocks(OWN_PROGRAM, "sh")
+    shutil.copytree(EXAMPLES, tmp_path, dirs_exist_ok=True)
+    run("splitbrain init command", tmp_path)
+    run(test.replace("redis.toml", file), tmp_path)
+    assert read_outcome(tmp_path) == "valid"
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(1200)
+@needs("redis-server", "git")
+@pytest.mark.usefixtures("real_processes")
+def test_a_kept_failure_leaves_the_night_green_until_its_fix_is_proved(tmp_path):
+    *_, hunt = list_blocks(OWN_PROGRAM, "sh")
+    keep, commit, night, fix = list_blocks(EVERY_NIGHT, "sh")
+    project, clone = tmp_path / "project", tmp_path / "clone"
+    shutil.copytree(EXAMPLES, project)
+    run("git init -q; git config user.name test; git config user.email test@localhost", project)
+
+    failed_run = re.search(r"keep: +splitbrain keep (\S+)", run(hunt, project, 1))[1]
+    assert "needs:   kill\n" in run(keep.replace("RUN", failed_run), project)
+    run(f"{commit}git clone -q . ../clone", project)
+    shutil.rmtree(project)
+
+    assert "OPEN: lost-orders" in run(night, clone)
+    without_the_fix = fix.partition("\n")[2]
+    assert "The failure returned" in run(without_the_fix, clone, 1)
+    assert "chance is unlikely to explain that" in run(fix, clone)
