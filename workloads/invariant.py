@@ -79,7 +79,7 @@ class InvariantWorkload(Workload):
         if not (invariant := _get_invariant(test)).operations:
             return gen.repeat(Operation("probe", key="connection"))
         # The IDs do not come from the seed, because a replay may find the data of an earlier run.
-        first_id, names = secrets.choice(FIRST_IDS), _iter_operation_names(invariant)
+        first_id, names = _choose_first_id(test), _iter_operation_names(invariant)
         turns = (Operation("submit", new_id, name) for new_id, name in enumerate(names, first_id))
         creators = {name: deletion.creator for name, deletion in invariant.deletions.items()}
         return Deletions(gen.to_generator(turns), creators) if creators else turns
@@ -155,6 +155,13 @@ def _get_invariant(test: Test) -> Invariant:
     if not isinstance(invariant := getattr(test.system, "invariant", None), Invariant):
         raise SetupError("the workload invariant needs a system file with [operations] and [checks]")
     return invariant
+
+
+def _choose_first_id(test: Test) -> int:
+    """Return a random ID, or that of the run which a crash image continues."""
+    sent = (op.value for op in test.resumption.events if op.f == "submit") if test.resumption else ()
+    first_ids = (value for value in sent if isinstance(value, int) and value in FIRST_IDS)
+    return next(first_ids, secrets.choice(FIRST_IDS))
 
 
 def _compute_settling_seconds(invariant: Invariant) -> float:

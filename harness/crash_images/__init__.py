@@ -6,6 +6,8 @@ points      finds the crash points in the journals, and lets their places take t
 image       builds the image of a point, and reads and writes its file
 validation  checks a file before anything runs on it
 history     the history up to the crash, and the reads that show what survived
+draws       restores the workload's generator as it was at the crash
+life        chooses the operations and the maintenance that follow the recovery
 quick       starts one node alone on many images
 thorough    starts the whole cluster on one image, as a run that continues the history
 jobs        the two checks as jobs of the pool
@@ -14,4 +16,7 @@ triage      confirms the failures, and tells them apart
 reduction   finds the losses that a failed power cut needs
 search      spends the budget on the checks
 turns       remembers the checked places between runs
+
+second_crashes  chooses the recoveries that are recorded and crashed again
+live_crashes    the live faults that confirm a failure which an image alone cannot prove
 """

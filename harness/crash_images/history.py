@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -13,23 +14,21 @@ from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import NEMESIS, History, Op
+from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test, get_traits
 
-_LATEST_KEYS, _OLDER_KEYS = 20, 8
-_WRITES_MIN, _WRITES_MAX = 3, 20
-"""A write that has timed out may have happened, and a system may refuse it from then on."""
-_WRITE_FUNCTIONS = {
-    "register": "write",
-    "set": "add",
-    "counter": "add",
-    "queue": "enqueue",
-    "append": "txn",
-    "wr": "txn",
-}
-"""The workloads with a write that can succeed whatever the crash has left of the open operations."""
+_ACTIVE_KEYS, _LATEST_KEYS, _OLDER_KEYS = 8, 20, 8
 
 Write = tuple[str, Any, int | str | None]
 """An operation's function, value and key."""
+
+
+class Maintenance(NamedTuple):
+    """A maintenance operation, and the nodes that are asked for it."""
+
+    name: str
+    nodes: tuple[str, ...]
+    was_interrupted: bool = False
 
 
 def cut_history(history: History, time_ns: int, crash: Mapping[str, Any]) -> list[Op]:
@@ -60,25 +59,60 @@ def cut_history(history: History, time_ns: int, crash: Mapping[str, Any]) -> lis
     add_fault_operation(CRASH_IMAGES.start_operation_name, crash)
     for event in {one.process: one for one in events[:count]}.values():
         if event.type == "invoke":
-            add(event, type="info", error="all nodes crashed", code=ErrorCode.INDETERMINATE)
+            events.append(end_by_crash(event, len(events), time_ns))
     return events
+
+
+def end_by_crash(invocation: Op, index: int, time_ns: int) -> Op:
+    """Return the completion of an operation that was open at the crash."""
+    ended = replace(invocation, type="info", error="all nodes crashed", code=ErrorCode.INDETERMINATE)
+    return replace(ended, index=index, time=time_ns)
+
+
+def checks_timeouts(test: Test) -> bool:
+    """Return whether the workload's verdict depends on times, which an image does not preserve."""
+    needs_true_clocks = get_traits(test.workload).needs_true_clocks
+    return needs_true_clocks or bool(test.workload.long_fault_seconds(test.system, test.options))
 
 
 def explain_unjudged_reads(test: Test, history: History, time_ns: int) -> str:
     """Return why only an exit shows a bug after a crash at this time, or "" if any failure does."""
-    traits = get_traits(test.workload)
-    if traits.needs_true_clocks or test.workload.long_fault_seconds(test.system, test.options):
+    if checks_timeouts(test):
         return f"{test.workload.name} checks timeouts, and an image starts long after its crash"
-    operations = list_fault_operations(history)
+    if not all(_is_one_step(test, work.name) for work in list_interrupted_maintenance(history, time_ns)):
+        return "the crash interrupts a maintenance operation, which the operator would have to finish"
+    return ""
+
+
+def _is_one_step(test: Test, operation: str) -> bool:
+    """Return whether a maintenance operation is known to leave no further step to the operator."""
+    system = test.system
+    return isinstance(system, DescribedSystem) and len(system.description.maintenance.get(operation, ())) == 1
+
+
+def list_interrupted_maintenance(history: History, time_ns: int) -> list[Maintenance]:
+    """Return the maintenance operations that may have been under way at this time."""
+    operations, found = list_fault_operations(history), []
     for number, start in enumerate(operations):
         if start.is_start and start.kind.operator_action and start.begun.time <= time_ns:
-            end = start.completed
-            if start.record.is_readable and start.record.raw.get("background"):
-                stops = (one for one in operations[number:] if one.is_stop and one.ends(start.fault))
-                end = next((one.completed for one in stops), None)
-            if end is None or end.time > time_ns:
-                return "the crash interrupts a maintenance operation, which the operator would have to finish"
-    return ""
+            end, fields = start.completed, start.record.raw if start.record.is_readable else {}
+            if fields.get("background"):
+                stops = (stop for stop in operations[number:] if stop.is_stop and stop.ends(start.fault))
+                end = next((stop.completed for stop in stops), None)
+            if (end.time if end else math.inf) > time_ns:
+                nodes = (*fields.get("nodes", ()), *fields.get("refused", ()))
+                found.append(Maintenance(start.record.subject, nodes, was_interrupted=True))
+    return found
+
+
+def list_first_reads(test: Test, events: Sequence[Op]) -> list[Operation]:
+    """Return reads of the keys that the workload is about to overwrite.
+
+    If it has final operations, it may have any kind of key, so only its own reads are repeated.
+    """
+    if test.workload.final_generator(test) is not None:
+        events = [event for event in events if event.f in ("read", "txn")]
+    return _list_reads(test, events)[:_ACTIVE_KEYS]
 
 
 def list_reads_of_earlier_keys(test: Test, events: Sequence[Op]) -> list[Operation]:
@@ -88,6 +122,10 @@ def list_reads_of_earlier_keys(test: Test, events: Sequence[Op]) -> list[Operati
     """
     if test.workload.final_generator(test) is not None:
         return []
+    return _list_reads(test, events)
+
+
+def _list_reads(test: Test, events: Sequence[Op]) -> list[Operation]:
     probe, keys = test.workload.make_probe_operation(), dict[Any, None]()
     can_read = probe.key is not None and probe.value is None
     for event in reversed(events):
@@ -104,39 +142,11 @@ def list_reads_of_earlier_keys(test: Test, events: Sequence[Op]) -> list[Operati
     return [Operation("read", key=key) for key in chosen]
 
 
-def list_next_writes(workload: str, history: History, time_ns: int) -> list[Write]:
-    """Return the first writes that the recorded run began after that time and that succeeded, or []."""
-    begun: dict[int | str, Op] = {}
-    writes: list[Write] = []
-    for event in history.ops[int(history.time.searchsorted(time_ns, "right")) :]:
-        if event.type == "invoke" and event.f == _WRITE_FUNCTIONS.get(workload):
-            # A write of None is a delete, which may have nothing to do.
-            if any(step[0] != "r" for step in event.value) if event.f == "txn" else event.value is not None:
-                begun[event.process] = event
-        elif (call := begun.pop(event.process, None)) and event.type == "ok":
-            writes.append((call.f, call.value, call.key))
-            if len(writes) == _WRITES_MAX:
-                break
-    return writes if len(writes) >= _WRITES_MIN else []
-
-
-def are_possible_writes(workload: str, writes: Sequence[Write]) -> bool:
-    """Return whether `list_next_writes` can have returned these writes."""
-    functions = {f for f, _, _ in writes}
-    return len(writes) <= _WRITES_MAX and functions <= {_WRITE_FUNCTIONS.get(workload)}
-
-
 def consists_of_probes(test: Test, events: Sequence[Op]) -> bool:
     """Return whether the probe is all that the clients do. An unrecorded one could then hide the evidence."""
     probe = test.workload.make_probe_operation()
     calls = ((one.f, one.key, one.value) for one in events if one.type == "invoke")
     return {call == (probe.f, probe.key, probe.value) for call in calls} == {True}
-
-
-def has_read_earlier_data(history: History, count: int) -> bool:
-    """Return whether an operation after the first `count` events got a value for a key that those have."""
-    keys = {event.key for event in history.ops[:count] if event.type == "invoke"}
-    return any(one.type == "ok" and one.key in keys and one.value is not None for one in history.ops[count:])
 
 
 def _is_transaction(value: object) -> bool:

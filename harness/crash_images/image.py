@@ -24,11 +24,10 @@ from splitbrain.harness import limits
 from splitbrain.harness.crash_images import validation
 from splitbrain.harness.crash_images.history import (
     Write,
-    are_possible_writes,
     cut_history,
     explain_unjudged_reads,
-    list_next_writes,
 )
+from splitbrain.harness.crash_images.life import Life, choose_life
 from splitbrain.harness.crash_images.points import NodeLoss, Point, clean_path
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.reduction import list_causes
@@ -54,7 +53,8 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     """Why only an exit counts as a failure, or "" if the checkers' verdicts do too."""
     symptom: str = ""
     writes: list[Write] = []
-    """`Resumption.writes`."""
+    """What an image of 0.4.0 has in place of `life`."""
+    life: Life | None = None
 
 
 def save_node(recording: Recording, disk: RebuiltDisk, node: str, point: Point, home: Path) -> list[str]:
@@ -75,14 +75,21 @@ def _save_node(recording: Recording, disk: RebuiltDisk, node: str, point: Point,
     return Damage([*map(clean_path, files)], losses)
 
 
-def build_image(recording: Recording, test: Test, point: Point, image: Path) -> list[NodeLoss]:
-    """Create the directory `image`, and return what its power cut took. Raises OSError and StoreError."""
+def build_image(
+    recording: Recording, test: Test, point: Point, image: Path, like: Life | None = None
+) -> list[NodeLoss]:
+    """Create the directory `image`, and return what its power cut took. Raises OSError and StoreError.
+
+    `like` is the life of an image whose failure this one is to repeat.
+    """
     damaged: list[str] = []
     losses: list[NodeLoss] = []
-    for node in test.nodes:
+    victims, protected = recording.list_victims(point.crash), recording.protected.get(point.crash, [])
+    for node in (*victims, *protected):
+        own = point if node in victims else Point(node, point.time_ns)
         (home := image / "nodes" / node).mkdir(parents=True)
-        with recording.open_disk(node, image.parent, point.guess, point.time_ns) as disk:
-            damage = _save_node(recording, disk, node, point, home)
+        with recording.open_disk(node, image.parent, own.guess, point.time_ns) as disk:
+            damage = _save_node(recording, disk, node, own, home)
         damaged += damage.files
         losses += [NodeLoss(node, loss) for loss in damage.losses]
     has_lost_all = point.keep is Keep.NOTHING and point.losses is None
@@ -90,13 +97,15 @@ def build_image(recording: Recording, test: Test, point: Point, image: Path) -> 
     if recording.has_mapped_writes and not recording.lacks_mapped_pages():
         lost = lost or "mapped"  # a control among power cuts need not pass as a kill
     crash: dict[str, object] = {
-        "nodes": test.nodes,
+        "nodes": victims,
         "node": point.node,
         "lost": lost,
         "damaged": sorted({*damaged}),
         "last": point.last,
         "following": point.following,
     }
+    if protected:
+        crash["protected"] = protected
     if point.losses is not None:
         crash["needed"] = [cause.to_record() for cause in list_causes(losses)]
     if any(loss.is_posix_only for _, loss in losses):
@@ -104,10 +113,14 @@ def build_image(recording: Recording, test: Test, point: Point, image: Path) -> 
     history, time_ns = History.read(recording.directory / "history.jsonl"), point.time_ns - recording.zero_ns
     events = cut_history(history, time_ns, msgspec.to_builtins(crash))
     (image / "history.jsonl").write_bytes(b"".join(map(encode, events)))
-    unjudged = explain_unjudged_reads(test, history, time_ns)
-    writes = [] if unjudged else list_next_writes(recording.record.workload, history, time_ns)
+    unjudged = explain_unjudged_reads(test, history, time_ns) or recording.unjudged
+    life = choose_life(test, history, recording.draws, time_ns, is_control=not point.place, like=like)
+    if life is not None and recording.life is not None:  # the first crash may have left an operation undone
+        owed = [work for work in recording.life.maintenance if work.was_interrupted]
+        others = [work for work in life.maintenance if work not in owed]
+        life = msgspec.structs.replace(life, maintenance=[*others, *owed], earlier=recording.life.maintenance)
     header = Header(
-        record=recording.record, adapter_state=recording.adapter_state, unjudged=unjudged, writes=writes
+        record=recording.record, adapter_state=recording.adapter_state, unjudged=unjudged, life=life
     )
     write_header(image, header)
     return losses
@@ -226,8 +239,9 @@ def _decode_header(data: bytes, file: Path) -> Header:
     header = msgspec.json.decode(data, type=Header)
     if not header.symptom:
         raise ValueError("it names no symptom")
-    if not are_possible_writes(header.record.workload, header.writes):
-        raise ValueError("its writes are not those of its workload")
+    hosts = {*header.record.nodes}.union(*header.record.roles.services.values())
+    if header.life and not all(hosts.issuperset(work.nodes) for work in header.life.maintenance):
+        raise ValueError("its maintenance names a node that does not exist")
     return header
 
 

@@ -16,7 +16,9 @@ from splitbrain.harness import assembly, registry, store
 from splitbrain.harness.crash_images import image, quick, thorough
 from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.second_crashes import list_second_points
 from splitbrain.harness.errors import describe_exception
+from splitbrain.harness.store.unfinished import remove_scratch_files
 from splitbrain.harness.workers.pool import Job
 
 QUICK_POINTS_MAX = 250
@@ -76,13 +78,14 @@ class QuickJob(ImageJob, kw_only=True):
 
 
 class ThoroughJob(ImageJob, kw_only=True):
-    """Its updates are the run's `Results`, the signs in its logs, and the image's losses.
+    """Its updates are the run's `Results`, the signs in its logs, the image's losses, and its second points.
 
     It leaves the directory `run`, and `image` if that has failed.
     """
 
     point: Point
     is_patient: bool = False
+    records_recovery: bool = False
 
     def check(self, send_update: Callable[[Any], None]) -> None:
         built, run = self.directory / "image", self.directory / "run"
@@ -91,20 +94,30 @@ class ThoroughJob(ImageJob, kw_only=True):
         losses = image.build_image(recording, test, self.point, built)
         run.mkdir()
         # Few images fail, so building those again is cheaper than copying all.
-        results = thorough.check_cluster(
-            built, image.read_header(built), run, is_patient=self.is_patient, transfer=os.rename
-        )
+        header, recovery, points = image.read_header(built), None, []
+        if self.records_recovery:
+            results, recovery = thorough.record_recovery(recording, built, header, run, os.rename)
+        else:
+            results = thorough.check_cluster(
+                built, header, run, is_patient=self.is_patient, transfer=os.rename
+            )
+        if recovery is not None:
+            points = list_second_points(recovery, save_recording(recovery, self.directory))
+        elif self.records_recovery:
+            remove_scratch_files(run)
         if results.outcome in store.FAILED and not (built / "nodes").exists():
             image.build_image(recording, test, self.point, built)
-        for update in (results, quick.read_logged_signs(test, run), losses):
+        for update in (results, quick.read_logged_signs(test, run), losses, points):
             send_update(update)
 
 
 class RealRestartJob(ImageJob, kw_only=True):
     """Its update is the result of `thorough.check_real_restart`."""
 
+    point: Point | None = None
+
     def check(self, send_update: Callable[[Any], None]) -> None:
-        send_update(thorough.check_real_restart(self.read_recording().record, self.directory))
+        send_update(thorough.check_real_restart(self.read_recording().record, self.directory, self.point))
 
 
 def preload_modules(job: ImageJob) -> None:

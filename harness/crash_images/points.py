@@ -17,12 +17,13 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from itertools import chain, starmap
+from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
 from splitbrain.harness.crash_images.mapped_pages import Guess
 from splitbrain.harness.crash_images.recording import Recording
-from splitbrain.harness.faults.kinds import POWER
+from splitbrain.harness.faults.kinds import KILL, POWER
 from splitbrain.harness.faults.kinds.images import DamagedFile, DiskChange, LostChange
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.store.places import PLACES_MAX
@@ -74,6 +75,13 @@ class Point(NamedTuple):
     """The losses to which a failed image has been reduced. The power cut spares all others."""
     guess: Guess | None = None
     """What the unseen pages of mapped files hold, in place of their last recorded contents."""
+    recording_file: Path | None = None
+    """For a second crash, the recording of the recovery from the first."""
+
+    @property
+    def crash(self) -> str:
+        """The kind of live fault that the crash stands for."""
+        return POWER.name if self.is_power_cut else KILL.name
 
     @property
     def keep(self) -> Keep:
@@ -123,8 +131,8 @@ class Points:
         self._samples: defaultdict[str, list[Point]] = defaultdict(list)
         self._random, self._size = random, 0
         syncs = _Syncs(recording)
-        for node in recording.record.nodes:
-            for crash in recording.crashes:
+        for crash in recording.crashes:
+            for node in recording.list_victims(crash):
                 for point in iter_points(node, recording.read_journal(node), crash == POWER.name):
                     if recording.can_rebuild(point.time_ns):
                         self._add(syncs.refine_place(point))

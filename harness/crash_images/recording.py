@@ -8,6 +8,8 @@ Rules
 3. The files beside `data`, such as a configuration, are polled. No image lies between two polls that differ.
 4. The journal gets a write through `mmap` only when the kernel writes it back. A power cut can lose such a
    write and a kill cannot, so the failure of a kill's image must not depend on it (`mapped_pages`).
+5. A service is *protected* from a crash if it gets no faults, or `survives` does not cover the crash. The
+   image has its files without any loss, but not its memory. `triage` makes up for that.
 """
 
 from __future__ import annotations
@@ -27,11 +29,14 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from splitbrain.harness.crash_images.adapter_state import copy_plain_attributes, find_changed_attributes
+from splitbrain.harness.crash_images.draws import DrawLog
 from splitbrain.harness.crash_images.homes import HomeFile, HomeWatcher
+from splitbrain.harness.crash_images.life import Life
 from splitbrain.harness.crash_images.mapped_pages import Guess, guess_unseen_pages
 from splitbrain.harness.faults.kinds import KILL, KINDS, MAINTENANCE, POWER, FaultKind
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.survival import Survival
+from splitbrain.harness.generator import Source
 from splitbrain.harness.history import History
 from splitbrain.harness.runner import CheckedRun
 from splitbrain.harness.store import TestRecord
@@ -73,6 +78,17 @@ class Recording:
     """Some of the files that were written through `mmap`."""
     has_all_writebacks: bool = True
     """False if the journal of a node with such files became full, so that its unseen pages are not known."""
+    draws: DrawLog = field(default_factory=DrawLog)
+    protected: dict[str, list[str]] = field(default_factory=dict)
+    """The protected services' replicas, for each kind of crash."""
+    doubt: str = ""
+    """Why the images can show a failure, but cannot pass."""
+    unjudged: str = ""
+    life: Life | None = None
+    """For a recovery, what it has from the header of its image."""
+
+    def list_victims(self, crash: str) -> list[str]:
+        return [node for node in self.record.nodes if node not in self.protected.get(crash, ())]
 
     def lacks_mapped_pages(self) -> bool:
         """Return whether the images without a power cut stand for kills, and may lack unseen pages."""
@@ -111,13 +127,13 @@ class Recording:
 
 
 def list_promised_crashes(test: Test) -> list[str]:
-    """Return those of "kill" and "power" from which the system promises to recover if all nodes have one."""
+    """Return those of "kill" and "power" from which the system promises to recover, on at least one node."""
     survival = Survival(test.options.roles.survives)
     fatal = {one.after for one in (test.promise.unless if test.promise else ()) if not one.recovers}
     return [
         kind
         for kind, causes in ((KILL.name, {"crash"}), (POWER.name, {"crash", "power cut"}))
-        if not fatal & causes and all(survival.is_survived(node, kind) for node in test.nodes)
+        if not fatal & causes and survival.list_survivors(test.nodes, kind)
     ]
 
 
@@ -126,6 +142,7 @@ class RunRecorder:
 
     def __init__(self, test: Test) -> None:
         self._test = test
+        self.draws = DrawLog()
         self._zero_ns = self._end_ns = self._polled_ns = 0
         self._gaps: list[tuple[int, int]] = []
         self._homes: dict[str, HomeWatcher] = {}
@@ -135,6 +152,9 @@ class RunRecorder:
         self._first_attributes = copy_plain_attributes(test.system)
         self._obstacle = ""
         self._wiped_ns: int | None = None
+
+    def follow_workload(self, source: Source) -> Source:
+        return self.draws.follow(source)
 
     async def begin(self, cluster: Cluster) -> None:
         assert isinstance(cluster, NetnsCluster)
@@ -147,7 +167,8 @@ class RunRecorder:
         if phase == "main":
             # The thread may be preempted between the two clocks, which only lowers the difference.
             self._zero_ns = max(time.monotonic_ns() - now() for _ in range(20))
-            self._homes = {node: HomeWatcher(cluster.get_log_path(node).parent) for node in cluster.nodes}
+            hosts = {*cluster.nodes}.union(*self._test.options.roles.services.values())
+            self._homes = {host: HomeWatcher(cluster.get_log_path(host).parent) for host in sorted(hosts)}
             self._poll()
         elif phase in ("final", "close") and self._timer is not None and not self._end_ns:
             self._end_ns = time.monotonic_ns()
@@ -165,8 +186,6 @@ class RunRecorder:
 
     async def finish(self, cluster: Cluster) -> None:
         assert isinstance(cluster, NetnsCluster)
-        if spared := cluster.list_spared_services():
-            self._obstacle = f"an image is a crash of all services, but `services` leaves out {spared[0]}"
         if isinstance(system := self._test.system, DescribedSystem):
             self._adapter_state = system.export_state(cluster, self._test.options)
         self._wiped_ns = cluster.first_wipe_ns
@@ -183,7 +202,9 @@ class RunRecorder:
         recording = Recording(
             directory, checked.run.record, self._zero_ns, self._end_ns, self._gaps, homes, self._adapter_state
         )
+        recording.draws = self.draws
         self._choose_crashes(recording)
+        self._note_protected_services(recording)
         self._note_mapped_files(recording)
         end_ns, why = min(self._list_ends(checked))
         if end_ns < recording.end_ns:
@@ -220,8 +241,29 @@ class RunRecorder:
         if missing:
             recording.notes.append(f"Some crash images, because {why}.")
 
+    def _note_protected_services(self, recording: Recording) -> None:
+        test = self._test
+        for crash in (KILL.name, POWER.name):
+            victims = Survival(test.options.roles.survives).list_survivors(test.nodes, crash)
+            recording.protected[crash] = [host for host in self._journals if host not in victims]
+        if hosts := sorted({host for crash in recording.crashes for host in recording.protected[crash]}):
+            recording.notes.append(
+                f"What {', '.join(hosts)} had only in memory, because an image has only the files of a "
+                "service that its crash spares."
+            )
+        # Files elsewhere would hold the rest of the recorded run, and so hide every loss.
+        for host in sorted(_list_checked_hosts(test).intersection(hosts)):
+            times = [version.since_ns for version in recording.homes[host]]
+            times += (record.time_ns for record in recording.read_journal(host))
+            if max(times, default=0) < recording.zero_ns:
+                recording.doubt = (
+                    f"a check asks {host}, which must not be crashed and has written nothing to its "
+                    "directory `data`, so no image has its state; let it store its data there"
+                )
+
     def _note_mapped_files(self, recording: Recording) -> None:
-        summaries = [summary for summary in self._journals.values() if summary["mapped"]]
+        victims = map(self._journals.__getitem__, recording.list_victims(KILL.name))
+        summaries = [summary for summary in victims if summary["mapped"]]
         recording.has_mapped_writes = bool(summaries)
         recording.mapped_files = sorted({path for summary in summaries for path in summary["mapped"]})[:3]
         recording.has_all_writebacks = all(summary["full_ns"] is None for summary in summaries)
@@ -246,6 +288,15 @@ class RunRecorder:
         for verdict in checked.results.verdicts:
             for key in verdict.details.keys() & {UNSURVIVED_FROM, RECOVERY_EXEMPT_FROM}:
                 yield self._zero_ns + int(verdict.details[key] * 1e9), "a fault ended the system's promise"
+
+
+def _list_checked_hosts(test: Test) -> set[str]:
+    """Return the replicas to which an application's checks are addressed by name."""
+    system, services = test.system, test.options.roles.services
+    if not (isinstance(system, DescribedSystem) and system.invariant and test.workload.name == "invariant"):
+        return set()
+    names = {action.service for check in system.invariant.checks.values() for action in check.actions}
+    return {host for name in names if name for host in services.get(name, (name,))}
 
 
 def _list_lasting_faults(history: History) -> Iterator[tuple[int, str]]:

@@ -39,6 +39,7 @@ from splitbrain.harness.crash_images.jobs import (
 )
 from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording
+from splitbrain.harness.crash_images.second_crashes import SecondCrashes
 from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.crash_images.triage import Check, Observation, Tally, Triage
 from splitbrain.harness.store.failure_kinds import CRASH, join_key
@@ -86,6 +87,7 @@ class ImageSearch:
         self._earlier: Mapping[str, int] = earlier.thorough
         self._quick = self.points.list_in_turns(earlier.quick)
         self._turns = deque(self.points.list_in_turns(earlier.thorough))
+        self._second = SecondCrashes(recording, earlier.thorough, is_hunt=failures_max > 1)
         self._has_tried_posix = False
         self._started: set[Point] = set()
         self._checks: dict[Path, Check] = {}
@@ -193,6 +195,8 @@ class ImageSearch:
         free = self._count_quick_slots() - sum(isinstance(one, QuickJob) for one in running)
         if self._quick and free > 0:
             return self._make_quick_job(free)
+        if self._second.waiting:
+            return self._make_job(Check("first", self._second.waiting.popleft()))
         if signs and len(self._started) % 3:
             return self._check_suspect(signs[0])
         while self._turns:
@@ -227,15 +231,18 @@ class ImageSearch:
     def _make_job(self, check: Check) -> ImageJob:
         self._checks[directory := self._make_directory()] = check
         if check.role == "real restart":
-            return RealRestartJob(recording_file=self._file, directory=directory)
-        if check.role == "first":
+            aim = check.point if self.triage.list_protected(check.point) else None
+            return RealRestartJob(recording_file=self._file, directory=directory, point=aim)
+        signs = filter(self._signs.is_unusual, self._signs.by_point.get(check.point, ()))
+        if check.role == "first" and check.point.recording_file is None:
             self._started.add(check.point._replace(is_posix=False))
         # A hunt's other trials do not pause. Their load would excuse every hang, after minutes of waiting.
         is_slow = self._control_seconds > _FAST_CONTROL_SECONDS
         return ThoroughJob(
-            recording_file=self._file,
+            recording_file=check.point.recording_file or self._file,
             directory=directory,
             point=check.point,
+            records_recovery=check.role == "first" and self._second.take_turn(check.point, signs),
             is_patient=check.role in ("control", "earlier") or (check.role == "repeat" and is_slow),
         )
 
@@ -273,6 +280,8 @@ class ImageSearch:
             seen = seen._replace(
                 losses=updates[2] if updates[2:] else (), seconds=time.monotonic() - ended.began
             )
+            if updates[3:] and updates[3]:
+                self._second.add(updates[3])
             if check.role == "control":
                 self._control_seconds = seen.seconds
             if check.role != "real restart" and not any(loss.is_posix_only for _, loss in seen.losses):
@@ -283,6 +292,9 @@ class ImageSearch:
             self.tally.thorough[_FINDING + finding.symptom] = 1
         failures = *triage.list_unconfirmed(), *triage.confirmed, *triage.open, *triage.portability_findings
         needed = {failure.directory for failure in failures}
+        points = [*self._second.waiting, *(check.point for check in self._checks.values())]
+        points += (failure.point for failure in failures)
+        needed |= {point.recording_file.parent for point in points if point.recording_file}
         for directory in {*self._kept_directories, job.directory} - needed:
             shutil.rmtree(directory, ignore_errors=True)
         self._kept_directories = needed

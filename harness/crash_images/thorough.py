@@ -1,7 +1,8 @@
 """The thorough check: starts the whole cluster on an image, as a run that continues the image's history.
 
-The crash is that run's last fault, and the start of the nodes is its heal. The recovery, the final reads and
-the checkers are those of any run, so they apply what the system promises after a kill or a power cut.
+The crash is that run's last fault, and the start of the nodes is its heal. The workload goes on after the
+recovery (`life`). The final reads and the checkers are those of any run, so they apply what the system
+promises after a kill or a power cut.
 """
 
 from __future__ import annotations
@@ -18,32 +19,41 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import assembly, store
+from splitbrain.harness import generator as gen
 from splitbrain.harness.crash_images.adapter_state import restore_adapter
+from splitbrain.harness.crash_images.draws import DrawLog
 from splitbrain.harness.crash_images.history import (
     consists_of_probes,
-    has_read_earlier_data,
+    list_first_reads,
     list_reads_of_earlier_keys,
 )
 from splitbrain.harness.crash_images.image import Header, copy_tree
+from splitbrain.harness.crash_images.life import build_generator
+from splitbrain.harness.crash_images.live_crashes import build_live_record
+from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.crash_images.recording import NoImages, Recording, RunRecorder
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
-from splitbrain.harness.faults.plan import FaultPlan, PlannedFault, Trigger
-from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history.op import decode_lines
-from splitbrain.harness.judge.images import UNJUDGED, has_unreliable_reads, judge_image
+from splitbrain.harness.judge.resumed import UNJUDGED
+from splitbrain.harness.run.continuation import Continuation
 from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.phases import pace_clients
 from splitbrain.harness.run.startup import await_serving_nodes
-from splitbrain.harness.runner import Run, Supervisor, Watchers, run_and_check, write_record
+from splitbrain.harness.runner import CheckedRun, Run, Supervisor, Watchers, run_and_check, write_record
 from splitbrain.harness.store import Results
+from splitbrain.harness.store.failure_kinds import CRASH, NOT_RECOVERED, get_kind
+from splitbrain.harness.store.former_names import translate_name
 from splitbrain.harness.store.run_directory import hide_secrets_in_results
 from splitbrain.harness.systems import await_nodes
 from splitbrain.harness.systems.described.system import DescribedSystem
-from splitbrain.harness.test import Environment, FaultChartStyle, Package, Resumption, Script, Test
+from splitbrain.harness.test import Environment, FaultChartStyle, Package, Script, Test
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
-from splitbrain.harness.worlds.capabilities import FIXED_HOMES
+from splitbrain.harness.worlds.capabilities import DISK_JOURNAL, FIXED_HOMES
 from splitbrain.harness.worlds.netns.cluster import NetnsCluster
+from splitbrain.nemesis.maintenance import MaintenanceNemesis
 
 _START_SECONDS = 30.0
 """What the cluster gets before its time to recover begins, because many clusters start at once."""
@@ -54,20 +64,25 @@ _Transfer = Callable[[Path, Path], None]
 
 
 class _Restart:
-    """The nemesis that ends the crash. As a `ClusterObserver`, it cancels a start that still waits.
+    """The nemesis that ends the crash, and performs the maintenance after it.
 
-    The recovery phase judges a node that is not ready, so that a hang is the system's failure.
+    The recovery phase judges a node that is not ready, so that a hang is the system's failure. As a
+    `ClusterObserver`, this class cancels a start that still waits, and passes the calls on to a `recorder`.
     """
 
     fs = frozenset({CRASH_IMAGES.start_operation_name, _STOP})
 
-    def __init__(self, test: Test, adapter_state: dict[str, Any], *, may_probe: bool) -> None:
+    def __init__(self, test: Test, adapter_state: dict[str, Any], draws: DrawLog, *, may_probe: bool) -> None:
+        self.draws = draws
+        self.recorder: RunRecorder | None = None
         self._test = test
         self._adapter_state = adapter_state
         self._may_probe = may_probe
         self._starting: asyncio.Task[None] | None = None
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        if operation.f in MaintenanceNemesis.fs:
+            return await MaintenanceNemesis().invoke(environment, operation)
         deadline = time.monotonic() + _START_SECONDS
         self._starting = asyncio.create_task(self._start_nodes(environment))
         await asyncio.wait([self._starting], timeout=_START_SECONDS)
@@ -101,10 +116,12 @@ class _Restart:
                 raise InjectionError(str(error)) from error
 
     async def begin(self, cluster: Cluster) -> None:
-        pass
+        if self.recorder is not None:
+            await self.recorder.begin(cluster)
 
     def on_phase(self, phase: str, cluster: Cluster, now: Callable[[], int]) -> None:
-        pass
+        if self.recorder is not None:
+            self.recorder.on_phase(phase, cluster, now)
 
     async def finish(self, cluster: Cluster) -> None:
         if self._starting is not None:
@@ -112,6 +129,8 @@ class _Restart:
             (error,) = await asyncio.gather(self._starting, return_exceptions=True)
             if isinstance(error, Exception) and not isinstance(error, InjectionError):
                 raise SetupError(f"the system's `start` failed: {describe_exception(error)}") from error
+        if self.recorder is not None:
+            await self.recorder.finish(cluster)
 
 
 class _SharedMachine(Supervisor):
@@ -127,12 +146,22 @@ def build_run(image: Path, header: Header, transfer: _Transfer = copy_tree) -> R
     events = decode_lines((image / "history.jsonl").read_bytes())
     marks = [FaultChartStyle(x.name, frozenset(x.start), frozenset(x.stop), x.colour) for x in record.marks]
     crash = FaultChartStyle("crash", _Restart.fs - {_STOP}, frozenset({_STOP}), CRASH_IMAGES.colour)
-    reads = list_reads_of_earlier_keys(test, events)
-    writes = [Operation(*one, process=0) for one in header.writes]
-    test = replace(
-        test, resumption=Resumption(events, lambda nodes: transfer(image / "nodes", nodes), writes)
+    # The writes of an older image came after its final reads, so they cannot have caused wrong data.
+    writes = header.writes if get_kind(translate_name(header.symptom)) in (CRASH, NOT_RECOVERED) else []
+    continuation = Continuation(
+        events,
+        lambda nodes: transfer(image / "nodes", nodes),
+        [Operation(*write) for write in writes],
+        reads=list_first_reads(test, events) if header.life or writes else (),
+        unjudged=header.unjudged,
     )
-    nemesis = _Restart(test, header.adapter_state, may_probe=not consists_of_probes(test, events))
+    test, draws = replace(test, resumption=continuation), DrawLog()
+    if header.life is not None:
+        generator, ended = build_generator(test, events, header.life)
+        clients, maintenance = gen.clients(pace_clients(test, generator)), header.life.maintenance
+        continuation = replace(continuation, events=ended, clients=clients, maintenance=maintenance)
+        test, draws = replace(test, resumption=continuation), generator.log
+    nemesis = _Restart(test, header.adapter_state, draws, may_probe=not consists_of_probes(test, events))
     test = replace(
         test,
         nemesis=Package(
@@ -140,7 +169,7 @@ def build_run(image: Path, header: Header, transfer: _Transfer = copy_tree) -> R
         ),
         script=Script(None, None, final=True),
         cluster_observer=nemesis,
-        choose_extra_reads=lambda _: reads,
+        choose_extra_reads=partial(list_reads_of_earlier_keys, test),
     )
     return Run(record, test, assembly.create_configured_world(record))
 
@@ -152,30 +181,45 @@ def check_cluster(
 
     If `is_patient`, a saturated machine extends the time bounds, and excuses a miss.
     """
-    run = write_record(build_run(image, header, transfer), directory)
-    checked = run_and_check(run, directory, _SharedMachine() if is_patient else Supervisor())
-    results = checked.results
-    hide_secrets_in_results(directory, results)  # another process goes on with them
-    assert run.test.resumption is not None
-    has_read = has_read_earlier_data(checked.history, len(run.test.resumption.events))
-    if any(problem.kind == "interrupted" for problem in results.problems):
+    return _check_run(build_run(image, header, transfer), directory, is_patient=is_patient).results
+
+
+def record_recovery(
+    first: Recording, image: Path, header: Header, directory: Path, transfer: _Transfer = copy_tree
+) -> tuple[Results, Recording | None]:
+    """Check an image of `first` on disks that keep journals. If it passes, return its recording too."""
+    run = build_run(image, header, transfer)
+    restart, recorder = run.test.cluster_observer, RunRecorder(run.test)
+    assert isinstance(restart, _Restart)
+    restart.recorder, recorder.draws = recorder, restart.draws
+    package = replace(run.test.nemesis, capabilities=frozenset({DISK_JOURNAL}))
+    checked = _check_run(replace(run, test=replace(run.test, nemesis=package)), directory, is_patient=False)
+    if checked.results.outcome not in store.KEPT or header.life is None:
+        return checked.results, None
+    try:
+        own = recorder.build_recording(checked, directory)
+    except NoImages:
+        return checked.results, None
+    if own.has_mapped_writes and not (first.has_mapped_writes and own.has_all_writebacks):
+        own.crashes = tuple(crash for crash in own.crashes if crash != KILL.name)  # `triage` would trust it
+    own.record, own.adapter_state = first.record, {**first.adapter_state, **own.adapter_state}
+    own.unjudged, own.life = header.unjudged, header.life
+    crash_ns = own.zero_ns + run.test.resumption.events[-1].time if run.test.resumption else 0
+    return checked.results, own if own.crashes and own.end_ns > crash_ns else None
+
+
+def _check_run(run: Run, directory: Path, *, is_patient: bool) -> CheckedRun:
+    supervisor = _SharedMachine() if is_patient else Supervisor()
+    checked = run_and_check(write_record(run, directory), directory, supervisor)
+    hide_secrets_in_results(directory, checked.results)  # another process goes on with them
+    if any(problem.kind == "interrupted" for problem in checked.results.problems):
         raise KeyboardInterrupt
-    if has_unreliable_reads(results, header.unjudged):  # `splitbrain check` must not rely on them either
-        began = store.read_test_record(directory).cluster_started
-        run = replace(run, record=msgspec.structs.replace(run.record, cluster_started=began))
-        write_record(replace(run, test=replace(run.test, script=Script(None, None, final=False))), directory)
-    return judge_image(
-        checked.history, results, has_read=has_read, has_writes=bool(header.writes), unjudged=header.unjudged
-    )
+    return checked
 
 
-def check_real_restart(record: store.TestRecord, directory: Path) -> Results:
-    """Repeat a recorded run without images, and kill and restart all nodes just before it ends."""
-    kill = PlannedFault(KILL.name, ("all",), trigger=Trigger(start=record.time_limit), duration=1.0, times=1)
-    plan = FaultPlan((*record.plan.faults, kill))
-    record = msgspec.structs.replace(
-        record, nemesis=format_plan(plan), moment="", plan_file=None, time_limit=record.time_limit + 2
-    )
+def check_real_restart(record: store.TestRecord, directory: Path, point: Point | None = None) -> Results:
+    """Repeat a recorded run with a live kill in place of its images, or with live crashes like a point's."""
+    record = build_live_record(record, point)
     test = assembly.build_test(record)
     nemesis = replace(test.nemesis, capabilities=test.nemesis.capabilities | {FIXED_HOMES})
     test = replace(test, nemesis=nemesis, choose_extra_reads=partial(list_reads_of_earlier_keys, test))

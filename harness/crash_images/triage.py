@@ -18,6 +18,9 @@ Rules
    it fails too. Otherwise it must fail in each repeat. A portability finding hides no other failure.
 9. A kill's image may lack pages of mapped files. Its failure must remain under each guess of their contents,
    and the earlier image must pass with random ones. Otherwise it is in doubt, unless a real restart fails.
+10. An image lacks the memory of a protected service. So a failure other than an exit counts only if live
+   crashes at its place show it too, or if it is a loss that the same image lacks without the power cut.
+   Otherwise it is in doubt. The search goes on then, also after a failed control.
 """
 
 from __future__ import annotations
@@ -38,17 +41,19 @@ from splitbrain.harness.crash_images.points import NodeLoss, Point
 from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.reduction import Reduction
 from splitbrain.harness.crash_images.signs import Signs
+from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.judge.doubts import has_missed_time_bound
 from splitbrain.harness.judge.images import is_portability_required
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, list_deciding_verdicts
-from splitbrain.harness.store.failure_kinds import format_title, get_kind
+from splitbrain.harness.store.failure_kinds import LOST_WRITE, format_title, get_kind
 from splitbrain.harness.store.signatures import NOT_RECOVERED, list_keys
 from splitbrain.harness.store.standings import Standing
 
 REPEATS = 2
 
+_LOSSES = (LOST_WRITE, "missing-ids")
 _CONTROLS_MAX = 2
 _NEIGHBORS_MAX = 3
 _EARLIER_SHARES = (0.9, 0.6, 0.3)
@@ -210,6 +215,9 @@ class Triage:
     def would_be_red(self, failure: Failure) -> bool:
         return not failure.is_posix_only or is_portability_required(self._recording.record.plan)
 
+    def list_protected(self, point: Point) -> Sequence[str]:
+        return self._recording.protected.get(point.crash, ())
+
     def list_unconfirmed(self) -> list[Failure]:
         return [*self.examined, *self.waiting, *filter(None, [self._failed_control])]
 
@@ -230,12 +238,18 @@ class Triage:
         for failure in ranked if self._are_images_sound else ():
             self._name(failure)
             has_room = len(self.examined) + len(self.confirmed) < self._failures_max
-            is_doubted = failure.symptom in self._tally.doubts and self._may_need_unseen_pages(failure)
+            is_doubted = self._has_usual_doubt(failure)
             if is_doubted or self._note_if_known(failure):
                 self.waiting.remove(failure)
             elif has_room and not failure.is_among(self._list_names(self.examined)):
                 self.waiting.remove(failure)
                 self.examined.append(failure)
+
+    def _has_usual_doubt(self, failure: Failure) -> bool:
+        """Return whether the failure would only end in the doubt that an earlier one has raised."""
+        needs_live_crash = self._may_need_memory(failure) and not _is_loss_in_power_cut(failure)
+        is_doubtful = needs_live_crash or self._may_need_unseen_pages(failure)
+        return is_doubtful and failure.symptom in self._tally.doubts
 
     def examine_failed_control(self) -> None:
         """Examine the failure that any restart has, unless the images have shown another."""
@@ -247,7 +261,7 @@ class Triage:
         """Return the next check that the control or an examined failure needs."""
         if self._are_images_sound:
             return next(filter(None, (self._choose_check_of(one, running) for one in self.examined)), None)
-        point = Point(self._recording.record.nodes[0], self._recording.end_ns)
+        point = Point(self._recording.list_victims(KILL.name)[0], self._recording.end_ns)
         check = Check("real restart" if self._failed_control else "control", point, self._failed_control)
         return None if check in running else check
 
@@ -257,6 +271,8 @@ class Triage:
             return None if roles else Check("ordinary", failure.point._replace(is_posix=False), failure)
         if failure.neighbor:
             return None if roles else Check("neighbor", failure.neighbor, failure)
+        if self._may_need_memory(failure):
+            return None if roles else self._choose_check_of_memory(failure)
         if self._may_need_unseen_pages(failure):
             return None if roles else self._choose_check_of_unseen_pages(failure)
         if not (failure.is_genuine or "earlier" in roles or "real restart" in roles):
@@ -275,9 +291,19 @@ class Triage:
         if failure.earlier_tries == len(_EARLIER_SHARES):
             return Check("real restart", failure.point, failure)
         point, zero_ns = failure.point, self._recording.zero_ns
-        time_ns = zero_ns + round((point.time_ns - zero_ns) * _EARLIER_SHARES[failure.earlier_tries])
+        latest_ns = min(point.time_ns, self._recording.end_ns)  # a second crash comes after the recorded run
+        time_ns = zero_ns + round((latest_ns - zero_ns) * _EARLIER_SHARES[failure.earlier_tries])
         earlier = Point(point.node, time_ns if self._recording.can_rebuild(time_ns) else zero_ns, guess=guess)
         return Check("earlier", earlier, failure)
+
+    def _may_need_memory(self, failure: Failure) -> bool:
+        is_certain = failure.is_genuine or failure.results.outcome == "crashed"
+        return bool(self.list_protected(failure.point)) and not is_certain
+
+    def _choose_check_of_memory(self, failure: Failure) -> Check:
+        if _is_loss_in_power_cut(failure) and not failure.earlier_tries:
+            return Check("earlier", failure.point._replace(losses=()), failure)
+        return Check("real restart", failure.point, failure)
 
     def _may_need_unseen_pages(self, failure: Failure) -> bool:
         return self._recording.lacks_mapped_pages() and not (failure.point.is_power_cut or failure.is_genuine)
@@ -293,7 +319,7 @@ class Triage:
 
     def _name(self, failure: Failure) -> None:
         sign = self._signs.choose_cause(failure.logged, self._list_names(self.examined))
-        if failure.is_posix_only:  # no quick check has seen such an image
+        if failure.is_posix_only or failure.point.recording_file:  # no quick check has seen such an image
             sign = ""
         failure.neighbor, tried = None, failure.tried_neighbors
         if sign and failure.results.outcome != "crashed" and len(tried) < _NEIGHBORS_MAX:  # exits have names
@@ -438,6 +464,9 @@ class Triage:
         )
         if not (is_alike or (seen.outcome == failure.results.outcome and failure.symptom in seen.symptoms)):
             summary = Observation(failure.directory, failure.results).summary
+            if self._may_need_memory(failure):
+                self._doubt_memory(failure, summary)
+                return
             if self._are_images_sound and self._may_need_unseen_pages(failure):
                 self.examined.remove(failure)
                 self._tally.doubts[failure.symptom] = (
@@ -464,6 +493,18 @@ class Triage:
         failure.is_genuine = True
         if not self._are_images_sound:
             self._accept_failed_control(failure, [*ours, *seen.symptoms])
+
+    def _doubt_memory(self, failure: Failure, summary: str) -> None:
+        hosts = ", ".join(self.list_protected(failure.point))
+        self._tally.doubts[failure.symptom] = (
+            f"an image failed ({summary}), but live crashes did not, so the image may only lack what {hosts} "
+            "had in memory. If a service stores all that it acknowledges in `data`, let it be crashed too"
+        )
+        if self._are_images_sound:
+            self.examined.remove(failure)
+        else:
+            self._are_images_sound, self._failed_control = True, None
+            self._background = {*list_keys(failure.results)}
 
     def _accept_failed_control(self, control: Failure, symptoms: Collection[str]) -> None:
         """Go on with the images, although any restart gives these symptoms."""
@@ -497,6 +538,10 @@ class Triage:
         for one in (failure, *alike):
             self._tally.outcomes[one.results.outcome] -= 1
             self._tally.undecided.insert(0, why)
+
+
+def _is_loss_in_power_cut(failure: Failure) -> bool:
+    return bool(failure.reduction.losses) and get_kind(failure.symptom) in _LOSSES
 
 
 def _list_checkers(results: Results | None) -> set[str]:

@@ -88,7 +88,8 @@ def check_record(record: TestRecord, image: Path, file: Path) -> None:
             raise ValueError(f"its record has the name {name[:80]!r}, which cannot be that of a directory")
     for problem in _iter_value_errors(record):
         raise ValueError(f"in its record, {problem}")
-    if sorted(record.nodes) != sorted(home.name for home in (image / "nodes").iterdir()):
+    homes = (home.name for home in (image / "nodes").iterdir())
+    if sorted(record.nodes) != sorted(name for name in homes if name in record.nodes or name not in replicas):
         raise ValueError("the nodes of its record are not those whose files it has")
 
 

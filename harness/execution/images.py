@@ -23,10 +23,10 @@ from splitbrain.harness.crash_images import image
 from splitbrain.harness.crash_images.preloading import prepare_workers
 from splitbrain.harness.crash_images.recording import NoImages, RunRecorder
 from splitbrain.harness.crash_images.search import ImageSearch
+from splitbrain.harness.crash_images.second_crashes import AGAIN
 from splitbrain.harness.crash_images.triage import Failure, Tally
 from splitbrain.harness.crash_images.turns import PlaceMemory
 from splitbrain.harness.execution.supervisors import ImageOrigin, TerminalSupervisor
-from splitbrain.harness.faults.kinds import KILL, POWER
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES, DEFAULT_SECONDS
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
@@ -120,6 +120,8 @@ def check_images(
             search = ImageSearch(
                 recording, Path(scratch), table.earlier, read_known, _FAILURES_MAX if on_further else 1
             )
+            if recording.doubt:
+                search.tally.doubts[""] = recording.doubt
             search.triage.list_standings = partial(_list_standings, checked, supervisor)
             search.triage.deadline = supervisor.deadline
             counts, seconds = search.points.counts, wish.duration or DEFAULT_SECONDS
@@ -170,7 +172,7 @@ def _list_standings(recorded: CheckedRun, supervisor: TerminalSupervisor, failur
     if supervisor.list_standings is None:
         return []
     history = History.read(failure.directory / "run" / "history.jsonl", keep=False)
-    origin = ImageOrigin(recorded.results, POWER.name if failure.point.is_power_cut else KILL.name)
+    origin = ImageOrigin(recorded.results, failure.point.crash)
     return supervisor.list_standings(recorded.run.record, history, failure.results, origin)
 
 
@@ -229,6 +231,8 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> Resul
         f"Of {counts.total():,} crash images, a node was started alone on {tally.quick.total():,} and the "
         f"cluster on {tally.outcomes.total():,}, at {len(tried):,} of {len(counts):,} places."
     )
+    if again := sum(count for place, count in tally.thorough.items() if place.startswith(AGAIN)):
+        summary += f" In {again:,} of those starts, a recovery had been crashed again."
     new = sum(not earlier.quick[one] for one in counts) + sum(not earlier.thorough[one] for one in counts)
     statistics = msgspec.structs.replace(
         _count_repeats(failure) if failure else ImageStatistics(),
@@ -241,6 +245,8 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> Resul
     results.tested.append(summary)
     if results.outcome in store.FAILED:
         return results
+    if not again:
+        results.untested.append("A second crash, during or after the recovery from an image.")
     if unread := len(counts.keys() - tally.thorough.keys()):
         results.untested.append(
             f"Silent losses at {unread:,} of {len(counts):,} places, where the cluster was not started; "

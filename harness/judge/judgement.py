@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.history import FAIL, INFO, OK, OPEN, History
 from splitbrain.harness.history.cells import Column, Pool
-from splitbrain.harness.judge import cutoff, doubts, refusals, restarts
+from splitbrain.harness.judge import cutoff, doubts, refusals, restarts, resumed
 from splitbrain.harness.judge.outages import SURVIVES, ExemptOutages, note_unsurvivable_faults
 from splitbrain.harness.judge.outcomes import WEIGHT, problem_to_outcome, verdict_to_outcome
 from splitbrain.harness.store import KEPT, Outcome, ProblemRecord, Results
@@ -55,6 +55,8 @@ def judge_run(
     problems = [one for one in problems if not _is_tolerated(one)]
     verdicts = [cutoff.doubt_if_cut_off(verdict, problems, history) for verdict in verdicts]
     verdicts, problems = refusals.doubt_failures(history, verdicts, problems)
+    if crash := resumed.find_image_crash(history):
+        verdicts, problems = resumed.apply_image_rules(history, crash, resumed.Findings(verdicts, problems))
     findings = [one.error for one in problems if one.kind == "logged" and one.error is not None]
     limits = [one.message for one in problems if one.kind == "untested"]
     problems = [one for one in problems if one.kind not in ("logged", "untested")]
@@ -67,6 +69,7 @@ def judge_run(
         verdicts = [doubts.downgrade_unreliable_verdict(one, [doubts.SATURATION]) for one in verdicts]
         decision = decide(verdicts, [*problems, doubts.SATURATION], safety_only)
     counts = _count_outcomes(history)
+    advice = [] if crash else collect_sentences(verdicts, UNTESTED)  # no option makes an image's run longer
     return Results(
         **decision._asdict(),
         operations=sum(sum(count.values()) for count in counts.values()),
@@ -74,7 +77,7 @@ def judge_run(
         log_findings=findings,
         tolerated=tolerated,
         tested=collect_sentences(verdicts, TESTED),
-        untested=[] if decision.outcome == "setup failed" else collect_sentences(verdicts, UNTESTED) + limits,
+        untested=[] if decision.outcome == "setup failed" else advice + limits,
         seconds=(int(history.time[-1]) - int(history.time[0])) / 1e9 if len(history) else 0.0,
     )
 

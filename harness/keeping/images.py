@@ -8,6 +8,8 @@ The other places at the same files then stand for it.
 A power cut may fail by what it takes from a file that was written long before its place. So the points at
 which the needed losses recur go first, and the places at their files count too. Best are those that leave
 the same remains: a program may accept an empty file, and crash on one that is full of zeros.
+
+An image with two crashes is tried in two steps: the recovery from the first place is recorded in its turn.
 """
 
 from __future__ import annotations
@@ -18,20 +20,23 @@ import re
 import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import zip_longest
 from pathlib import Path
 from random import Random
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, mkdtemp
 
 import msgspec
 
 from splitbrain.harness import assembly, store
 from splitbrain.harness.crash_images import image, thorough
+from splitbrain.harness.crash_images.life import Life
 from splitbrain.harness.crash_images.points import NodeLoss, Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording, RunRecorder
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
+from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
@@ -60,6 +65,9 @@ class ImageExperiment:
     crash: CrashImageRecord
     file: Path
     remains: Remains = frozenset()
+    first_crash: CrashImageRecord | None = None
+    """The crash whose recovery `crash` has hit, if the image has two."""
+    life: Life | None = None
     file_name = CRASH_IMAGE
 
     @staticmethod
@@ -71,9 +79,10 @@ class ImageExperiment:
             crashes = [fault.record for fault in faults if isinstance(fault.record, CrashImageRecord)]
             if not crashes:
                 raise store.StoreError(f"{file}: its history has no crash; copy it again")
-            return ImageExperiment(
-                header.record, crashes[-1], file, read_remains(unpacked, crashes[-1].needed or ())
-            )
+            remains = read_remains(unpacked, crashes[-1].needed or ())
+            life = header.life and Life(maintenance=header.life.maintenance, earlier=header.life.earlier)
+            first = crashes[0] if crashes[1:] else None
+            return ImageExperiment(header.record, crashes[-1], file, remains, first, life)
 
     def write(self, file: Path, repeats: tuple[int, int]) -> None:
         """Write the old image, with the faults that the new recordings get."""
@@ -106,17 +115,35 @@ class ImageExperiment:
             return directory, write_results_and_report(directory, checked.results)
         try:
             recording = recorder.build_recording(checked, directory)
-            for point in self._choose_points(recording):
-                last, results = _check_point(recording, point, root)
-                if results.outcome not in store.KEPT or time.monotonic() > deadline:
+            checks = self._check_images(recording, root)
+            if (last := next(checks, None)) is None:
+                raise NoImages("no recovery of a new run could be crashed again at the same place")
+            while last[1].outcome in store.KEPT and time.monotonic() <= deadline:
+                if (following := next(checks, None)) is None:
                     break
-            return last, results
+                last = following
+            return last
         finally:
             shutil.rmtree(directory, ignore_errors=True)
 
+    def _check_images(self, recording: Recording, root: Path) -> Iterator[tuple[Path, Results]]:
+        if self.first_crash is None:
+            for point in self._choose_points(recording):
+                yield _check_point(recording, point, root, self.life)
+            return
+        life = Life(maintenance=self.life.earlier if self.life else ())
+        for point in replace(self, crash=self.first_crash)._choose_points(recording):
+            results, recovery = _record_recovery(recording, point, life)
+            if results.outcome in store.FAILED:
+                yield _check_point(recording, point, root, life)
+            elif recovery is not None:
+                with suppress(NoImages):  # this recovery had nothing to repair
+                    yield from replace(self, first_crash=None)._check_images(recovery, root)
+
     def _choose_points(self, recording: Recording) -> list[Point]:
         if self.crash.last is None:  # a plain restart failed
-            return [Point(recording.record.nodes[0], recording.end_ns)]
+            is_power_cut = self.crash.lost not in (None, "mapped")
+            return [Point(recording.list_victims(KILL.name)[0], recording.end_ns, is_power_cut)]
         points = Points(recording, Random()).list_in_turns({})
         reduced = iter_reduced_points(self.crash, points, partial(_list_losses, recording))
         ranked = sorted(reduced, key=lambda point: len(self.remains - _build_remains(recording, point)))
@@ -216,11 +243,19 @@ def _strip_numbers(path: str) -> str:
     return re.sub(r"[^./]*\d[^./]*", "#", path)
 
 
-def _check_point(recording: Recording, point: Point, root: Path) -> tuple[Path, Results]:
+def _record_recovery(recording: Recording, point: Point, like: Life) -> tuple[Results, Recording | None]:
+    scratch = Path(mkdtemp(dir=recording.directory))
+    built, run = scratch / "image", scratch / "run"
+    run.mkdir()
+    image.build_image(recording, assembly.build_test(recording.record), point, built, like)
+    return thorough.record_recovery(recording, built, image.read_header(built), run, os.rename)
+
+
+def _check_point(recording: Recording, point: Point, root: Path, like: Life | None) -> tuple[Path, Results]:
     directory = store.create_run_directory(root, recording.record.name).resolve()
     with TemporaryDirectory(dir=recording.directory) as scratch:
         built = Path(scratch, "image")
-        image.build_image(recording, assembly.build_test(recording.record), point, built)
+        image.build_image(recording, assembly.build_test(recording.record), point, built, like)
         header = image.read_header(built)
         command = ["splitbrain", "replay", "--trust", str(directory / CRASH_IMAGE)]
         record = msgspec.structs.replace(header.record, command=command)

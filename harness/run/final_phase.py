@@ -68,10 +68,8 @@ async def run_final_phase(
     if has_recovered and test.resumption is None:
         await revisit_old_data(test, driver)
     running = {node for node in test.options.client_nodes if cluster.is_process_running(node)}
-    if test.choose_extra_reads and (extra := test.choose_extra_reads(driver.recorder.read_history().ops)):
-        reads = gen.each_thread(gen.concat(*(gen.until_ok(gen.repeat(one)) for one in extra)))
-        one_for_each_node = gen.on_threads(range(len(test.options.client_nodes)).__contains__, reads)
-        await _run_final_operations(test, driver, _limit_rate(test, one_for_each_node))
+    if test.choose_extra_reads:
+        await read_on_each_node(test, driver, test.choose_extra_reads(driver.recorder.read_history().ops))
     await _run_final_operations(test, driver, build_final_operations(test, running))
     if (others := list_nodes_without_clients(test)) and not driver.problems.is_fatal():
         driver.interpreter.add_threads(others)
@@ -84,6 +82,14 @@ async def run_final_phase(
     if is_eventual and isinstance(test.workload, Converging) and not driver.problems.is_fatal():
         watch = test.workload.watch_convergence(test, driver.recorder.read_history())
         await _read_until_converged(test, cluster, driver, watch, running)
+
+
+async def read_on_each_node(test: Test, driver: PhaseDriver, reads: Sequence[Operation]) -> None:
+    """Repeat each read on each node until it succeeds."""
+    if reads:
+        each = gen.each_thread(gen.concat(*(gen.until_ok(gen.repeat(read)) for read in reads)))
+        one_for_each_node = gen.on_threads(range(len(test.options.client_nodes)).__contains__, each)
+        await _run_final_operations(test, driver, _limit_rate(test, one_for_each_node))
 
 
 async def _read_until_converged(

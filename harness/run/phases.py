@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from typing import Any, Protocol, runtime_checkable
 
@@ -14,6 +14,7 @@ from splitbrain.harness.generator.timing import stagger_bursts
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
 from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas, rotations
 from splitbrain.harness.run.client_restarts import ClientRestarts
+from splitbrain.harness.run.continuation import Continuation, ContinuationPhase
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.evidence import choose_long_fault, extend_baseline, keep_completion
@@ -23,7 +24,6 @@ from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
-from splitbrain.harness.run.write_probe import WriteProbe
 from splitbrain.harness.store.signatures import DIVERGED
 from splitbrain.harness.systems import Replicated
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
@@ -37,6 +37,9 @@ from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds, sp
 
 NEMESIS_TIMEOUT = 60.0
 """Seconds after which a fault counts as not injected."""
+
+CLIENTS_STREAM = "clients"
+"""The name of the workload's random stream."""
 
 REDRAWS = 3
 """How often spare faults are drawn for a kind that has not taken effect."""
@@ -54,6 +57,19 @@ class ObservesFaults(Protocol):
     """A workload that also reads during the main phase, outside its rate and its bursts."""
 
     def build_observations(self, test: Test) -> gen.Source: ...
+
+
+@runtime_checkable
+class FollowsWorkload(Protocol):
+    """A `ClusterObserver` that wraps the workload's generator."""
+
+    def follow_workload(self, source: gen.Source) -> gen.Source: ...
+
+
+def pace_clients(test: Test, source: gen.Source) -> Generator:
+    """Return the workload's operations at the test's rate."""
+    paced = stagger_bursts(1 / test.rate, get_burst_size(test), source)
+    return gen.with_own_random_stream(CLIENTS_STREAM, paced)
 
 
 def get_burst_size(test: Test) -> int:
@@ -124,12 +140,25 @@ class PhaseRunner:
         await self.injector.prepare_link_verification()
         with speed_up_running_loop(self.test.options.speed):
             self.driver.recorder.reset_clock()
-            if (resumption := self.test.resumption) is not None:
-                self.driver.recorder.adopt(resumption.events)
-                self.driver.last_success_ns = self.driver.now()
-                self.driver.interpreter.retire_processes({event.process for event in resumption.events})
+            if self.test.resumption is not None:
+                self._adopt_history(self.test.resumption.events)
             on_start()
             await self._run_phases_and_clean_up()
+
+    def _adopt_history(self, events: Sequence[Op]) -> None:
+        """Continue an earlier run, whose operations show what the system must serve again."""
+        driver = self.driver
+        for event in events:
+            if event.process != NEMESIS:
+                empty = dict.fromkeys(("invoke", "ok", "fail", "info"), 0)
+                driver.recorder.counts.setdefault(event.f, empty)[event.type] += 1
+            if self._is_in_baseline and event.type != "invoke":
+                if event.process != NEMESIS:
+                    keep_completion(driver, event, is_before_faults=True)
+                self._is_in_baseline = extend_baseline(driver.baseline, event)
+        driver.recorder.adopt(events)
+        driver.last_success_ns = driver.now()
+        driver.interpreter.retire_processes({event.process for event in events})
 
     async def _run_phases_and_clean_up(self) -> None:
         script, recorder = self.test.script, self.driver.recorder
@@ -198,9 +227,11 @@ class PhaseRunner:
         if clients is not None and has_core and not problems.is_fatal():
             clients = await self._check_recovery_with_nodes_down(clients)
         if clients is not None and not problems.is_fatal():
-            clients = await self._run_recovery_phase(clients)
+            clients = await self._run_recovery_phase(test, clients)
             if clients is not None and self.after_recovery is not None:
                 await self.after_recovery(clients)
+        if isinstance(test.resumption, Continuation):
+            await ContinuationPhase(test, test.resumption, self.driver, self._run_recovery_phase).run()
         if script is not None and script.healed_ns and not problems.is_fatal():
             await self.driver.idle_until(script.recovered_ns)
         if test.has_load and not problems.is_fatal() and (script is None or script.final):
@@ -209,9 +240,6 @@ class PhaseRunner:
             )
             if isinstance(test.system, Replicated) and not problems.is_fatal():
                 await self.driver.run_generator(gen.nemesis(Operation(COMPARE)))
-        if test.resumption is not None and test.resumption.writes:
-            probe = WriteProbe(test, self.cluster, self.driver, test.resumption.writes)
-            await probe.run(self._restarts, self.crowding)
         self._restarts.report()
         if test.nemesis.rotations and not problems.is_fatal():
             rotations.report_unfinished_rotations(test, self.injector.build_history(), problems)
@@ -238,9 +266,10 @@ class PhaseRunner:
         self.driver.begin_phase("main")
         script = test.script
         if script is None:
-            paced = gen.with_own_random_stream(
-                "clients", stagger_bursts(1 / test.rate, get_burst_size(test), test.workload.generator(test))
-            )
+            source = test.workload.generator(test)
+            if isinstance(test.cluster_observer, FollowsWorkload):
+                source = test.cluster_observer.follow_workload(source)
+            paced = pace_clients(test, source)
             if isinstance(test.workload, ObservesFaults) and (
                 reads := test.workload.build_observations(test)
             ):
@@ -317,26 +346,29 @@ class PhaseRunner:
             await self.driver.run_generator(gen.nemesis(self.test.nemesis.core), await_clients=False)
         finally:
             self.reducing = False
-        left = None if self.problems.is_fatal() else await self._run_recovery_phase(clients)
+        left = None if self.problems.is_fatal() else await self._run_recovery_phase(self.test, clients)
         if self.test.script is not None and not self.problems.is_fatal():
             await self.driver.idle_until(self.test.script.rejoined_ns)
         self.left_out = frozenset()
         await self._heal_all_faults()
         return left
 
-    async def _run_recovery_phase(self, clients: Generator) -> Generator | None:
+    async def _run_recovery_phase(self, test: Test, clients: Generator) -> Generator | None:
         aftermath.report_nodes_left_stopped(self.cluster, self.problems, self.left_out)
         if self.problems.is_fatal():
             return None
         since_ns = self.injector.find_fault_free_time_ns()
         phase = RecoveryPhase(
-            self.test, self.cluster, self.driver, self.left_out, self.crowding, since_ns, self._restarts
+            test, self.cluster, self.driver, self.left_out, self.crowding, since_ns, self._restarts
         )
         healed_ns = self.driver.now() if since_ns is None else since_ns
         left = await phase.run(clients)
         self._has_recovered = phase.has_succeeded()
         if not phase.has_succeeded():
             self._unfamiliar.excuse(self.problems)
+            if test.resumption is not None and test.script is None:
+                message = "That each kind of operation is served again after the recovery."
+                self.problems.add("untested", message, code="not-served")
         bound_ns = gen.nanoseconds(phase.bound_seconds)
         waited_from_ns = healed_ns if phase.has_succeeded() else self.driver.now() - bound_ns
         lateness.note_clock_setback(self.problems, self._setbacks, waited_from_ns)

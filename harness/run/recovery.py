@@ -300,7 +300,7 @@ class RecoveryPhase:
         earliest_ns = 0 if script is None else script.rejoined_ns if self.left_out else script.recovered_ns
         if self.problems.has_kind("interrupted") or (self.left_out and get_traits(workload).needs_all_nodes):
             return earliest_ns, 0
-        observation_ns = gen.nanoseconds(self.test.seconds_after_heal)
+        observation_ns = 0 if self.test.resumption else gen.nanoseconds(self.test.seconds_after_heal)
         if get_traits(workload).is_passive and fault_free_since_ns is not None:
             # The workload has been observing the recovery since the last fault ended.
             return max(earliest_ns, fault_free_since_ns + observation_ns), 0

@@ -77,6 +77,7 @@ MOVED = {
     "harness.run": "harness.run.loop",
     "harness.run.tolerated_exits": "harness.run.disturbances",
     "harness.run.unsurvived": "_compat.unsurvived",
+    "harness.run.write_probe": "harness.run.continuation",
     "harness.setup": "harness.run.startup",
     "harness.simulation.candidates": "harness.shrinking.candidates",
     "harness.simulation.cluster": "_compat.pools",

@@ -133,8 +133,16 @@ class CrashImageRecord(FaultRecord, frozen=True, kw_only=True):
     """The losses to which a failed image was reduced."""
     is_posix_only: bool | None = None
     """Whether neither ext4 nor XFS can have this state."""
+    protected: tuple[str, ...] = ()
+    """The services that the crash spared. The image has their files without any loss."""
 
     def narrate(self, narration: Narration) -> str:
+        text = self._describe_crash(narration)
+        if self.protected:
+            return f"{text}. The crash spared {', '.join(self.protected)}, whose files were copied intact"
+        return text
+
+    def _describe_crash(self, narration: Narration) -> str:
         nodes = self.aimed_nodes
         if self.lost:
             text = f"{narration.name_subject(nodes)} lost power"

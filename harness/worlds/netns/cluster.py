@@ -229,7 +229,7 @@ class Netns(metaclass=KeepsOldNames):
             raise SetupError("crash images need a private /run on each node; share only existing paths in it")
         try:
             await cluster._boot(self.services)
-            for node in nodes if DISK_JOURNAL in self.needed else ():
+            for node in cluster._hosts if DISK_JOURNAL in self.needed else ():
                 await cluster._hosts[node].request({"op": "journal", "step": "begin"})
             cluster.nodes = tuple(nodes)  # faults choose among these
             if GOROUTINE_HOLD in self.needed:
@@ -446,9 +446,10 @@ class NetnsCluster(GoroutineHolds, CallWatching):
     async def end_journals(self) -> dict[str, dict[str, Any]]:
         """Kill the nodes, which writes their mapped pages back. Return each one's `Journal.close`."""
         self._end_supervision()
-        await asyncio.gather(*map(self.kill, self.nodes))
+        hosts = [*self.nodes, *self.list_spared_services()]
+        await asyncio.gather(*map(self.kill, hosts))
         request = {"op": "journal", "step": "end"}
-        return {node: await self._hosts[node].send_request_for_result(request) for node in self.nodes}
+        return {node: await self._hosts[node].send_request_for_result(request) for node in hosts}
 
     async def measure_activity(self, node: str, busy_ns: int) -> tuple[int, bool]:
         """Return the processor time of the node's processes in nanoseconds, and whether they are busy.

@@ -123,7 +123,7 @@ BAD_FIELDS = [
     ("adapter_state.replicas", {"n1": 3}, "state is damaged"),
     ("adapter_state.doubts", {"shapes": [{}, []]}, "lacks 'forms'"),
     ("symptom", "", "no symptom"),
-    ("writes", [["drop", 1, None]], "not those of its workload"),
+    ("life", {"maintenance": [["compaction", ["n9"]]]}, "a node that does not exist"),
 ]
 
 

@@ -6,22 +6,17 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.crash_images import adapter_state
 from splitbrain.harness.crash_images.history import (
     consists_of_probes,
-    list_next_writes,
     list_reads_of_earlier_keys,
 )
 from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.execution import images
-from splitbrain.harness.history import History, Op
-from splitbrain.harness.judge.images import judge_image
-from splitbrain.harness.run.checking import check_history_and_decide_outcome
+from splitbrain.harness.history import Op
 from splitbrain.harness.systems.described.forms import KnownForms, compute_form
-from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.workloads.ids import UniqueIdsWorkload
 
@@ -78,15 +73,6 @@ def test_an_image_doubts_the_responses_that_the_recorded_run_would():
     assert vars(copy_through_json(forms)) == vars(forms)
 
 
-@pytest.mark.parametrize("validity", ["valid", "unknown"])
-def test_an_image_before_the_first_success_of_an_operation_has_its_checkers_verdict(validity):
-    history = History([Op(0, 0, "invoke", 0, "compact"), Op(1, 1, "info", 0, "compact")])
-    results = check_history_and_decide_outcome(history, [Stats()], [])
-    results.verdicts.append(Verdict(checker="own", valid=validity, summary=""))
-    assert judge_image(history, results, has_read=True, has_writes=True, unjudged="").outcome == validity
-    assert judge_image(history, results, has_read=False, has_writes=True, unjudged="").outcome == "unknown"
-
-
 def test_a_key_that_was_only_written_is_read_after_the_crash():
     events = [Op(0, 0, "invoke", 0, "read", key="r0"), Op(1, 1, "invoke", 1, "write", key="r1", value=1)]
     reads = list_reads_of_earlier_keys(
@@ -100,13 +86,6 @@ def test_the_oldest_key_and_some_in_between_are_read_too():
     test = SimpleNamespace(workload=find_workload("register"), promise=None)
     keys = [one.key for one in list_reads_of_earlier_keys(test, events)]
     assert keys == [*range(99, 79, -1), *range(0, 80, 11)]
-
-
-def test_the_writes_after_a_recovery_are_new_and_have_succeeded_before():
-    events = [(kind, value) for value in range(5) for kind in ("invoke", "fail" if value == 2 else "ok")]
-    history = History([Op(at, at, kind, 0, "add", value=value) for at, (kind, value) in enumerate(events)])
-    assert list_next_writes("set", history, 0) == [("add", value, None) for value in (1, 3, 4)]
-    assert list_next_writes("set", history, 2) == list_next_writes("own:Model", history, 0) == []
 
 
 def test_no_hidden_probe_may_take_a_duplicate_id():

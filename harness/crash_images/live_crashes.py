@@ -1,0 +1,46 @@
+"""The live faults that confirm a failure which an image alone cannot prove."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from splitbrain.harness import assembly
+from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.faults.kinds import KILL, SYSCALL
+from splitbrain.harness.faults.plan import FaultPlan, NemesisError, Place, PlannedFault, Trigger
+from splitbrain.harness.faults.plan_text import format_plan
+from splitbrain.harness.store import TestRecord
+from splitbrain.harness.worlds.file_calls import classify_file
+
+_CALLS = {"write": "write", "sync": "sync", "rename": "rename", "replace": "rename", "remove": "unlink"}
+"""The system call at which a fault can wait for each kind of change."""
+_TIMES = 4
+_PERIOD_SECONDS = 2.0
+
+
+def build_live_record(record: TestRecord, point: Point | None = None) -> TestRecord:
+    """Return the record of a run without images, which ends with a kill of all nodes that survive one.
+
+    With a point, it ends with several crashes of that kind. Kills wait for its next change, if they can.
+    """
+    trigger = Trigger(start=record.time_limit)
+    crash = PlannedFault(KILL.name, ("all",), trigger=trigger, duration=_PERIOD_SECONDS / 2, times=1)
+    if point is None or not point.place:
+        return _add_fault(record, crash)
+    crash = replace(crash, kind=point.crash, every=_PERIOD_SECONDS, times=_TIMES)
+    if not point.is_power_cut and (change := point.following) and change.call in _CALLS:
+        place = Place("call", f"{_CALLS[change.call]} {classify_file(change.to or change.path)}")
+        aimed = replace(crash, kind=SYSCALL.name, victims=(point.node,), variants=("hold-kill",))
+        live = _add_fault(record, replace(aimed, trigger=replace(trigger, at=place)))
+        with suppress(NemesisError):  # this machine has no faults at system calls
+            assembly.build_test(live)
+            return live
+    return _add_fault(record, crash)
+
+
+def _add_fault(record: TestRecord, fault: PlannedFault) -> TestRecord:
+    nemesis = format_plan(FaultPlan((*record.plan.faults, fault)))
+    time_limit = record.time_limit + (fault.times or 1) * _PERIOD_SECONDS
+    return replace(record, nemesis=nemesis, moment="", plan_file=None, time_limit=time_limit)

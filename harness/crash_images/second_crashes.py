@@ -1,0 +1,76 @@
+"""Chooses the recoveries that are recorded, and the points at which they are crashed again.
+
+Rules
+-----
+1. A share of the checks is recorded. So is the first one with each unusual sign, and the first at each place
+   of an interrupted maintenance operation, because such a recovery has something to repair.
+2. Each recording is crashed at its end, which shows whether the writes after the recovery last. It also
+   gets a few of its places that no second crash has had. Those of the start-up go first.
+3. The image of a kill may lack pages of mapped files, and no later check could tell whether that mattered.
+   Its recovery is not recorded.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from random import Random
+
+from splitbrain.harness.crash_images.history import list_interrupted_maintenance
+from splitbrain.harness.crash_images.points import Point, Points
+from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.faults.kinds import POWER
+from splitbrain.harness.history import History
+
+AGAIN = "again:"
+"""The beginning of a second crash's place."""
+
+_SHARE, _HUNT_SHARE = 0.4, 0.125
+_PLACES_PER_RECORDING = 2
+
+
+def list_second_points(recovery: Recording, file: Path) -> list[Point]:
+    """Return the end of a recorded recovery, and then the earliest point of each of its places."""
+    random = Random(recovery.end_ns)
+    crash = random.choice(recovery.crashes)
+    end = Point(recovery.list_victims(crash)[0], recovery.end_ns, crash == POWER.name, f"{crash}:end")
+    earliest = {end.place: end}
+    for point in sorted(Points(recovery, random).list_in_turns({}), key=lambda point: point.time_ns):
+        earliest.setdefault(point.place, point)
+    return [point._replace(place=AGAIN + place, recording_file=file) for place, point in earliest.items()]
+
+
+class SecondCrashes:
+    """The second crashes of one search."""
+
+    def __init__(self, recording: Recording, earlier: Mapping[str, int], *, is_hunt: bool) -> None:
+        self.waiting: deque[Point] = deque()
+        self._recording, self._share = recording, _HUNT_SHARE if is_hunt else _SHARE
+        self._history = History.read(recording.directory / "history.jsonl")
+        self._random = Random(f"{recording.record.seed}/second crashes")
+        self._earlier, self._tries = earlier, Counter[str]()
+        self._reasons: set[str] = set()
+
+    def take_turn(self, point: Point, unusual_signs: Iterable[str]) -> bool:
+        """Return whether the recovery from this point's image is to be recorded."""
+        if point.recording_file or point.is_posix:
+            return False
+        if self._recording.has_mapped_writes and not point.is_power_cut:
+            return False
+        reasons = {"first", *unusual_signs}
+        if list_interrupted_maintenance(self._history, point.time_ns - self._recording.zero_ns):
+            reasons.add(point.place)
+        is_new = not reasons <= self._reasons
+        self._reasons |= reasons
+        return is_new or self._random.random() < self._share
+
+    def add(self, points: list[Point]) -> None:
+        """Choose among the result of `list_second_points`."""
+        end, *others = points
+        others.sort(key=lambda point: (self._tries[point.place], self._earlier.get(point.place, 0)))
+        chosen = [point for point in others[:_PLACES_PER_RECORDING] if not self._tries[point.place]]
+        if not chosen and self._random.random() < self._share:
+            chosen = others[:1]
+        self._tries.update(point.place for point in chosen)
+        self.waiting += end, *chosen

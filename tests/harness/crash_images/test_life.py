@@ -1,0 +1,122 @@
+"""Each workload goes on after a crash of the in-memory system, in virtual time."""
+
+import asyncio
+import copy
+from dataclasses import replace
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from splitbrain.harness import assembly
+from splitbrain.harness.crash_images import thorough
+from splitbrain.harness.crash_images.draws import DrawLog, restore_generator
+from splitbrain.harness.crash_images.history import checks_timeouts, cut_history, explain_unjudged_reads
+from splitbrain.harness.crash_images.image import Header
+from splitbrain.harness.crash_images.life import choose_life
+from splitbrain.harness.history.op import encode
+from splitbrain.harness.runner import Run, run_and_check
+from splitbrain.harness.store.spec import Spec
+from tests.workloads.controls.rows import ROWS
+from tests.workloads.controls.system import Broken, VirtualTime
+
+DAILY = ("register", "mutex", "invariant", "lifecycle")
+CASES = [
+    pytest.param(row, id=row.name, marks=() if row.name in DAILY else pytest.mark.nightly)
+    for row in ROWS
+    if not row.needs_proconsul and "via" not in row.settings
+]
+
+
+class Snapshot:
+    """An observer that copies the system's table at one instant."""
+
+    def __init__(self, system, seconds):
+        self.system, self.seconds, self.log = system, seconds, DrawLog()
+        self.follow_workload = self.log.follow
+
+    def on_phase(self, phase, cluster, now):
+        def take():
+            self.time_ns, self.table = now(), copy.deepcopy(self.system.store._shared)
+            self.clock = asyncio.get_running_loop().time()
+
+        if phase == "main":
+            asyncio.get_running_loop().call_later(self.seconds, take)
+
+    async def begin(self, cluster):
+        pass
+
+    finish = begin
+
+
+def crash(row, seconds):
+    fields = {"nodes": ["n1", "n2", "n3"], "servers": 3, "concurrency": 6, "rate": 30.0, **row.spec}
+    fields |= {"workload": row.workload, "nemesis": "none", "time_limit": 4.0, "seed": 1}
+    extra = {"column": "correct", "model": row.model, **row.settings}
+    spec = Spec(system=f"{Broken.__module__}:Broken", world="netns", extra=extra, **fields)
+    test = assembly.build_test(record := assembly.new_test_record(spec))
+    snapshot = Snapshot(test.system, seconds)
+    history = run_and_check(
+        Run(record, replace(test, cluster_observer=snapshot), VirtualTime()), None
+    ).history
+    life = choose_life(test, history, snapshot.log, snapshot.time_ns, is_control=True)
+    header = Header(
+        record=record, life=life, unjudged=explain_unjudged_reads(test, history, snapshot.time_ns)
+    )
+    return SimpleNamespace(
+        test=test,
+        snapshot=snapshot,
+        events=cut_history(history, snapshot.time_ns, {"nodes": [*test.nodes]}),
+        header=msgspec.json.decode(msgspec.json.encode(header), type=Header),
+    )
+
+
+@pytest.fixture
+def recover(tmp_path, monkeypatch):
+    def run_image(image, column="correct"):
+        class Resumed(VirtualTime):
+            async def open(self, nodes, directory, seed):
+                await asyncio.sleep(image.snapshot.clock)
+                cluster = await super().open(nodes, directory, seed)
+                await run.test.system.join_nodes_into_cluster(cluster, run.test.options)
+                run.test.system.store._shared.update(image.snapshot.table)
+                run.test.system.store.column = column
+                return cluster
+
+        monkeypatch.setattr(Broken, "invariant", image.test.system.invariant, raising=False)
+        monkeypatch.setattr(thorough._Restart, "_await_nodes", lambda *_: asyncio.sleep(0.1))
+        (tmp_path / "history.jsonl").write_bytes(b"".join(map(encode, image.events)))
+        run = thorough.build_run(tmp_path, image.header, lambda _, nodes: nodes.mkdir())
+        return run_and_check(replace(run, world=Resumed()), None)
+
+    return run_image
+
+
+@pytest.mark.parametrize("row", CASES)
+def test_a_correct_system_passes(recover, row):
+    image = crash(row, 2.7)
+    checked = recover(image)
+    if checks_timeouts(image.test):
+        assert image.header.life is None and thorough.has_recovered(checked.results)
+        return
+    assert checked.results.outcome in ("valid", "allowed"), checked.results.summary
+    assert restore_generator(
+        checked.run.test, checked.history.ops[: len(image.events)], image.header.life.draws
+    )
+
+
+def crash_workload(name):
+    return crash(next(row for row in ROWS if row.name == name), 2.7)
+
+
+@pytest.mark.parametrize("workload", ["register", "set", "invariant"])
+@pytest.mark.parametrize(("column", "outcome"), [("drop", "invalid"), ("w-refuse", "no liveness")])
+def test_a_system_that_drops_or_refuses_later_writes_fails(recover, workload, column, outcome):
+    assert recover(crash_workload(workload), column).results.outcome == outcome
+
+
+@pytest.mark.parametrize(("column", "outcome"), [("correct", "valid"), ("w-refuse", "no liveness")])
+def test_an_image_of_an_earlier_release_tries_its_writes(recover, column, outcome):
+    image, writes = crash_workload("set"), [("add", value, None) for value in (900, 901, 902)]
+    image.header = Header(record=image.header.record, symptom="Did not recover", writes=writes)
+    assert recover(image, column).results.outcome == outcome
