@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.formatting import pluralize
@@ -41,14 +42,21 @@ def choose_key_faults(
 ) -> KeyFaults:
     """Choose among a run's faults. The calls in `carrying` had the ID of the finding's operation."""
     spans = [one for one in spans if not one.has_missed]
-    if repeats is not None and repeats.is_image and spans:
+    crashes = [number for number, span in enumerate(spans) if span.kind == CRASH_IMAGES.name]
+    if repeats is not None and repeats.is_image and crashes:
         basis = (
             "The files after the crash were rebuilt from a record of all writes. "
             "Changes in other directories may have been due before the one that is named."
         )
-        if others := len(spans) - 1:
+        if others := crashes[0]:
             basis += f" {pluralize(others, 'earlier fault')} may have shaped them; the last is shown."
-        return KeyFaults(spans[::-1][:2], basis)
+        shown = [
+            span
+            for number, span in enumerate(spans)
+            if number >= others - 1
+            if number <= crashes[-1] or finding is None or span.requested <= finding.detected_at
+        ]
+        return KeyFaults(sorted(shown, key=lambda span: span.kind == CRASH_IMAGES.name)[::-1], basis)
     earlier = [one for one in spans if finding is None or one.requested <= finding.detected_at]
     if not earlier:
         return KeyFaults([], "The failure came before any fault." if spans else "No fault took effect.")
