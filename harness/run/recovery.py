@@ -333,7 +333,7 @@ class RecoveryPhase:
 
         # A system file's probes may be costly, and must not pile up: each node gets one at a time.
         is_costly = isinstance(system, DescribedSystem)
-        threads = len(test.options.client_nodes) if is_costly else test.concurrency
+        threads = len(test.options.client_nodes) if is_costly or test.resumption else test.concurrency
         timeout = GrowingTimeout(self.driver.interpreter, _TIMEOUT_FACTOR_MAX * test.operation_timeout)
 
         def is_silent(thread: Thread) -> bool:

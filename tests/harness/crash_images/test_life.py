@@ -1,7 +1,6 @@
 """Each workload goes on after a crash of the in-memory system, in virtual time."""
 
 import asyncio
-import copy
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -37,7 +36,7 @@ class Snapshot:
 
     def on_phase(self, phase, cluster, now):
         def take():
-            self.time_ns, self.table = now(), copy.deepcopy(self.system.store._shared)
+            self.time_ns, self.table = now(), dict(self.system.store._shared)
             self.clock = asyncio.get_running_loop().time()
 
         if phase == "main":
