@@ -406,7 +406,7 @@ class ApplicationClient(BaseClient):
             await asyncio.sleep(0.1)
         store()
 
-    async def run_check(self, name):
+    async def run_check(self, name, replica=None):
         orders = (await self.begin_read()).get("orders", ())
         if name == "count":
             return [str(len(orders))]
