@@ -156,7 +156,7 @@ class ImageSearch:
     # --- What to check next
 
     def _start_jobs(self, group: JobGroup[ImageJob], pool: WorkerPool) -> None:
-        while len(group.running) < pool.get_concurrency_limit():
+        for _ in range(pool.get_concurrency_limit() - len(group.running)):
             if (job := self._choose_job([one.job for one in group.running.values()])) is None:
                 return
             group.start(job, job.directory.with_suffix(".txt"))

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 import threading
+import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -65,6 +66,7 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     begun."""
     overtime_seconds: float = math.inf
     """The time from the end of the budget to the cut-off, which does end a run."""
+    created: float = msgspec.field(default_factory=time.monotonic)
     trial: TrialContext | None = None
     options: RunOptions | None = None
     """The entry's options. Without them, the worker decodes the entry."""
@@ -82,7 +84,8 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
 
     @property
     def cutoff_seconds(self) -> float:
-        return self.seconds + self.overtime_seconds
+        waited = 0.0 if self.is_remote else time.monotonic() - self.created  # a first worker starts slowly
+        return self.seconds + self.overtime_seconds - waited
 
     @property
     def niceness(self) -> int:

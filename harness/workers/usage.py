@@ -8,10 +8,12 @@ import time
 from collections import deque
 from typing import NamedTuple
 
-from splitbrain.harness.workers import processes
+from splitbrain.harness.workers import load, processes
 
 _SAMPLE_SECONDS = 1.0
 _SAMPLES = 4
+_LOAD_MAX = 0.95
+"""Above this load, jobs may use little only because they get no processor."""
 _MEMORY_SPACING = 50
 """The time between two readings of the memory, in units of the processor time that the last one took."""
 
@@ -26,19 +28,20 @@ class CoreShare:
 
     def __init__(self, cores: float) -> None:
         self._cores, self._jobs = cores, 0
-        self._sampled = time.monotonic()
+        self._sample = load.sample_cpu_counters()
         self._cpu_seconds: dict[int, float] = {}
         self._intervals = deque[_Interval](maxlen=_SAMPLES)
 
     def count_fitting_jobs(self, running: int) -> int:
         """Return that number. It grows by one with each sample, because a new job's cost has yet to show."""
-        if (seconds := time.monotonic() - self._sampled) >= _SAMPLE_SECONDS:
-            self._sampled += seconds
+        if (seconds := time.monotonic() - self._sample.seconds) >= _SAMPLE_SECONDS:
+            earlier, self._sample = self._sample, load.sample_cpu_counters()
+            is_saturated = (self._sample.compute_load_since(earlier) or 0.0) > _LOAD_MAX
             self._intervals.append(_Interval(running * seconds, self._measure_cpu_seconds()))
             job_seconds = sum(interval.job_seconds for interval in self._intervals)
             cpu_seconds = sum(interval.cpu_seconds for interval in self._intervals)
             fitting = self._cores * job_seconds / cpu_seconds if cpu_seconds else math.inf
-            self._jobs = round(min(fitting, max(running, self._jobs) + 1, running + 2))
+            self._jobs = round(min(fitting, running - 1 if is_saturated else running + 1))
         return self._jobs
 
     def _measure_cpu_seconds(self) -> float:

@@ -38,7 +38,7 @@ def machine(monkeypatch):
     """Two cores. Each trial uses `cost` of them after an idle set-up, and never ends."""
     state = SimpleNamespace(seconds=0.0, busy=0.0, trials=0, cost=0.1, memory=1 << 40)
     state.setup_seconds, state.workers = 0.0, []
-    state.own_cores, state.own_bytes = 0.0, 1
+    state.own_cores, state.own_bytes, state.load_max = 0.0, 1, 1.0
 
     def start(self, job, output):
         state.trials += 1
@@ -56,7 +56,9 @@ def machine(monkeypatch):
             while state.trials < shared.get_concurrency_limit():
                 shared.start_worker(Job())
             state.seconds += 0.25
-            state.busy += 25 * min(1.0, state.cost * sum(not one.is_setting_up() for one in state.workers))
+            state.busy += 25 * min(
+                state.load_max, state.cost * sum(not one.is_setting_up() for one in state.workers)
+            )
         return state.trials
 
     monkeypatch.setattr(
@@ -95,9 +97,11 @@ def test_no_trial_is_added_without_memory(machine):
     assert machine.fill() == 1
 
 
-@pytest.mark.parametrize(("own_cores", "jobs"), [(0.0, 16), (0.2, 5), (0.9, 2)])
-def test_jobs_that_only_wait_hold_no_core_of_a_busy_machine(machine, own_cores, jobs):
-    machine.cost, machine.own_cores = 1.0, own_cores
+@pytest.mark.parametrize(
+    ("others", "own_cores", "jobs"), [(0.85, 0.0, 16), (0.85, 0.2, 5), (0.85, 0.9, 2), (1.0, 0.01, 2)]
+)
+def test_jobs_that_only_wait_hold_no_core_of_a_busy_machine(machine, others, own_cores, jobs):
+    machine.cost, machine.load_max, machine.own_cores = 1.0, others, own_cores
     assert machine.fill(pool=LocalPool(2, most=16, cores=1.0)) == jobs
 
 
