@@ -37,6 +37,7 @@ from splitbrain.harness.systems import declared
 from splitbrain.harness.systems.abilities import AddsRequiredSettings, SurvivesSomeFaults
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _FIRST_FORMAT_WITH_EVIDENCE = 3
@@ -414,6 +415,7 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
     from splitbrain.harness.store import FaultChartStyleRecord, collect_versions
     from splitbrain.harness.systems.described.outline import outline_requests
 
+    profile = get_profile(test.workload)
     return msgspec.structs.replace(
         record,
         format=FORMAT,
@@ -429,7 +431,8 @@ def add_metadata_to_record(record: TestRecord, test: Test, world: World) -> Test
         versions=collect_versions(),
         said=collect_adapter_and_world_properties(test, world),
         judging=collect_verdict_settings(test),
-        requests={} if record.client else outline_requests(test.system, record.workload),
+        requests={} if record.client else outline_requests(test.system, profile),
+        activity=profile.activity,
     )
 
 
@@ -536,6 +539,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     from splitbrain.harness.faults.timeline import SCRIPT
     from splitbrain.harness.judge.doubts import TimingSensitiveChecker
     from splitbrain.harness.judge.exemptions import SurvivedFaults, apply_terms
+    from splitbrain.harness.judge.own_functions import apply_terms_to_own_functions
     from splitbrain.harness.judge.windows import Terms, build_terms
     from splitbrain.harness.run.evidence import list_requirements
     from splitbrain.harness.run.final_phase import Converging
@@ -570,7 +574,10 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         and not (test.promise and test.promise.totally_available),
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
-    judges: list[Checker] = [apply_terms(one, terms) for one in workload_checkers]
+    acts_like = get_profile(test.workload).acts_like
+    judges: list[Checker] = [
+        apply_terms_to_own_functions(checker, terms, acts_like) for checker in workload_checkers
+    ]
     if test.options.speed != 1 and _may_serve_stale_reads(test.promise, test.options):
         judges = [TimingSensitiveChecker(one) for one in judges]
     if compared:

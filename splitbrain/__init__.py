@@ -108,6 +108,7 @@ __all__ = (
     "Watching",
     "Whole",
     "Workload",
+    "WorkloadProfile",
     "WritesAreSeen",
     "await_nodes",
     "generator",
@@ -186,6 +187,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.unsettled import Unsettled
     from splitbrain.harness.test import Checker, Client, Test, Workload
     from splitbrain.harness.verdict import Evidence, Verdict
+    from splitbrain.harness.workload_profile import WorkloadProfile
     from splitbrain.harness.worlds import Cluster, SetupError
     from splitbrain.nemesis.custom import Nemesis
     from splitbrain.workloads.model import ModelWorkload
@@ -225,6 +227,7 @@ else:
         "harness.systems.support.streams": ("open_stream",),
         "harness.test": ("Checker", "Client", "Test", "Workload"),
         "harness.verdict": ("Evidence", "Verdict"),
+        "harness.workload_profile": ("WorkloadProfile",),
         "harness.worlds": ("Cluster", "SetupError"),
         "nemesis.custom": ("Nemesis",),
         "workloads.model": ("ModelWorkload",),

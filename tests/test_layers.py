@@ -35,7 +35,7 @@ LAYERS = {
         faults
         generator text_files.py worlds
         __init__.py history
-        log_errors old_messages.py workers
+        log_errors old_messages.py workers workload_profile.py
         secrecy
         durations.py errors.py kernels limits.py remedies.py terminal.py verdict.py /impl
     """,

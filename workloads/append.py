@@ -18,6 +18,7 @@ from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Anomaly, Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import open_atomic_client
 from splitbrain.workloads._checkers import build_common_checkers
@@ -43,6 +44,14 @@ class Append(Workload):
     """The data model by which `elle-py` interprets the transactions."""
     write: Write = "append"
     """The micro-operation that writes."""
+    profile = WorkloadProfile(
+        functions=("txn",),
+        activity="run transactions that read lists (`r KEY`) "
+        "and append unique numbers to them (`append KEY N`)",
+        guarantee="Transactions are atomic and isolated",
+        requests=("execute_one_shot_transaction",),
+        transaction_write="append",
+    )
 
     def generator(self, test: Test) -> Source:
         return create_transaction_generator(self.write)

@@ -22,6 +22,7 @@ from splitbrain.harness.generator import Context, Operation, Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import AtomicClient, open_atomic_client
 from splitbrain.workloads._checkers import build_common_checkers
@@ -39,6 +40,11 @@ class Bank(Workload):
     """A workload that transfers money between accounts, and checks that every read shows the same total."""
 
     name = "bank"
+    profile = WorkloadProfile(
+        functions=("read", "transfer"),
+        activity="transfer money between accounts in transactions, and read all balances",
+        guarantee="Transfers neither create nor destroy money",
+    )
 
     def generator(self, test: Test) -> Source:
         return gen.mix(_draw_transfer, gen.repeat(Operation("read")))

@@ -41,6 +41,7 @@ from splitbrain.harness.systems.consul_api.probes import fetch_certificate_seria
 from splitbrain.harness.systems.consul_api.syntax import draw_address_template
 from splitbrain.harness.systems.support.certificates import make_client_context
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._operated import OperatorClient, perform_in_order
@@ -63,6 +64,9 @@ class Configuration(Workload):
     sweep_weight = 3
     rate = float(_OPERATIONS_PER_SECOND)
     features = frozenset({"acl", "overlay", "tls"})
+    profile = WorkloadProfile(
+        functions=("reload", "reject", "renew", "limit", "token", "inspect", "monitor", "read")
+    )
 
     def generator(self, test: Test) -> Source:
         def draw_operation(context: Context) -> Operation:

@@ -12,6 +12,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import Context, Operation, Source, nanoseconds
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 
 SETTLED = 40.0
@@ -28,6 +29,7 @@ class CoordinatesWorkload(Workload):
     name = "coordinates"
     time_limit = 90.0
     rate = 10.0
+    profile = WorkloadProfile(functions=("coordinates",))
 
     def generator(self, test: Test) -> Source:
         def draw_distance_request(context: Context) -> Operation:

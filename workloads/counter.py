@@ -20,6 +20,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems.clients import Counting
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._settled import (
@@ -39,6 +40,13 @@ class Counter(Workload):
     twice."""
 
     name = "counter"
+    profile = WorkloadProfile(
+        functions=("add", "read"),
+        activity="add to one counter, and read it",
+        guarantee="Each acknowledged addition counts once",
+        reads_may_lag=True,
+        requests=("add", "read_counter_value"),
+    )
 
     def generator(self, test: Test) -> Source:
         return gen.mix(gen.repeat(Operation("add", 1, KEY)), gen.repeat(Operation("read", None, KEY)))

@@ -14,6 +14,7 @@ from splitbrain.checkers.evidence.visibility import WritesAreSeen
 from splitbrain.harness.generator import Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Test
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.workloads.register import Register, RegisterGenerator, create_initial_keys
 
 
@@ -23,6 +24,7 @@ class CrossDatacenterWorkload(Register):
 
     name = "cross-dc"
     detects = ()
+    profile = WorkloadProfile(functions=("read", "write", "cas"))
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
         writes = [f"write in dc{number}" for number in range(1, test.options.datacenters + 1)]

@@ -17,6 +17,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Collections
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -53,6 +54,7 @@ class Stack(CollectionWorkload):
 
     name = model = "stack"
     write = "push"
+    profile = WorkloadProfile(functions=("push", "pop", "peek"))
 
     def generator(self, test: Test) -> Iterator[Operation]:
         return _generate_fill_and_drain_rounds(self.name, "push", "pop")
@@ -67,6 +69,7 @@ class PriorityQueue(CollectionWorkload):
 
     name = model = "priority-queue"
     write = "insert"
+    profile = WorkloadProfile(functions=("insert", "delete-min", "peek"))
 
     def generator(self, test: Test) -> Iterator[Operation]:
         return _generate_fill_and_drain_rounds(self.name, "insert", "delete-min")
@@ -81,6 +84,7 @@ class Log(CollectionWorkload):
 
     name = model = "log"
     write = "append"
+    profile = WorkloadProfile(functions=("append", "read", "tail"))
 
     def generator(self, test: Test) -> Iterator[Operation]:
         for first in itertools.count(0, 5):
@@ -102,6 +106,7 @@ class MutableSet(CollectionWorkload):
     name = "mutable-set"
     model = "set"
     write = "add"
+    profile = WorkloadProfile(functions=("add", "remove", "contains", "read"))
 
     def generator(self, test: Test) -> Iterator[Operation]:
         for element in itertools.count():

@@ -16,6 +16,7 @@ from splitbrain.harness.history import OK, History
 from splitbrain.harness.systems.clients import Echoing
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Evidence, Verdict
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -26,6 +27,7 @@ class Echo(Workload):
     """A workload that sends text to the nodes, and checks that they return it unchanged."""
 
     name = "echo"
+    profile = WorkloadProfile(functions=("echo",))
 
     def generator(self, test: Test) -> Source:
         return _generate_requests()

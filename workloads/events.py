@@ -16,6 +16,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -36,6 +37,7 @@ class Events(Workload):
     name = "events"
     time_limit = 30.0
     rate = 50.0
+    profile = WorkloadProfile(functions=("fire", "events"))
 
     def generator(self, test: Test) -> Source:
         random, seconds, fire = test.make_random_generator("events"), 0.0, []

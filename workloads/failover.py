@@ -18,6 +18,7 @@ from splitbrain.harness.generator import Context, Generator, Operation, Source, 
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads.services import ServicesClient, get_discovery_bound_seconds
@@ -40,6 +41,7 @@ class FailoverWorkload(Workload):
     name = "failover"
     time_limit = 90.0
     rate = 20.0
+    profile = WorkloadProfile(functions=("register", "deregister", "discover", "nearest"))
 
     def generator(self, test: Test) -> Source:
         owners = dict(_choose_registration_threads(test))

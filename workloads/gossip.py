@@ -16,6 +16,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems import MembershipBounds, Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -28,6 +29,10 @@ class Gossip(Workload):
     time_limit = 50.0
     rate = 20.0
     is_passive = True
+    profile = WorkloadProfile(
+        functions=("members",),
+        activity="ask each node for its list of members",
+    )
 
     def generator(self, test: Test) -> Source:
         return gen.repeat(Operation("members"))

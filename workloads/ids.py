@@ -15,6 +15,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems import clients
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -26,6 +27,12 @@ class UniqueIdsWorkload(Workload):
 
     name = "ids"
     detects = ("lost write",)
+    profile = WorkloadProfile(
+        functions=("generate",),
+        activity="ask for unique IDs",
+        guarantee="No ID is handed out twice",
+        requests=("generate_unique_id",),
+    )
 
     def generator(self, test: Test) -> Source:
         return gen.repeat(self.make_probe_operation())

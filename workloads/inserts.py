@@ -12,6 +12,7 @@ import msgspec
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Test
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.workloads._transactions import LENGTH_MAX, draw_earlier_number
 from splitbrain.workloads.append import Append
 
@@ -31,6 +32,12 @@ class Inserts(Append):
     name = "inserts"
     detects = ()
     rate = 200.0
+    profile = WorkloadProfile(
+        functions=("txn",),
+        activity="run transactions that read lists (`r KEY`) "
+        "and append unique numbers to them (`append KEY N`)",
+        guarantee="Transactions are atomic and isolated",
+    )
 
     def generator(self, test: Test) -> Source:
         return InsertGenerator(tuple((number, 0) for number in range(KEYS_AT_A_TIME)))

@@ -49,6 +49,7 @@ from splitbrain.harness.systems.described.invariant_client import (
 )
 from splitbrain.harness.systems.described.load import START_SECONDS
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.cluster import OperationFollowingCluster
 from splitbrain.workloads._checkers import build_common_checkers
@@ -74,6 +75,11 @@ class InvariantWorkload(Workload):
     detects = ("lost write",)
     models = frozenset[str]()
     rate = 20.0
+    profile = WorkloadProfile(
+        functions=("submit", "check", "probe", "stop-load"),
+        activity="send the application's requests, each with a new number as `{id}`",
+        drives_application=True,
+    )
 
     def generator(self, test: Test) -> Source:
         if not (invariant := _get_invariant(test)).operations:

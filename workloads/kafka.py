@@ -24,6 +24,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import NOT_SENT, GroupStreaming, Refused, Streaming
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._settled import read_after_staleness_bound
@@ -41,6 +42,10 @@ class Kafka(Workload):
 
     name = "kafka"
     detects = ("lost write",)
+    profile = WorkloadProfile(
+        functions=("send", "poll", "commit", "resume", "drain"),
+        activity="send unique messages to partitions, and poll them",
+    )
 
     def generator(self, test: Test) -> Source:
         return _generate_operations(test.make_random_generator("kafka"))

@@ -28,6 +28,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import TransactionalStreaming
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads.kafka import KEYS
@@ -49,6 +50,10 @@ class KafkaGroups(Workload):
     rate = 60.0
     _methods: Sequence[str] = ("send", "poll", "read_to_end", "poll_group", "commit_positions", "leave_group")
     _delivery = "at-least-once"
+    profile = WorkloadProfile(
+        functions=("send", "poll", "commit", "leave", "drain", "ping"),
+        activity="send unique messages to partitions, and poll them as one consumer group",
+    )
 
     def generator(self, test: Test) -> Source:
         random, messages = test.make_random_generator(self.name), itertools.count(1)
@@ -100,6 +105,10 @@ class KafkaTransactions(KafkaGroups):
     hunt_weight = 2.0
     _methods = (*KafkaGroups._methods, "begin_log_transaction", "end_log_transaction")
     _delivery = "exactly-once"
+    profile = WorkloadProfile(
+        functions=("txn", "leave", "drain", "ping"),
+        activity="send unique messages to partitions, and poll them in transactions",
+    )
 
     def _list_write_requirements(self) -> Sequence[Requirement]:
         return (OperationsRecover(["txn"], _classify_write),)

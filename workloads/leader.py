@@ -22,6 +22,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._contest import LockContentionGenerator
@@ -38,6 +39,7 @@ class Leader(Workload):
     one, and that terms increase."""
 
     name = "leader"
+    profile = WorkloadProfile(functions=("acquire", "release", "observe"))
 
     def generator(self, test: Test) -> Source:
         return LockContentionGenerator("leader", Operation("observe", key="leader"))

@@ -24,6 +24,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System, clients
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -52,6 +53,10 @@ class Leases(Workload):
     name = "leases"
     detects = ("early expiry",)
     needs_true_clocks = True
+    profile = WorkloadProfile(
+        functions=("grant", "renew", "revoke", "read"),
+        activity="grant leases with keys, keep them alive for a while, and read which keys exist",
+    )
 
     def generator(self, test: Test) -> Source:
         return LeaseGenerator(len(test.nodes), grant_at=gen.nanoseconds(test.time_limit))

@@ -37,6 +37,7 @@ from splitbrain.harness.systems.lifecycle import (
 )
 from splitbrain.harness.systems.support.settings import CONVERGENCE_SECONDS
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -56,6 +57,10 @@ class Lifecycle(Workload):
     detects = ("lost write",)
     models = SINGLE_KEYS
     has_rare_functions = True
+    profile = WorkloadProfile(
+        functions=("create", "update", "put", "touch", "remove", "purge", "clear", "trim", "delete", "read"),
+        activity="create, fill, update, purge, delete and read objects, such as streams",
+    )
 
     def generator(self, test: Test) -> Source:
         watch = _LossWatch()

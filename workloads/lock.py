@@ -23,6 +23,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Disconnected, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -48,6 +49,11 @@ class Lock(Workload):
     token must be refused."""
 
     name = "lock"
+    profile = WorkloadProfile(
+        functions=("acquire", "release", "use", "read"),
+        activity="compete for a lock, hold it briefly, and release it",
+        guarantee="A lock has at most one holder",
+    )
 
     def generator(self, test: Test) -> Source:
         return LockGenerator()
@@ -89,6 +95,11 @@ class Mutex(Lock):
     """
 
     name = "mutex"
+    profile = WorkloadProfile(
+        functions=("acquire", "release", "use", "read"),
+        activity="compete for a lock, hold it briefly, and release it",
+        guarantee="A lock has at most one holder",
+    )
 
     def get_blocking_seconds(self, operation: Operation) -> float:
         # The run closes a client whose response is late. Its lock would end, but the history would show no

@@ -19,6 +19,7 @@ from splitbrain.checkers.long_fork import LongFork as Forks
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import open_atomic_client
 from splitbrain.workloads._checkers import build_common_checkers
@@ -43,6 +44,7 @@ class LongFork(Workload):
     fork."""
 
     name = "long-fork"
+    profile = WorkloadProfile(functions=("txn",))
 
     def generator(self, test: Test) -> Source:
         return LongForkGenerator()

@@ -26,6 +26,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems import clients
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -45,6 +46,10 @@ class Permissions(Workload):
     accesses that they permit."""
 
     name = "permissions"
+    profile = WorkloadProfile(
+        functions=("create", "assign", "permit", "remove", "access", "ping"),
+        activity="change users, roles and permissions, while those users read and write",
+    )
 
     def generator(self, test: Test) -> Source:
         return PermissionGenerator()

@@ -24,6 +24,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Queueing
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -48,6 +49,13 @@ class Queue(Workload):
         }
     )
     """The default is "at-least-once". A guarantee may come with an order: "exactly-once,producer"."""
+    profile = WorkloadProfile(
+        functions=("enqueue", "dequeue"),
+        activity="enqueue unique numbers, and dequeue them",
+        guarantee="Each acknowledged element is delivered, and no other",
+        requests=("enqueue", "dequeue"),
+        stores_integers=True,
+    )
 
     def generator(self, test: Test) -> Source:
         return _generate_operations(BACKLOG_SECONDS * test.rate)

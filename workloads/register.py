@@ -43,6 +43,7 @@ from splitbrain.harness.history import UNSUPPORTED, History, Op
 from splitbrain.harness.judge.windows import build_terms, list_windows
 from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
 from splitbrain.harness.test import SINGLE_KEYS, Anomaly, Checker, Client, OnlineChecker, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._requirements import require_visible_writes
@@ -84,6 +85,14 @@ class Register(Workload):
     name = "register"
     detects: Sequence[Anomaly] = ("stale read",)
     models = SINGLE_KEYS | {EVENTUAL}
+    profile = WorkloadProfile(
+        functions=("read", "write", "cas"),
+        activity="write unique numbers to a few keys, and read them",
+        guarantee="An acknowledged write stays until it is overwritten",
+        reads_may_lag=True,
+        requests=("read", "write"),
+        stores_integers=True,
+    )
 
     def generator(self, test: Test) -> Source:
         operations = RegisterGenerator(create_initial_keys(), KEYS_AT_A_TIME)

@@ -31,6 +31,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import NOT_SENT, RangeOperations, Refused, Revisioned
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, ClusterOfExistingNodes, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._freshness import may_read_from_stale_replica
@@ -89,6 +90,10 @@ class Revisions(Workload):
     hunt_weight = 3  # reads and writes, the history of revisions, and watches
     rate = 300.0
     models = SINGLE_KEYS | {f"{model},dense" for model in SINGLE_KEYS}
+    profile = WorkloadProfile(
+        functions=("write", "read", "compact", "watch", "poll"),
+        activity="write, read and compact keys, while others watch them",
+    )
 
     def generator(self, test: Test) -> Source:
         random = test.make_random_generator("revisions")

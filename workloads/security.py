@@ -25,6 +25,7 @@ from splitbrain.harness.systems.consul_api import probes as consul_probes
 from splitbrain.harness.systems.consul_api.features import format_gossip_key
 from splitbrain.harness.systems.support.certificates import make_client_context
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._operated import OperatorClient, perform_in_order
@@ -43,6 +44,7 @@ class Security(Workload):
     sweep_weight = 2
     rate = 20.0
     features = frozenset({"encrypt", "tls"})
+    profile = WorkloadProfile(functions=("install", "rotate", "remove", "list", "ping", "connect", "read"))
 
     def generator(self, test: Test) -> Source:
         return SecurityGenerator()

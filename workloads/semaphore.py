@@ -15,6 +15,7 @@ from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._contest import LockContentionGenerator
@@ -30,6 +31,7 @@ class Semaphore(Workload):
     slots."""
 
     name = "semaphore"
+    profile = WorkloadProfile(functions=("acquire", "release", "read"))
 
     def generator(self, test: Test) -> Source:
         return LockContentionGenerator("semaphore", self.make_probe_operation())

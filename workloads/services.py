@@ -25,6 +25,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._freshness import list_servers_with_monotonic_reads, must_reads_be_fresh
@@ -52,6 +53,7 @@ class Services(Workload):
     name = "services"
     time_limit = 60.0
     rate = 30.0
+    profile = WorkloadProfile(functions=("register", "deregister", "discover"))
 
     def generator(self, test: Test) -> Source:
         changing_ns, last_ns = round(CHANGING * test.time_limit * 1e9), round(test.time_limit * 1e9) + LAST_NS

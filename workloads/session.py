@@ -25,6 +25,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op, VersionedValue
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._freshness import must_reads_be_fresh, must_server_reads_be_monotonic
@@ -41,6 +42,10 @@ class Session(Workload):
 
     name = "session"
     models = SINGLE_KEYS
+    profile = WorkloadProfile(
+        functions=("read", "write"),
+        activity="write keys, and read their own and each other's writes",
+    )
 
     def generator(self, test: Test) -> Source:
         return SessionGenerator()

@@ -23,6 +23,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.systems.support.keys import list_scanned_values
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, OnlineChecker, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._requirements import require_visible_writes
@@ -45,6 +46,13 @@ class Set(Workload):
     name = "set"
     detects = ("lost write",)
     models = SINGLE_KEYS | {EVENTUAL}
+    profile = WorkloadProfile(
+        functions=("add", "read"),
+        activity="write numbers to new keys with one prefix (`add N`), and list all values under it (`read`)",
+        guarantee="No acknowledged write is lost",
+        reads_may_lag=True,
+        requests=("write", "scan"),
+    )
 
     def generator(self, test: Test) -> Source:
         return _generate_operations()

@@ -28,6 +28,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.consul_api.client import check_response
 from splitbrain.harness.systems.consul_api.http import call_agent
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.attempts import exclude_from_current_attempt
 from splitbrain.workloads._checkers import build_common_checkers
@@ -49,6 +50,7 @@ class Snapshot(Workload):
     name = "snapshot"
     sweep_weight = 2
     rate = 30.0
+    profile = WorkloadProfile(functions=("read", "write", "save", "restore", "damage", "watch"))
 
     def generator(self, test: Test) -> Source:
         return SnapshotGenerator()

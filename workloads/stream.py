@@ -27,6 +27,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.publishing import Publishing
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 
@@ -55,6 +56,11 @@ class Stream(Workload):
     rate = 150.0
     models = frozenset({"exactly-once", "at-least-once", "at-least-once,consumed"})
     """The default is "exactly-once". With "consumed" a read removes messages, so only one client reads."""
+    profile = WorkloadProfile(
+        functions=("publish", "flush", "exists", "read"),
+        activity="publish unique numbers to one stream, which is read to its end on every node",
+        guarantee="The stream has each acknowledged message, in order",
+    )
 
     def generator(self, test: Test) -> Source:
         return PublishGenerator((0,) * test.concurrency)

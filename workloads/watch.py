@@ -20,6 +20,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._freshness import list_servers_with_monotonic_reads, must_reads_be_fresh
@@ -38,6 +39,10 @@ class Watch(Workload):
 
     name = "watch"
     rate = 60.0
+    profile = WorkloadProfile(
+        functions=("watch", "write"),
+        activity="write keys, while others wait for changes with blocking queries",
+    )
 
     def generator(self, test: Test) -> Source:
         return WatchGenerator((0,) * test.concurrency)

@@ -17,6 +17,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.test import Test
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.workloads._settled import read_until_nodes_agree
 from splitbrain.workloads.append import Append
 
@@ -33,6 +34,13 @@ class WriteReadRegisterWorkload(Append):
     detects = ()
     model = "rw-register"
     write = "w"
+    profile = WorkloadProfile(
+        functions=("txn",),
+        activity="run transactions that read keys (`r KEY`) and write unique numbers (`w KEY N`)",
+        guarantee="Transactions are atomic and isolated",
+        requests=("execute_one_shot_transaction",),
+        transaction_write="w",
+    )
 
     def generator(self, test: Test) -> Source:
         operations = super().generator(test)

@@ -1,4 +1,9 @@
-"""What the operations of the usual data types store and show. A user's workload may have other shapes."""
+"""What the operations with the standard functions store and show.
+
+These names are the vocabulary of histories, also of foreign ones, which have no workload to ask. A workload
+maps its own names to them with `WorkloadProfile.acts_like` (`own_functions.py`). A user's workload may also
+give a standard name to values of another shape.
+"""
 
 from __future__ import annotations
 

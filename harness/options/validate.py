@@ -9,7 +9,7 @@ import sys
 from functools import cache
 
 from splitbrain.harness import limits, registry
-from splitbrain.harness.assembly import list_workload_names
+from splitbrain.harness.assembly import find_workload, list_workload_names
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError
 from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.options import (
@@ -218,6 +218,10 @@ def _check_system_file(options: RunOptions) -> None:
     for warning in description.warnings:
         _print_warning(warning)
     file, known = description.file, list_workload_names()
+    if description.promises.keys() - set(known):  # a promise names a user's workload by its `name`
+        known += [
+            find_workload(path.strip()).name for path in (options.workload or "").split(",") if ":" in path
+        ]
     for name in description.promises.keys() - set(known):
         raise WrongOption(f"{file}: promises: no workload {name!r}; there are {', '.join(known)}")
     if not get_world_traits(world := options.world).has_processes:

@@ -3,45 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
 
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.spec import IDLE
-
-_TRANSACTIONS = (
-    "run transactions that read lists (`r KEY`) and append unique numbers to them (`append KEY N`)"
-)
-_LOGS = "send unique messages to partitions, and poll them"
-_LOCKS = "compete for a lock, hold it briefly, and release it"
-_ACTIVITIES: Mapping[str, str] = {
-    "register": "write unique numbers to a few keys, and read them",
-    "set": "write numbers to new keys with one prefix (`add N`), and list all values under it (`read`)",
-    "session": "write keys, and read their own and each other's writes",
-    "watch": "write keys, while others wait for changes with blocking queries",
-    "revisions": "write, read and compact keys, while others watch them",
-    "lock": _LOCKS,
-    "mutex": _LOCKS,
-    "leases": "grant leases with keys, keep them alive for a while, and read which keys exist",
-    "lifecycle": "create, fill, update, purge, delete and read objects, such as streams",
-    "permissions": "change users, roles and permissions, while those users read and write",
-    "append": _TRANSACTIONS,
-    "inserts": _TRANSACTIONS,
-    "wr": "run transactions that read keys (`r KEY`) and write unique numbers (`w KEY N`)",
-    "bank": "transfer money between accounts in transactions, and read all balances",
-    "queue": "enqueue unique numbers, and dequeue them",
-    "stream": "publish unique numbers to one stream, which is read to its end on every node",
-    "kafka": _LOGS,
-    "kafka-groups": f"{_LOGS} as one consumer group",
-    "kafka-txn": f"{_LOGS} in transactions",
-    "counter": "add to one counter, and read it",
-    "ids": "ask for unique IDs",
-    "gossip": "ask each node for its list of members",
-    "invariant": "send the application's requests, each with a new number as `{id}`",
-}
-"""What the clients of each workload do. The names of the operations describe the other workloads."""
+from splitbrain.harness.workload_profile import find_profile
 
 
 def is_unsupported(completion: Op) -> bool:
@@ -57,11 +25,12 @@ def describe_load(test: TestRecord, results: Results, history: History | None = 
     if history is not None:
         sent -= Counter(event.f for event in history.ops if is_unsupported(event))
     counts = ", ".join(f"{count:,} `{name}`" for name, count in sent.items())
-    if test.workload == "invariant":  # its functions' names are the harness's
+    profile = find_profile(test.workload)
+    if profile.drives_application:  # its functions' names are the harness's
         counts = pluralize(sum(results.counts.get("submit", {}).values()), "request")
     reads = f" Reads use the mode `{test.reads}`." * (test.reads != "consistent")
     return (
-        f"Run clients that {_ACTIVITIES.get(test.workload, 'send operations')}: "
+        f"Run clients that {test.activity or profile.activity or 'send operations'}: "
         f"{test.concurrency} at a time, with up to {test.rate:g} operations a second in all, "
         f"and a timeout of {test.operation_timeout:g} s. This run sent {counts}.{reads}"
     )

@@ -8,11 +8,15 @@ from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.report.story import Story
 from splitbrain.harness.store.setup_record import SetupRecord
+from splitbrain.harness.workload_profile import find_profile
 
-_EXAMPLES: dict[str, list[dict[str, object]]] = {
-    "register": [{"f": "write", "key": "k", "value": 1}, {"f": "read", "key": "k"}],
-    "counter": [{"f": "add", "key": "k", "amount": 1}, {"f": "read_counter_value", "key": "k"}],
+_EXAMPLES: dict[str, dict[str, object]] = {
+    "write": {"key": "k", "value": 1},
+    "read": {"key": "k"},
+    "add": {"key": "k", "amount": 1},
+    "read_counter_value": {"key": "k"},
 }
+"""Arguments for the simplest functions of a client program."""
 
 
 def describe_client(run: StoredRun, setup: SetupRecord) -> tuple[str, list[str]]:
@@ -25,8 +29,11 @@ def describe_client(run: StoredRun, setup: SetupRecord) -> tuple[str, list[str]]
     if run.test is None or not run.nodes or (node := run.nodes[0]) not in setup.nodes:
         return explanation, []
     target = {"node": node, "address": setup.nodes[node].address}
-    requests = enumerate(_EXAMPLES.get(run.test.workload, ()), 1)
-    return explanation, [json.dumps({"id": number, **target, **request}) for number, request in requests]
+    needed = {*find_profile(run.test.workload).requests}
+    if not needed <= _EXAMPLES.keys():
+        return explanation, []
+    requests = [{**target, "f": f, **arguments} for f, arguments in _EXAMPLES.items() if f in needed]
+    return explanation, [json.dumps({"id": number, **request}) for number, request in enumerate(requests, 1)]
 
 
 def list_injection_hints(story: Story) -> list[str]:

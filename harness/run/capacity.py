@@ -20,7 +20,7 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
-from splitbrain.harness.run.measured_writes import WORKLOADS, MeasuredWrites, ScratchWriter
+from splitbrain.harness.run.measured_writes import MeasuredWrites, ScratchWriter, choose_read_request
 from splitbrain.harness.store.chosen_load import OPERATIONS_MIN
 from splitbrain.harness.store.records import CapacityRecord
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -29,6 +29,7 @@ from splitbrain.harness.systems.described.invariant import Invariant
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.test import Test
+from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster
 
 UTILIZATION = 0.4
@@ -131,7 +132,7 @@ def compute_needed_seconds(capacity: float) -> float:
 
 
 def _get_invariant(test: Test) -> Invariant | None:
-    is_used = test.workload.name == "invariant"
+    is_used = get_profile(test.workload).drives_application
     return test.system.invariant if is_used and isinstance(test.system, DescribedSystem) else None
 
 
@@ -213,12 +214,12 @@ async def _open_store_client(
     test: Test, cluster: Cluster, writes: MeasuredWrites, number: int
 ) -> AsyncIterator[_Send]:
     """Yield a function that performs one typical operation of the workload."""
-    name, node = test.workload.name, test.get_node_of_thread(number)
-    if name in WORKLOADS:
+    requests, node = get_profile(test.workload).requests, test.get_node_of_thread(number)
+    if read_request := choose_read_request(requests):
         async with use_client(await test.open_system_client(cluster, node)) as client:
-            writes.writers.append(writer := ScratchWriter(name, node))
+            writes.writers.append(writer := ScratchWriter(read_request, node))
             yield partial(writer.write, client)
-    elif name == "ids":
+    elif "generate_unique_id" in requests:
         async with use_client(await test.open_system_client(cluster, node)) as client:
             yield partial(client.generate_unique_id, rehearsal.make_scratch_key())
     else:

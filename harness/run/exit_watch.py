@@ -32,6 +32,7 @@ from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
+from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
 
@@ -122,7 +123,7 @@ class ExitWatch:
     def _can_probe(self) -> bool:
         """Return whether the workload's probe is a write. It would also start a `load` that has ended."""
         test = self._test
-        if not (test.workload.name == "invariant" and isinstance(test.system, DescribedSystem)):
+        if not (get_profile(test.workload).drives_application and isinstance(test.system, DescribedSystem)):
             return False
         is_wanted = test.has_load and not (test.resumption or self._driver.problems.has_kind("recovery"))
         return is_wanted and test.system.invariant is not None and test.system.invariant.load is None

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -29,8 +30,8 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
 from splitbrain.harness.worlds import Cluster
 
-WORKLOADS = ("register", "set", "counter", "queue")
-"""The workloads whose measurement has writes that can be read back."""
+_WRITES_BY_READ = {"read": "write", "scan": "write", "read_counter_value": "add", "dequeue": "enqueue"}
+"""For each request that can read writes back, the request that makes them."""
 
 _PAUSE_SECONDS = 0.2
 _FIRST_SECONDS = 3.0
@@ -39,11 +40,16 @@ _READ_SECONDS = 15.0
 _FAILURES = (Refused, Indeterminate, OSError)
 
 
+def choose_read_request(requests: Sequence[str]) -> str | None:
+    """Return the one of a workload's requests that reads back what another has written, if there is one."""
+    return next((name for name in requests if _WRITES_BY_READ.get(name) in requests), None)
+
+
 @dataclass
 class ScratchWriter:
     """One client's writes to a store."""
 
-    workload: str
+    read_request: str
     node: str
     key: str = field(default_factory=rehearsal.make_scratch_key)
     sent: int = 0
@@ -55,9 +61,9 @@ class ScratchWriter:
     async def write(self, client: Any) -> None:
         self.sent += 1
         name = f"{self.key}-{self.sent}"
-        if self.workload == "counter":
+        if self.read_request == "read_counter_value":
             await client.add(self.key, 1)
-        elif self.workload == "queue":
+        elif self.read_request == "dequeue":
             await client.enqueue(self.key, 1)
         else:
             await client.write(name, 1)
@@ -65,12 +71,12 @@ class ScratchWriter:
 
     async def read_back(self, client: Any) -> None:
         """Update `found`. Raises the client's errors, and TimeoutError."""
-        if self.workload == "queue":
+        if self.read_request == "dequeue":
             await self._drain(client)
-        elif self.workload == "counter":
+        elif self.read_request == "read_counter_value":
             count = await asyncio.wait_for(client.read_counter_value(self.key), _READ_SECONDS)
             self.found = min(int(count or 0), len(self.acknowledged))
-        elif self.workload == "set":  # a scan need not return the keys, and its prefix may be a directory
+        elif self.read_request == "scan":  # it need not return the keys, and its prefix may be a directory
             listed = await asyncio.wait_for(client.scan(self.key.rpartition("/")[0] + "/"), _READ_SECONDS)
             self.found = min(len(listed), len(self.acknowledged))
         else:
@@ -146,7 +152,7 @@ class MeasuredWrites:
         self._read_error = None
         try:
             for writer in self.writers:
-                if writer.found < len(writer.acknowledged) or writer.workload == "queue":
+                if writer.found < len(writer.acknowledged) or writer.read_request == "dequeue":
                     expect(ORDINARY_SECONDS + _READ_SECONDS, "in the setup phase", is_setting_up=True)
                     async with use_client(await test.open_system_client(cluster, writer.node)) as client:
                         await writer.read_back(client)
@@ -183,7 +189,7 @@ class MeasuredWrites:
         writes = f"{self._count_missing():,} of the {total:,} acknowledged writes that measured the capacity"
         missing = f"{writes} were still missing {self._waited_seconds:.0f} s later, before any fault."
         promise, remedy = test.promise, "A high --rate puts such a load into the history."
-        may_lag = not test.requires_fresh_reads and test.workload.name != "queue"
+        may_lag = not test.requires_fresh_reads and self.writers[0].read_request != "dequeue"
         if not self._is_readable():
             message = "The writes that measured the capacity, because their keys could not be read back."
             problems.add("untested", message, code="measurement-unread")

@@ -33,6 +33,7 @@ from splitbrain.harness.systems.declared import describe_recovery_duty, find_lon
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.test import Test, get_traits
+from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster
 
 QUIET = 0.5
@@ -85,7 +86,7 @@ class RecoveryPhase:
         self.left_out = left_out
         self._clients: Source = None
         self._is_sparing = self._spares = (
-            test.workload.name == "invariant" and bool(test.nemesis.kinds) and test.script is None
+            get_profile(test.workload).drives_application and bool(test.nemesis.kinds) and test.script is None
         )
         """Whether to send one operation at a time, so that an application can work off its backlog."""
         self._silent = {test.get_node_of_thread(thread) for thread in range(test.concurrency)} - left_out
@@ -99,7 +100,9 @@ class RecoveryPhase:
         """When the last of the failing kinds began to work."""
         self._settling = SettlingPoller(test, cluster, driver)
         self._overtime = Overtime(crowding)
-        self._load = CpuLoadMonitor() if crowding is None and test.workload.name == "invariant" else None
+        self._load = (
+            CpuLoadMonitor() if crowding is None and get_profile(test.workload).drives_application else None
+        )
         """The processors' load in a run that gets no overtime. It only decides about unfinished work."""
         self._evidence = EvidenceCollection(
             test, driver, is_last_recovery=not left_out, fault_free_since_ns=fault_free_since_ns

@@ -21,6 +21,7 @@ from splitbrain.harness.systems.described.outline import format_action, format_r
 from splitbrain.harness.systems.described.service import Service
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test
+from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.real.launches import FILE_BYTES_MAX, Launch, LaunchLog
 
@@ -67,7 +68,7 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
         here = Path.cwd()
     named = collect_named_files(here, commands) if here else {}
     files = {**named, **collect_files(log, description, directory)}
-    requests = format_requests(test.system, test.workload.name)
+    requests = format_requests(test.system, get_profile(test.workload))
 
     def clean(text: str, name: str = "") -> str:
         text = (
@@ -112,7 +113,7 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
         requests={
             name: [*map(clean, lines)]
             for name, lines in requests.items()
-            if not client or test.workload.name == "invariant"
+            if not client or get_profile(test.workload).drives_application
         },
         steps=[*map(describe_step, description.setup)],
         client=clean(_format_command(Launch(client, {}), secrets)),

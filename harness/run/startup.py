@@ -22,6 +22,7 @@ from splitbrain.harness.systems.declared import get_ports
 from splitbrain.harness.systems.described import rehearsal, round_trip
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Environment, Package, Test
+from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import (
     Cluster,
     ClusterOfContainers,
@@ -63,7 +64,7 @@ async def start_system(test: Test, cluster: Cluster, on_ready: Callable[[], None
     if isinstance(system, DescribedSystem):
         system.allow_for_startup(began - started)
         # A script or a user's workload may store texts.
-        has_integers = test.workload.name in ("register", "queue") and test.nemesis.name != SCRIPT
+        has_integers = get_profile(test.workload).stores_integers and test.nemesis.name != SCRIPT
         await rehearsal.learn_successes(system, cluster, options, holds_only_integers=has_integers)
 
 

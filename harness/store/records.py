@@ -146,6 +146,8 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     roles: Roles = msgspec.field(default_factory=Roles)
     requests: dict[str, str] = msgspec.field(default_factory=dict)
     """The HTTP method and path of each of the workload's requests in a system file, for the report."""
+    activity: str = ""
+    """What the workload's clients do. A report cannot ask a user's workload, which it must not import."""
     capacity: CapacityRecord | None = None
     """If the set-up has measured it, `rate`, `operation_timeout` and `command` have the chosen values."""
 

@@ -540,6 +540,7 @@ MOVED_NAMES = {
     "harness.run.startup.bring_up": "harness.run.startup.start_system",
     "harness.scenarios.formatting.script": "harness.scenarios.formatting.format_timeline",
     "harness.scenarios.formatting.test": "harness.scenarios.formatting.format_as_pytest_test",
+    "harness.scenarios.functions.FUNCTIONS": "_compat.workload_tables.FUNCTIONS",
     "harness.scenarios.scenario.failure_of": "harness.scenarios.scenario.compute_failure_signature",
     "harness.scenarios.scenario.play": "harness.scenarios.scenario.run_scenario",
     "harness.scenarios.script.Scripted": "harness.scenarios.script.ScriptedGenerator",
@@ -600,9 +601,11 @@ MOVED_NAMES = {
     "harness.systems.consul_api.client.FederatedClient": (
         "harness.systems.consul_api.client.DatacenterRoutingClient"
     ),
+    "harness.systems.described.file.REQUESTS_BY_WORKLOAD": "_compat.workload_tables.REQUESTS_BY_WORKLOAD",
     "harness.systems.described.forms.check_for_error_text": (
         "harness.systems.described.doubts.check_for_error_text"
     ),
+    "harness.systems.described.traffic.REQUESTS_BY_WORKLOAD": "_compat.workload_tables.REQUESTS_BY_WORKLOAD",
     "harness.systems.etcd.Expired": "harness.systems.etcd.gateway.LeaseExpired",
     "harness.systems.etcd.LOCK_SECONDS": "harness.systems.etcd.client.LOCK_SECONDS",
     "harness.systems.known.Known": "harness.systems.known.KnownResult",

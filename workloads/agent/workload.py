@@ -18,6 +18,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.consul_api.fixtures import has_only_passing
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads.agent import operations
@@ -41,6 +42,12 @@ class AgentWorkload(Workload):
     time_limit = 16.0
     needs_all_nodes = True
     sweep_weight = 7
+    profile = WorkloadProfile(
+        functions=(
+            *("register", "deregister", "add-check", "remove-check", "update", "maintain", "tamper"),
+            *("read-agent", "read-catalog", "view", "example"),
+        )
+    )
 
     def generator(self, test: Test) -> Source:
         changes = _draw_operations(BUSY_RATE, operations.CHANGES | operations.LOCAL_READS)

@@ -15,6 +15,7 @@ from splitbrain.harness.generator import Context, Operation, Source
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.consul_api.fixtures import TOKEN_TTL_SECONDS, get_down_policy
 from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import build_common_checkers
 from splitbrain.workloads._consul_api import ConsulApi
@@ -44,6 +45,7 @@ class TokensWorkload(Workload):
     time_limit = 30.0
     needs_all_nodes = True
     sweep_weight = 4
+    profile = WorkloadProfile(functions=("create", "revoke", "use", "ping"))
 
     def generator(self, test: Test) -> Source:
         @cache

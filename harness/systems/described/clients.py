@@ -17,10 +17,10 @@ from splitbrain.harness.systems.described.invariant_client import InvariantClien
 from splitbrain.harness.systems.described.load import Counts, Load
 from splitbrain.harness.systems.described.objects import DEFAULT_REQUESTS
 from splitbrain.harness.systems.described.setup import run_setup
-from splitbrain.harness.systems.described.traffic import REQUESTS_BY_WORKLOAD
 from splitbrain.harness.systems.readiness import check_is_running
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.systems.support.queries import use_client
+from splitbrain.harness.workload_profile import find_profile, list_profiles
 from splitbrain.harness.worlds import Cluster, SetupError
 
 _COUNT_SECONDS = 10.0
@@ -45,15 +45,17 @@ class WithClients(DescribedPart):
             return f"--reads={options.reads}: it has no effect on {file}, which has its own requests"
         if self._calls and not options.client:
             return f'{self._calls[0].place}: a `call` needs a program, as in client = "python3 client.py"'
-        if "invariant" in self.description.promises and not self.invariant:
-            return f"{file}: the workload invariant needs [operations] and [checks]"
-        for workload in self.description.promises if options.client is None else ():
-            if workload == "invariant":
+        for workload in self.description.promises:
+            profile = find_profile(workload)
+            if profile.drives_application and not self.invariant:
+                return f"{file}: the workload {workload} needs [operations] and [checks]"
+            if profile.drives_application or options.client is not None:
                 continue
-            if workload not in REQUESTS_BY_WORKLOAD:
-                known = ", ".join(REQUESTS_BY_WORKLOAD)
+            # A workload that declares nothing reports a missing request when it opens its client.
+            if profile.functions and not profile.requests:
+                known = ", ".join(name for name, other in list_profiles().items() if other.requests)
                 return f"{file}: promises: {workload} needs a `client`; [http] serves {known}"
-            if lacking := [name for name in REQUESTS_BY_WORKLOAD[workload] if name not in requests]:
+            if lacking := [name for name in profile.requests if name not in requests]:
                 return f"{file}: the workload {workload} needs http.{lacking[0]}, or a `client`"
         return None
 
@@ -80,7 +82,7 @@ class WithClients(DescribedPart):
         await self.run_setup(cluster, options, timeout)
         if self.description.requests or options.client:
             # An application's own function may be called `add` or `delete` too, with other arguments.
-            needed = (name for one in self.description.promises for name in REQUESTS_BY_WORKLOAD.get(one, ()))
+            needed = (name for one in self.description.promises for name in find_profile(one).requests)
             own = {*self.called_functions}.difference(self.description.requests, needed)
             await round_trip.verify_client(self, cluster, options, timeout, self.description.credentials, own)
         if self.invariant:

@@ -30,7 +30,6 @@ from splitbrain.harness.systems.described.reading import Reader
 from splitbrain.harness.systems.described.templates import PLACEHOLDER as PLACEHOLDER
 from splitbrain.harness.systems.described.templates import format_value as format_value
 from splitbrain.harness.systems.described.traffic import ARGUMENTS as ARGUMENTS
-from splitbrain.harness.systems.described.traffic import REQUESTS_BY_WORKLOAD as REQUESTS_BY_WORKLOAD
 from splitbrain.harness.systems.described.traffic import TrafficKeys, list_traffic_options, read_traffic
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 

@@ -18,6 +18,7 @@ from splitbrain.harness.systems.described.reading import (
 )
 from splitbrain.harness.systems.described.traffic import Traffic
 from splitbrain.harness.systems.log_patterns import LogPatterns, compile_patterns
+from splitbrain.harness.workload_profile import find_profile
 
 _FAULTS = ("crash", "power cut", "failover")
 BOUNDS = ("failover", "recovery")
@@ -25,23 +26,10 @@ RECOVERY_SECONDS = 20.0
 RECOVERY_LIMIT_SECONDS = 90.0
 """The longest wait if the file does not set `recovery`. Many systems reconnect or repair once a minute."""
 
-_DATA_PROMISES = {
-    "set": "No acknowledged write is lost",
-    "register": "An acknowledged write stays until it is overwritten",
-    "counter": "Each acknowledged addition counts once",
-}
 _READ_PROMISES = {
     "linearizable": "a read sees all that was acknowledged before it began",
     "consistent-prefix": "a read may lag, but sees the changes in their order",
     "eventual": "all nodes agree soon after the last fault",
-}
-_OTHER_PROMISES = {
-    "queue": "Each acknowledged element is delivered, and no other",
-    "stream": "The stream has each acknowledged message, in order",
-    "ids": "No ID is handed out twice",
-    "bank": "Transfers neither create nor destroy money",
-    **dict.fromkeys(("lock", "mutex"), "A lock has at most one holder"),
-    **dict.fromkeys(("append", "wr", "inserts"), "Transactions are atomic and isolated"),
 }
 
 
@@ -167,11 +155,12 @@ def _list_unconnected_services(content: Mapping[str, Any], tables: Mapping[str, 
 def _describe_promise(workload: str, model: str | None) -> str:
     """Return a promise in words that the program's authors understand, with the model that selects it."""
     named = model or f"its strictest model, the default of `promises.{workload}.model`"
-    if workload in _DATA_PROMISES and (reads := _READ_PROMISES.get(model or "linearizable")):
-        return f"{_DATA_PROMISES[workload]}, and {reads}. That is the workload {workload} under {named}"
-    if workload in _OTHER_PROMISES:
-        return f"{_OTHER_PROMISES[workload]}. That is the workload {workload} under {named}"
-    return f"The workload {workload} holds under {named}"
+    profile = find_profile(workload)
+    if not profile.guarantee:
+        return f"The workload {workload} holds under {named}"
+    if profile.reads_may_lag and (reads := _READ_PROMISES.get(model or "linearizable")):
+        return f"{profile.guarantee}, and {reads}. That is the workload {workload} under {named}"
+    return f"{profile.guarantee}. That is the workload {workload} under {named}"
 
 
 def _read_log_patterns(reader: Reader, table: Mapping[str, object]) -> LogPatterns:

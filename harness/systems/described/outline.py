@@ -12,21 +12,21 @@ from splitbrain.harness.systems import System
 from splitbrain.harness.systems.described.actions import Action, Call, Command, Request
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.described.templates import fill_placeholders, fill_words, list_placeholders
-from splitbrain.harness.systems.described.traffic import REQUESTS_BY_WORKLOAD
+from splitbrain.harness.workload_profile import WorkloadProfile, find_profile
 
 _PLAIN_SEGMENT = re.compile(r"[a-z_-]{0,16}|v\d|\{[\w|]+\}")
 
 
-def outline_requests(system: System, workload: str) -> dict[str, str]:
+def outline_requests(system: System, workload: str | WorkloadProfile) -> dict[str, str]:
     """Return a line such as "POST /orders/{id}" for each request that the workload needs, by its name."""
     return {name: ", ".join(map(_outline, some)) for name, some in _select_actions(system, workload).items()}
 
 
-def format_requests(system: System, workload: str) -> dict[str, list[str]]:
+def format_requests(system: System, workload: str | WorkloadProfile) -> dict[str, list[str]]:
     """Return the whole requests of the workload and its checks. They may have secrets."""
     if not isinstance(system, DescribedSystem):
         return {}
-    checks = system.invariant.checks if workload == "invariant" and system.invariant else {}
+    checks = system.invariant.checks if _resolve(workload).drives_application and system.invariant else {}
     named = {
         **_select_actions(system, workload),
         **{f"the check “{name}”": check.actions for name, check in checks.items()},
@@ -34,12 +34,16 @@ def format_requests(system: System, workload: str) -> dict[str, list[str]]:
     return {name: [*map(_format_with_service, some)] for name, some in named.items() if some}
 
 
-def _select_actions(system: System, workload: str) -> Mapping[str, Sequence[Action]]:
+def _resolve(workload: str | WorkloadProfile) -> WorkloadProfile:
+    return find_profile(workload) if isinstance(workload, str) else workload
+
+
+def _select_actions(system: System, workload: str | WorkloadProfile) -> Mapping[str, Sequence[Action]]:
     if not isinstance(system, DescribedSystem):
         return {}
-    if workload == "invariant" and system.invariant:
+    if _resolve(workload).drives_application and system.invariant:
         return system.invariant.submissions
-    needed = REQUESTS_BY_WORKLOAD.get(workload, ())
+    needed = _resolve(workload).requests
     return {name: some for name, some in system.description.requests.items() if name in needed}
 
 

@@ -27,6 +27,7 @@ from splitbrain.harness.systems.support.keys import list_scanned_values
 from splitbrain.harness.systems.support.queries import use_client
 from splitbrain.harness.systems.support.responses import mask_variables, take_response
 from splitbrain.harness.systems.waiting import note_waiting
+from splitbrain.harness.workload_profile import find_profile
 from splitbrain.harness.worlds import Cluster, SetupError
 
 _VALUE, _OTHER = 12, 13
@@ -117,9 +118,10 @@ class _Steps:
         yield "add read_counter_value", self._read_counter
         yield "generate_unique_id", self._generate_ids
         yield "enqueue dequeue", self._dequeue_element
-        if "wr" in workloads:
+        writes = {find_profile(name).transaction_write for name in workloads}
+        if "w" in writes:
             yield "execute_one_shot_transaction", partial(self._execute_transaction, "w", _VALUE)
-        if "append" in workloads:
+        if "append" in writes:
             yield "execute_one_shot_transaction", partial(self._execute_transaction, "append", [_VALUE])
 
     def list_empty_calls(self) -> Iterator[tuple[str, _Step]]:

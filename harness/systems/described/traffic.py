@@ -40,16 +40,6 @@ ARGUMENTS: Mapping[str, Sequence[str]] = {
 }
 """The requests that `[http]` may have, with their placeholders. `create` is a `cas` of a missing key."""
 
-REQUESTS_BY_WORKLOAD: Mapping[str, Sequence[str]] = {
-    "register": ("read", "write"),
-    "set": ("write", "scan"),
-    "counter": ("add", "read_counter_value"),
-    "ids": ("generate_unique_id",),
-    "queue": ("enqueue", "dequeue"),
-    "append": ("execute_one_shot_transaction",),
-    "wr": ("execute_one_shot_transaction",),
-}
-
 _KEYS_BY_ROW: Mapping[str, Sequence[str]] = {
     **dict.fromkeys(("read", "delete", "read_counter_value", "dequeue"), ("missing",)),
     **dict.fromkeys(("cas", "create"), ("mismatch",)),

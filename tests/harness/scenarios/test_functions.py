@@ -10,7 +10,7 @@ import pytest
 from splitbrain import workloads
 from splitbrain.harness.assembly import find_workload
 from splitbrain.harness.cli import main
-from splitbrain.harness.scenarios.functions import FUNCTIONS, list_functions
+from splitbrain.harness.scenarios.functions import list_functions
 from splitbrain.harness.scenarios.scenario import Scenario, read, write
 from splitbrain.harness.scenarios.script import Invocation
 
@@ -29,10 +29,9 @@ def test_a_custom_workload_may_have_any_operation(tmp_path):
     assert read(tmp_path / "s.json") == scenario
 
 
-def test_the_table_has_every_workload_and_every_function_in_its_source():
-    assert FUNCTIONS.keys() | {"model"} == workloads.get_workload_class_paths().keys()
+def test_a_workload_that_lists_its_functions_has_every_one_in_its_source():
     by_module = defaultdict(set)
-    for name in workloads.get_workload_class_paths():
+    for name in filter(list_functions, workloads.get_workload_class_paths()):
         functions = list_functions(name)
         assert find_workload(name).make_probe_operation().f in functions
         by_module[type(find_workload(name)).__module__].update(functions)
