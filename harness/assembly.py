@@ -329,11 +329,13 @@ def probe_world_capabilities(world: World, nemesis: str) -> dict[str, Any]:
 
     plan = _load_plan_if_valid(nemesis)
     holds_messages = {"held", *HELD_TARGETS}.intersection(plan.list_words(PAUSE.name))
+    kinds = map(get_fault_kind, plan.kinds)
     depends_on_host = (
         plan.mixture
         or plan.images
         or holds_messages
-        or any(get_fault_kind(kind).depends_on_host for kind in plan.kinds)
+        or plan.own_kinds
+        or any(kind.depends_on_host or (kind.inject and kind.needs - world.capabilities) for kind in kinds)
     )
     if not isinstance(world, WorldWithHostSpecificCapabilities):
         return {}

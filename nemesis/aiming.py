@@ -13,6 +13,7 @@ from typing import Any
 from msgspec import structs
 
 from splitbrain.harness.faults.kinds import FaultRecord, decode_record, get_fault_kind
+from splitbrain.harness.faults.kinds.base import LinkEnds
 from splitbrain.harness.faults.places import note_log_size
 from splitbrain.harness.faults.plan import SAME, SUCCESSOR, PlannedFault
 from splitbrain.harness.faults.timeline import (
@@ -26,7 +27,6 @@ from splitbrain.harness.faults.timeline import (
 from splitbrain.harness.faults.values import list_victims
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Nemesis
-from splitbrain.harness.worlds import Link
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis import moments, targets
 from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER
@@ -268,10 +268,11 @@ class AimedFault:
                 [],
                 f"{fault.trigger.during} had ended before the victims were known",
             )
-        if kind.cuts:
-            value = {"cut": self._list_links(environment, receivers, None)}
-        elif kind.affects_only_links:
-            value = {**value, "links": self._list_links(environment, receivers, value["links"])}
+        if kind.aim_at_links:
+            ends = LinkEnds(self._victims, None, targets.list_link_ends(environment))
+            if fault.links:
+                ends = ends._replace(receivers=receivers[0], is_one_way=fault.links.is_one_way)
+            value = kind.aim_at_links(value, ends)
         aimed = replace(environment, victims=self._victims)
         done = await self.nemesis.invoke(aimed, structs.replace(operation, value=value))
         if "waited" in done:
@@ -360,15 +361,3 @@ class AimedFault:
             free.sort(key=lambda node: (not cluster.is_process_running(node), node != environment.one))
             group_by_node |= dict.fromkeys(free[: sizes.get(role)], number)
         return [[node for node in cluster.nodes if group_by_node.get(node) == n] for n in range(len(groups))]
-
-    def _list_links(self, environment: Environment, receivers: list[list[str]], usual: Any) -> list[Link]:
-        """Return the fault's links. `usual` has the variant's own links, which may imply a direction."""
-        links, is_cut = self.fault.links, get_fault_kind(self.fault.kind).cuts
-        rest = [
-            node for node in targets.list_link_ends(environment) if not (is_cut and node in self._victims)
-        ]
-        outgoing = {(a, b) for a, b in product(self._victims, receivers[0] if links else rest) if a != b}
-        incoming = {(b, a) for a, b in outgoing}
-        if links.is_one_way if links else usual == "from-one":
-            return sorted(outgoing)
-        return sorted(incoming if not links and usual == "to-one" else outgoing | incoming)

@@ -54,6 +54,8 @@ def describe_missing_capabilities(missing: frozenset[str], forbidden: Mapping[st
         for who, can in both
         if missing & can.keys()
     ]
+    if missing and not parts and missing.isdisjoint(forbidden):
+        return f"no capability {min(missing)!r}; `needs` takes {', '.join(CAPABILITIES)}"
     return "; ".join([*parts, *sorted({why for name, why in forbidden.items() if name in missing})])
 
 

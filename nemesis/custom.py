@@ -15,6 +15,9 @@
 
 The history records this fault as `start-fill-disk` and `stop-fill-disk`, with the nodes that it hit. Checkers
 do not know its effect, so they draw no conclusions from what happens while it lasts.
+
+`--nemesis=module:KIND` also takes a simple `FaultKind`, so the file of a built-in kind works outside the
+package. Its history is read without that module, and records the kind's effects as `acts_like`.
 """
 
 from __future__ import annotations
@@ -22,20 +25,24 @@ from __future__ import annotations
 import asyncio
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
+from dataclasses import replace
+from functools import partial
 from random import Random
 from typing import Any
 
 from splitbrain.harness import registry
-from splitbrain.harness.faults.kinds import KINDS, FaultId
+from splitbrain.harness.faults.kinds import KINDS, FaultId, FaultKind
 from splitbrain.harness.faults.survival import find_unknown_kind_error
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.test import Nemesis as FaultInjector
 from splitbrain.harness.worlds import Cluster
 from splitbrain.nemesis import effects
 from splitbrain.nemesis import targets as nodes_of
 from splitbrain.nemesis.factory import Factory, NemesisError, build_package_of_kind
 from splitbrain.nemesis.schedule import FaultTiming, schedule_faults
+from splitbrain.nemesis.simple import build_simple_package
 
 
 class Nemesis(ABC):
@@ -73,26 +80,66 @@ class _UserNemesisAdapter:
         instances = environment.active.get_shared(_Instances)
         own, lock = instances.setdefault(effects.identify(operation).kind, (self._own, asyncio.Lock()))
         async with lock:
-            return await self._call(own, environment, operation)
+            call = self._call(own, environment, operation)
+            return await _record_effects(call, environment, operation, _get_declared_kinds(own))
 
     async def _call(self, own: Nemesis, environment: Environment, operation: Operation) -> Any:
         cluster, fault = environment.cluster, effects.identify(operation)
         victims = environment.active.get_shared(effects.Victims)
-        ended_by, exits = environment.active.get_shared(_EndedNodes), len(cluster.exits)
         if operation.f.startswith("stop-"):
             freed = victims.remove(fault)
             nodes = [node for node in cluster.nodes if node in freed]
             await own.stop(cluster, nodes)
-            at_start = map(ended_by.pop, [*filter(fault.heals, ended_by)])
-            ended = sorted(_find_ended_nodes(cluster, exits).union(*at_start))
-            declared = {} if (kinds := _get_declared_kinds(own)) is None else {"acts_like": [*kinds]}
-            return {"nodes": nodes, "ended_nodes": ended, **declared}
+            return {"nodes": nodes}
         nodes, note = await nodes_of.choose_nodes(environment, operation.value)
         new = victims.add(fault, nodes)
         told = await own.start(cluster, new) if new or not nodes else None
-        ended_by.setdefault(fault, set()).update(_find_ended_nodes(cluster, exits))
         fields = {} if told is None else {"told": told}
         return {"target": nodes_of.get_target_name(operation.value), "nodes": nodes, **note, **fields}
+
+
+class _UserKindAdapter:
+    """Adds to the nemesis of a user's `FaultKind` what the judge needs to know about its faults."""
+
+    def __init__(self, nemesis: FaultInjector, kind: FaultKind) -> None:
+        self.fs = nemesis.fs
+        self._nemesis, self._acts_like = nemesis, _list_similar_kinds(kind) or None
+
+    async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        call = self._nemesis.invoke(environment, operation)
+        return await _record_effects(call, environment, operation, self._acts_like)
+
+
+def _list_similar_kinds(kind: FaultKind) -> list[str]:
+    """Return the built-in kinds that together have the effects of a user's kind."""
+    ends = kind.kills or kind.restarts != "never"
+    is_similar = {
+        "partition": kind.cuts,
+        "network": kind.degrades_links,
+        "pause": kind.pauses,
+        "terminate": ends and kind.is_graceful,
+        "kill": ends and not kind.is_graceful,
+        "power": kind.loses_unsynced,
+        "clock": kind.skews_clocks,
+        "broken-disk": kind.damages_disk,
+    }
+    return [name for name, holds in is_similar.items() if holds]
+
+
+async def _record_effects(
+    call: Awaitable[Any], environment: Environment, operation: Operation, acts_like: Sequence[str] | None
+) -> Any:
+    """Await a start or a stop. Add to a stop's value the declared effects, and the nodes that were ended."""
+    cluster, fault = environment.cluster, effects.identify(operation)
+    ended_by, exits = environment.active.get_shared(_EndedNodes), len(cluster.exits)
+    value = await call
+    ended = _find_ended_nodes(cluster, exits)
+    if operation.f.startswith("start-"):
+        ended_by.setdefault(fault, set()).update(ended)
+        return value
+    at_start = map(ended_by.pop, [*filter(fault.heals, ended_by)])
+    declared = {} if acts_like is None else {"acts_like": [*acts_like]}
+    return {**value, "ended_nodes": sorted(ended.union(*at_start)), **declared}
 
 
 def _get_declared_kinds(own: Nemesis) -> Sequence[str] | None:
@@ -124,12 +171,17 @@ class _PlaceholderNemesis(Nemesis):
 
 
 def load_user_nemesis_factory(name: str, from_record: bool) -> Factory:
-    """Return a factory that builds the package for a user's nemesis class, given as "module:Class".
+    """Return the factory for a user's `Nemesis` or `FaultKind`, given as "module:Class".
 
     With `from_record`, a placeholder is used and the class is not imported. Raises NemesisError if the class
     cannot be found.
     """
     try:
+        found: object = None if from_record else registry.import_class("nemesis", name, search_here=True)
+        if isinstance(found, FaultKind):
+            if found.inject is None:
+                raise NemesisError(f"{name}: a FaultKind needs `inject`, the function that starts the fault")
+            return partial(_build_package_of_user_kind, replace(found, name=_choose_name(found.name)))
         own: Nemesis = (
             _PlaceholderNemesis()
             if from_record
@@ -141,22 +193,32 @@ def load_user_nemesis_factory(name: str, from_record: bool) -> Factory:
         raise NemesisError(f'{name}: acts_like: it must be a list of kinds of fault, as in ["kill"]')
     if mistake := find_unknown_kind_error(_get_declared_kinds(own) or ()):
         raise NemesisError(f"{name}: acts_like: {mistake}")
-    kind = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name.rpartition(":")[2]).lower()
-    if kind in KINDS:  # otherwise checkers would take it for the built-in fault
-        kind = f"own-{kind}"
+    kind = _choose_name(re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name.rpartition(":")[2]).lower())
 
     def build_package(
         nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
     ) -> Package:
         return build_package_of_kind(
             name=kind,
-            capabilities=own.needs,
+            capabilities=frozenset(own.needs),
             nemesis=_UserNemesisAdapter(own, kind),
             generator=schedule_faults(kind, list(own.targets), timing, random),
             colour="#525252",
         )
 
     return build_package
+
+
+def _choose_name(wanted: str) -> str:
+    """Return a name for the history that checkers cannot take for that of a built-in fault."""
+    return f"own-{wanted}" if wanted in KINDS else wanted
+
+
+def _build_package_of_user_kind(
+    kind: FaultKind, nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
+) -> Package:
+    package = build_simple_package(kind, nodes, timing, random, capabilities)
+    return replace(package, nemesis=_UserKindAdapter(package.nemesis, kind), safety_only=kind.safety_only)
 
 
 # The name in earlier releases.

@@ -310,7 +310,8 @@ def _iter_end_times(plan: FaultPlan, fault_seconds: float) -> Iterator[float]:
 def _iter_mistakes(
     fault: PlannedFault, timing: FaultTiming, capabilities: frozenset[str]
 ) -> Iterator[tuple[str, str]]:
-    count, key, cuts = len(timing.nodes), fault.victim_key, get_fault_kind(fault.kind).cuts
+    count, key, kind = len(timing.nodes), fault.victim_key, get_fault_kind(fault.kind)
+    separates_target = kind.cuts and kind.aim_at_links is not None
     lacks = {
         "follower": count < 2,
         "minority": count < 3,
@@ -325,9 +326,9 @@ def _iter_mistakes(
             choices = ", ".join(list_suggested_targets(roles, timing)) + describe_services(timing)
             yield where, f"this cluster has no {word!r}; there are {choices}"
     for word in fault.variants if fault.all_victims else ():
-        if word in (*SEQUENCES, STRAGGLER, CONSTANT) or cuts:
+        if word in (*SEQUENCES, STRAGGLER, CONSTANT) or separates_target:
             yield key, f"{word!r} cannot be combined with victims; there are {', '.join(known)}"
-    if cuts and ("all" in fault.victims or {*fault.victims} >= {*(timing.nodes or [""])}):
+    if separates_target and ("all" in fault.victims or {*fault.victims} >= {*(timing.nodes or [""])}):
         yield key, "a partition separates its target from the other nodes; leave some out"
     if fault.links and (
         both := {*fault.links.senders} & {*fault.links.receivers} & {*timing.nodes, "leader"}

@@ -3,23 +3,27 @@
 A simple kind says only what to do to some nodes (`FaultKind.inject`). It takes the targets and the sequences
 of `kill`. A graceful stop is part of a rolling deployment: a node that listened on the system's port gets
 time to do so again, before the next one is stopped.
+
+The kills, pauses and cuts that a kind declares join the active faults, so that no other fault's heal undoes
+them.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from random import Random
 from typing import Any
 
-from splitbrain.harness.faults.active import Effect
-from splitbrain.harness.faults.kinds import FaultId, FaultKind
+from splitbrain.harness.faults.active import Effect, pause_unless_ended
+from splitbrain.harness.faults.kinds import FaultId, FaultKind, FaultRecord
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.declared import get_ports
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.nemesis import effects, targets
 from splitbrain.nemesis.factory import build_package_of_kind
@@ -63,26 +67,52 @@ class SimpleNemesis:
             environment.plans.append((loop.time(), operation.f, {"nodes": nodes}))
         new = environment.active.get_shared(effects.Victims).add(fault, nodes)
         if kind.kills:
-            new = nodes
             await effects.add_effect(environment, fault, Effect(down=frozenset(nodes)))
         assert kind.inject is not None
-        fields = await kind.inject(environment, new)
-        return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note, **(fields or {})}
+        fields = _to_fields(await kind.inject(environment, nodes if kind.kills or kind.cuts else new))
+        if kind.pauses:
+            await effects.add_effect(environment, fault, Effect(paused=frozenset(nodes)))
+        if kind.cuts:
+            if (cut := FaultRecord.decode(fields).cut) is None:
+                example = '{"cut": [("n1", "n2")]}'
+                raise InjectionError(
+                    f"{kind.name} has `cuts`, so `inject` must return links, as in {example}"
+                )
+            if (recorded := FaultRecord.decode(operation.value).cut) is not None:  # a replay's may be shrunk
+                cut = recorded
+            await effects.set_cut(environment, fault, cut)
+            fields["cut"] = sorted(cut)
+        return {"target": targets.get_target_name(operation.value), "nodes": nodes, **note, **fields}
 
     async def _stop(self, environment: Environment, stop: FaultId) -> dict[str, Any]:
         kind, active = self._kind, environment.active
         freed = active.get_shared(effects.Victims).remove(stop)
         nodes: Sequence[str] = [node for node in environment.cluster.nodes if node in freed]
-        fields = await kind.heal(environment, nodes) if kind.heal else None
+        fields = _to_fields(await kind.heal(environment, nodes)) if kind.heal else {}
+        if kind.cuts:
+            fields["cut"] = []
         if kind.kills:
             nodes = await effects.heal_and_restart(environment, stop)
-        return {"nodes": nodes, **(fields or {})}
+        elif kind.pauses or kind.cuts:
+            await effects.heal(environment, stop)
+        if kind.pauses:
+            for node in sorted(freed & active.state.paused):  # `heal` may have resumed another fault's victim
+                await pause_unless_ended(environment.cluster, node)
+            nodes = [node for node in nodes if node not in active.state.paused]
+        return {"nodes": nodes, **fields}
 
     async def _await_last_victims(self, environment: Environment, nodes: Sequence[str]) -> None:
         # Connections would shift the times of an exact replay.
         if not isinstance(asyncio.get_running_loop(), VirtualTimeLoop):
             await _await_listeners(environment, [node for node in self._listeners if node not in nodes])
             self._listeners = [node for node in nodes if await _is_listening(environment, node)]
+
+
+def _to_fields(result: object) -> dict[str, Any]:
+    """Return the history's fields for the result of `inject` or `heal`."""
+    if isinstance(result, Mapping):
+        return dict(result)
+    return {} if result is None else {"told": result}
 
 
 async def _await_listeners(environment: Environment, nodes: Sequence[str]) -> None:
@@ -108,11 +138,16 @@ def build_simple_package(
     kind: FaultKind, nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule of a simple kind. With `kind` bound, this is a `Factory`."""
-    # Some worlds can stop a node gracefully, but cannot kill it.
-    can_stop = kind.is_graceful and "stop" in capabilities
+    needs = {*kind.needs}
+    if kind.is_graceful and "stop" in capabilities:  # some worlds can stop a node, but cannot kill it
+        needs = needs - {"kill"} | {"stop"}
+    if kind.cuts:
+        needs.add("cut")
+    if kind.pauses:
+        needs.add("pause")
     return build_package_of_kind(
         name=kind.name,
-        capabilities=kind.needs - {"kill"} | {"stop"} if can_stop else kind.needs,
+        capabilities=frozenset(needs),
         nemesis=SimpleNemesis(kind),
         generator=schedule_kills(kind.name, nodes, timing, random, capabilities),
         colour=kind.colour,

@@ -173,6 +173,11 @@ class FaultPlan(msgspec.Struct, frozen=True):
         return tuple(dict.fromkeys(fault.kind for fault in self.faults))
 
     @property
+    def own_kinds(self) -> list[str]:
+        """The user's own kinds of fault, each as "module:Class"."""
+        return [*dict.fromkeys(fault.kind for fault in self.faults if fault.is_custom)]
+
+    @property
     def is_empty(self) -> bool:
         return not (self.faults or self.mixture)
 

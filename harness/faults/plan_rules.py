@@ -52,7 +52,7 @@ def _iter_mistakes(
         yield relation, f'no earlier fault has name = "{trigger.anchor}"; the names are {[*earlier]}'
     if anchor is None and (roles := sorted({*RELATIVE_ROLES} & {*fault.all_victims, *trigger.seen_on})):
         yield fault.victim_key, f"{roles[0]} refers to another fault; name that one with `during` or `after`"
-    if fault.links and not kind.affects_only_links:
+    if fault.links and not kind.aim_at_links:
         yield fault.victim_key, f"{fault.kind} hits nodes, not links; use `target`"
     if fault.links and fault.victims:
         yield "target", "a fault has either a target or links; remove one"

@@ -108,6 +108,14 @@ def parse_place(text: str, *, may_arm: bool = False) -> Place:
     return Place(found[1], found[3] or "", float(found[2] or 0))
 
 
+def list_own_kinds(nemesis: str) -> list[str]:
+    """Return each "module:Class" in a record's `nemesis`, which may also be a label such as "script"."""
+    try:
+        return parse_plan(nemesis).own_kinds
+    except NemesisError:
+        return []
+
+
 def format_plan(plan: FaultPlan) -> str:
     """Return the plan's value of `--nemesis`. Its `moment`, `interval` and `duration` are other options."""
     items = [plan.mixture] if plan.mixture else [*map(format_fault, plan.faults)]
@@ -171,8 +179,8 @@ def _split_items(text: str) -> Iterator[tuple[str, dict[str, str] | None]]:
 
 def _parse_head(head: str, form: type[PlannedFault] = PlannedFault) -> PlannedFault:
     kind, *words = head.split(":", 1 if form is FaultOption else -1)
-    if kind not in KINDS:
-        return form(head)
+    if kind not in KINDS:  # a user's "module:Class", which victims may follow
+        kind, words = ":".join(head.split(":")[:2]), head.split(":")[2:]
     victims = tuple(filter(is_role_or_position, words))
     return form(kind, victims, tuple(one for one in words if one not in victims))
 

@@ -245,7 +245,12 @@ def validate_fault_value(f: str, value: Any, nodes: Collection[str]) -> str | No
     For example, it is an error to cut a link to a node that is not in `nodes`. A value that only names a
     target, such as "leader", is not checked.
     """
-    if not (f in FAULTS and is_fault_start(f) and isinstance(value, Mapping)):
+    return find_order_error(f, value, nodes) if f in FAULTS else None
+
+
+def find_order_error(f: str, value: Any, nodes: Collection[str]) -> str | None:
+    """Return what `validate_fault_value` does, also for a user's own kind, which takes nodes."""
+    if not (is_fault_start(f) and isinstance(value, Mapping)):
         return None
     kind = parse_fault_name(f)
     try:

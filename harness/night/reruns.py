@@ -169,7 +169,6 @@ class FaultSearch:
             builder = ScriptBuilder(base, recorded, failure, _find_hit_time(directory, history, cause))
         except scenario.BrokenScenario:
             return None
-        # A script cannot express a user's own faults.
         return builder if self._done or self._can_run(builder.build_rerun(builder.suspects)) else None
 
 

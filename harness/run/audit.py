@@ -34,6 +34,7 @@ from splitbrain.harness.faults.kinds import (
     decode_record,
     get_fault_kind,
 )
+from splitbrain.harness.faults.kinds.processes import PauseRecord
 from splitbrain.harness.faults.operations import is_fault_start, parse_fault_name
 from splitbrain.harness.worlds import (
     ORDINARY,
@@ -122,7 +123,7 @@ class FaultVerifier:
         if not (kind.cuts or kind.degrades_links):
             return ""
         async with self._active.links_lock:
-            if kind.pauses:
+            if isinstance(record, PauseRecord) and record.held:
                 await self._verify_held_links({link for link in self._links if link[1] in record.aimed_nodes})
                 return self._unverified
             if kind.affects_only_links:

@@ -75,6 +75,8 @@ def encode(scenario: Scenario) -> bytes:
     fields = scenario.to_builtins()
     if scenario.origin is None or scenario.origin.is_resolved:
         del fields["origin"]
+    if not scenario.own_kinds:
+        del fields["own_kinds"]
     lines = []
     for name, value in fields.items():
         if name in ("startup", "operations", "faults", "departures", "lookups") and value:

@@ -23,7 +23,8 @@ from splitbrain.harness.assembly import (
     new_test_record,
     probe_world_capabilities,
 )
-from splitbrain.harness.faults.kinds import KILL
+from splitbrain.harness.faults.kinds import KILL, KINDS
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.replayed import name_fault, require_fault
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.generator import Operation, nanoseconds
@@ -48,7 +49,8 @@ VERSION = 8
 `assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Version 7
 added `egress` in `placement`, the `key` of faults and steps, `wait` and `overlaps`. It also covers what 0.3.0
 wrote as version 6: `request` and `terminate` faults, and `names` without `placement`. Version 8 added
-`optional`, `key`, `origin`, and a key in `script.symptom`. The defaults give an older file its meaning."""
+`optional`, `key`, `origin`, `own_kinds`, and a key in `script.symptom`. The defaults give an older file its
+meaning."""
 _FIRST_VERSION_WITH_OPTIONAL = 8
 
 MILLISECOND_NS = 1_000_000
@@ -145,6 +147,8 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The faults while the cluster forms, timed from the start of its processes (simulator only)."""
     operations: list[Invocation] = msgspec.field(default_factory=list)
     faults: list[Fault] = msgspec.field(default_factory=list)
+    own_kinds: list[str] = msgspec.field(default_factory=list)
+    """The "module:Class" of each kind of fault that is not built in."""
     optional: list[str] = msgspec.field(default_factory=list)
     """The names of the faults that need not fire, such as those that did not in the recorded run."""
     departures: list[PacketOrDiskFault] = msgspec.field(default_factory=list)
@@ -157,7 +161,19 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         """The kinds of fault in the scenario, as a value for `--nemesis`."""
         kinds = {fault.kind for fault in self.faults} | ({KILL.name} if self.left_out else set())
         kinds |= {parse_fault_name(step.f) for step in self.script.all_steps} if self.script else set()
+        if self.own_kinds and kinds - KINDS.keys():
+            return ",".join([*self.own_kinds, *sorted(kinds & KINDS.keys())])
         return ",".join(sorted(kinds)) or "none"
+
+    def require_known_faults(self, test: Test) -> None:
+        """Raise NemesisError for a fault that none of `own_kinds` performs. Only their code can tell."""
+        known = test.nemesis.nemesis.fs
+        used = {fault.f for fault in self.faults}
+        if self.script is not None:
+            used.update(step.f for step in self.script.all_steps)
+        if self.own_kinds and (unknown := used - known):
+            names = ", ".join(sorted(known))
+            raise NemesisError(f"no fault {min(unknown)[:80]!r}; with `own_kinds`, the scenario has {names}")
 
     @property
     def node_names(self) -> list[str]:
@@ -228,6 +244,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         if self.script is not None:
             raise ValueError("a scenario with a script is run by splitbrain.harness.shrinking.script_runs")
         test = build_test(self.build_test_record(world))
+        self.require_known_faults(test)
         # An edited file may be out of order, and a generator waits for its first entry.
         operations = tuple(sorted(self.operations, key=attrgetter("at")))
         faults, nemesis = _schedule_faults(self.faults), RecordedNemesis(test.nemesis.nemesis)

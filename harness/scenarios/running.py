@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 import msgspec
 
 from splitbrain.harness.assembly import build_test
+from splitbrain.harness.faults.plan_text import list_own_kinds
 from splitbrain.harness.faults.replayed import MISSED_FAULT, list_missed_faults, require_fault
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
@@ -219,6 +220,7 @@ def build_scenario_from_run(
         rate=record.rate,
         time_limit=max(record.time_limit, course.healed),
         entropy=record.seed,
+        own_kinds=list_own_kinds(record.nemesis),
         safety_only=test.nemesis.safety_only,
         final=test.script is None or test.script.final,
         recovered=course.recovered,

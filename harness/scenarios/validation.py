@@ -10,8 +10,9 @@ from typing import Any
 
 from splitbrain.harness import limits, registry, trust
 from splitbrain.harness.faults import values as fault_values
-from splitbrain.harness.faults.kinds import MAINTENANCE, STARTUP_KINDS
-from splitbrain.harness.faults.timeline import is_fault_start
+from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE, STARTUP_KINDS
+from splitbrain.harness.faults.plan_text import list_own_kinds
+from splitbrain.harness.faults.timeline import is_fault_operation, is_fault_start, parse_fault_name
 from splitbrain.harness.options import limits as run_limits
 from splitbrain.harness.scenarios.fault_script import (
     FaultScript,
@@ -98,8 +99,11 @@ def _iter_value_errors(scenario: Scenario) -> Iterator[str]:
             yield f"operation {number}: no {invocation.f[:80]!r}; {known}"
         if not 0 <= invocation.thread < scenario.concurrency:
             yield f"operation {number}: thread {invocation.thread} of {scenario.concurrency}"
+    for name in scenario.own_kinds:
+        if list_own_kinds(name) != [name]:
+            yield f"own_kinds: {name[:80]!r} must have the form module:Class"
     for number, fault in enumerate(scenario.faults):
-        yield from _iter_fault_errors(f"fault {number}", fault.f, fault.value, nodes)
+        yield from _iter_fault_errors(f"fault {number}", fault.f, fault.value, nodes, scenario.own_kinds)
         if fault.wait and not is_fault_start(fault.f):
             yield f"fault {number}, {fault.f}: only a start can wait; add the time to its `at`"
     yield from _iter_startup_errors(scenario.startup, nodes)
@@ -120,8 +124,13 @@ def _iter_value_errors(scenario: Scenario) -> Iterator[str]:
             yield f"left_out: there is no node {name}"
 
 
-def _iter_fault_errors(place: str, f: str, value: Any, nodes: Sequence[str]) -> Iterator[str]:
-    if f not in fault_values.FAULTS:
+def _iter_fault_errors(
+    place: str, f: str, value: Any, nodes: Sequence[str], own_kinds: Sequence[str] = ()
+) -> Iterator[str]:
+    if own_kinds and is_fault_operation(f) and parse_fault_name(f) not in KINDS:
+        if why := fault_values.find_order_error(f, value, nodes):
+            yield f"{place}, {f}: {why}"
+    elif f not in fault_values.FAULTS:
         yield f"{place}: no {f!r}; there are {', '.join(sorted(fault_values.FAULTS))}"
     elif why := fault_values.validate_fault_value(f, value, nodes):
         yield f"{place}, {f}: {why}"
@@ -149,7 +158,7 @@ def _iter_script_errors(scenario: Scenario, script: FaultScript, nodes: Sequence
     if script.steps and not any(step.after for step in script.steps):
         yield "script: its steps repeat, so one of them must have an `after` of more than 0"
     for label, step in script.steps_by_label.items():
-        yield from _iter_fault_errors(label, step.f, step.value, nodes)
+        yield from _iter_fault_errors(label, step.f, step.value, nodes, scenario.own_kinds)
         yield from (f"{label}, {step.f}: {why}" for why in find_step_field_errors(step, nodes))
     yield from find_schedule_errors(script, scenario.time_limit)
 
@@ -161,6 +170,8 @@ def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> Non
     `registry.UnknownName`.
     """
     trust.check_run_is_allowed(path, scenario, scenario.workload, None if world else scenario.world)
+    for name in scenario.own_kinds:
+        trust.check_nemeses_are_allowed(path, name)
     for name, value in scenario.placement.items():
         raise trust.TrustRequired(path, name, value, "chooses the nodes' software")
     system = registry.create_system(scenario.system)

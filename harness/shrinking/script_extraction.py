@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.kinds import FaultId, FaultRecord, decode_record
 from splitbrain.harness.faults.operations import FaultOperation, list_fault_operations
 from splitbrain.harness.faults.plan import FaultPlan
-from splitbrain.harness.faults.plan_text import parse_plan
+from splitbrain.harness.faults.plan_text import list_own_kinds, parse_plan
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
     LEADER_TARGETS,
@@ -54,6 +54,7 @@ def extract_script(
         rate=record.rate,
         time_limit=record.time_limit,
         entropy=record.seed,
+        own_kinds=list_own_kinds(record.nemesis),
         safety_only=record.judging is not None and record.judging.safety_only,
         script=FaultScript(symptom),
     )

@@ -45,6 +45,7 @@ def build_script_test(scenario: Scenario) -> Test:
     """
     record = scenario.build_test_record(scenario.world)
     test, script = build_test(record), get_script(scenario)
+    scenario.require_known_faults(test)
     capabilities = scenario.create_world(scenario.world).capabilities.union(record.besides)
     reads_clocks = CHECK_OFFSETS in test.nemesis.nemesis.fs and "clock reading" in capabilities
     steps = script.steps_by_label

@@ -79,7 +79,8 @@ def list_texts(spec: BaseSpec) -> list[tuple[str, Role]]:
 
 def list_module_names(spec: BaseSpec) -> list[str]:
     """Return the modules of the classes that the description names as `module:Class`."""
-    names = " ".join(getattr(spec, field, "") for field in ("system", "workload", "world", "nemesis"))
+    texts = [getattr(spec, field, "") for field in ("system", "workload", "world", "nemesis")]
+    names = " ".join([*texts, *getattr(spec, "own_kinds", ())])
     return [
         name for name in re.findall(r"(?<![\w.])(\w[\w.]*+):\w", names) if not name.startswith("splitbrain.")
     ]

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 from splitbrain.harness import registry
+from splitbrain.harness.faults.kinds import FaultKind
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_files import is_plan_file
 from splitbrain.harness.faults.plan_text import parse_plan
@@ -137,6 +138,7 @@ def _check_class_may_load(file: Path, kind: str, name: str, protocol: type) -> N
         raise registry.UnknownName(f"{error}, but in {directory}; if you trust this file, add --trust")
     if (reason := modules.explain_import_refusal(found, file)) is not None:
         raise TrustRequired(file, kind, name, reason)
-    named = registry.import_class(kind, name, search_here=found.needs_current_directory)
-    if not registry.has_protocol_methods(named, protocol):
+    named: object = registry.import_class(kind, name, search_here=found.needs_current_directory)
+    is_fault_kind = protocol is _CustomNemesisProtocol and isinstance(named, FaultKind)
+    if not (is_fault_kind or registry.has_protocol_methods(named, protocol)):
         raise TrustRequired(file, kind, name, f"is not a class with the methods of a {kind}")

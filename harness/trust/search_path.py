@@ -36,6 +36,7 @@ class _NamedClasses(BaseSpec, frozen=True, kw_only=True):
     workload: str = ""
     world: str = "sim"
     nemesis: str = ""
+    own_kinds: tuple[str, ...] = ()
 
 
 def _read_module_directories(path: Path) -> list[Path]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
 
 from splitbrain.harness.faults.kinds.narration import Narration, quote
-from splitbrain.harness.faults.kinds.record import FaultRecord
+from splitbrain.harness.faults.kinds.record import FaultRecord, Link
 from splitbrain.harness.faults.wording import format_nodes
 
 if TYPE_CHECKING:
@@ -25,6 +25,27 @@ class FaultId(NamedTuple):
     def heals(self, other: FaultId) -> bool:
         """Return whether a stop that names this identity ends the fault `other`."""
         return self.kind == other.kind and self.key in (None, other.key)
+
+
+class LinkEnds(NamedTuple):
+    """The nodes that a fault plan has chosen for a fault on links."""
+
+    victims: Sequence[str]
+    receivers: Sequence[str] | None
+    """The other end of the links, or None if the plan names only a target."""
+    nodes: Sequence[str]
+    """All nodes that can be at the other end."""
+    is_one_way: bool = False
+
+    def list_links(self, peers: Sequence[str], *, outgoing: bool = True, incoming: bool = True) -> list[Link]:
+        """Return the links that the plan names. For a target, return those between it and `peers`."""
+        if self.receivers is not None:
+            peers, outgoing, incoming = self.receivers, True, not self.is_one_way
+        pairs = [(victim, peer) for victim in self.victims for peer in peers if victim != peer]
+        links = {*pairs} if outgoing else set()
+        if incoming:
+            links.update((peer, victim) for victim, peer in pairs)
+        return sorted(links)
 
 
 class FaultContext(Protocol):
@@ -51,7 +72,8 @@ async def act_on_each(nodes: Sequence[str], action: Callable[[str], Awaitable[ob
 class FaultKind:
     """What one type of fault, such as "partition" or "kill", does to a cluster.
 
-    The history records such a fault as the operations `start-<name>` and `stop-<name>`.
+    The history records such a fault as the operations `start-<name>` and `stop-<name>`. A flag states an
+    effect that any kind may have, so no code may infer a kind's variants or the form of its values from one.
     """
 
     name: str
@@ -91,8 +113,6 @@ class FaultKind:
     """Only one fault of the kind can be active at a time."""
     needs_files: bool = False
     """It has no effect on a node that writes nothing to its data directory."""
-    needs_steady_cluster: bool = False
-    """No other fault may start during its operation, which relies on a check of the cluster."""
     is_graceful: bool = False
     """Its nodes get time to finish their work before they are down. A pod is then replaced by a new one."""
     drawn: Literal["always", "for applications", "on request"] = "always"
@@ -103,12 +123,15 @@ class FaultKind:
     """The variant of a plan's fault that names its victims, if the other variants choose further nodes."""
     variant_aliases: tuple[tuple[str, str], ...] = ()
     """Words that a plan may use, each with the variant that it stands for."""
-    has_adapter_variants: bool = False
-    """The adapter names its variants, so an option's word is no service, even if one has that name."""
+    aim_at_links: Callable[[Any, LinkEnds], Any] | None = None
+    """For a kind whose nemesis takes links, and not nodes. Returns the value of a start with the links that
+    a fault plan has chosen. Only such a kind accepts `between`, `from` and `to`."""
     inject: NodeAction | None = None
-    """For a simple kind, starts the fault on its nodes. `nemesis.simple` does the rest."""
+    """For a simple kind, starts the fault on its nodes. `nemesis.simple` does the rest. With `cuts`, it only
+    returns the links, as in `{"cut": [("n1", "n2")]}`."""
     heal: NodeAction | None = None
-    """Undoes `inject` on the nodes that no other fault of the kind hits. Killed nodes restart without it."""
+    """Undoes `inject` on the nodes that no other fault of the kind hits. Without it, killed nodes still
+    restart, paused nodes resume, and cut links open."""
     record_type: type[FaultRecord] = FaultRecord
     choose_variant: Callable[[Any], FaultKind] | None = None
     """Returns the kind that a start's record belongs to, if several kinds have this name in histories."""
@@ -118,6 +141,13 @@ class FaultKind:
     """The colour of a simple kind in charts."""
     stop_text: str = ""
     """What a script calls the stop, if the kind's name is not a plain word."""
+
+    def __post_init__(self) -> None:
+        if isinstance(self.needs, str):
+            raise TypeError(f"`needs` of the fault {self.name} must be a set, as in {{{self.needs!r}}}")
+        object.__setattr__(self, "needs", frozenset(self.needs))
+        if self.inject and self.kills and self.stop_starts == "none":  # `nemesis.simple` restarts the nodes
+            object.__setattr__(self, "stop_starts", "all")
 
     def refine(self, record: FaultRecord) -> FaultKind:
         """Return the variant of this kind that a start with this record has injected."""
@@ -133,8 +163,7 @@ class FaultKind:
             return f"{self.name} fault ({effect})" if effect else f"{self.name} fault"
         nodes = format_nodes(record.hit_nodes)
         if self.noun or self.kills or self.pauses:
-            held = " with incoming messages held" if self.pauses and self.degrades_links else ""
-            return f"{self.noun or self.name} of {nodes}{held}"
+            return f"{self.noun or self.name} of {nodes}"
         name = self.name if self.operator_action else f"{self.name} fault"
         return (
             f"{name} ({', '.join(record.variants)}) on {nodes}" if record.variants else f"{name} on {nodes}"
@@ -168,4 +197,15 @@ class FaultKind:
 
     @property
     def affects_only_links(self) -> bool:
-        return (self.cuts or self.degrades_links) and self.restarts == "never" and not self.pauses
+        affects_nodes = self.kills or self.pauses or self.restarts != "never"
+        return (self.cuts or self.degrades_links) and not affects_nodes
+
+    @property
+    def needs_steady_cluster(self) -> bool:
+        """Whether no other fault may start during its operation, which may be wiping a disk."""
+        return self.operator_action and self.replaces_nodes
+
+    @property
+    def has_adapter_variants(self) -> bool:
+        """Whether its variants are the adapter's operations. A service may have the same name as one."""
+        return "operations" in self.needs

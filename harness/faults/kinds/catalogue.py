@@ -31,6 +31,14 @@ _SIMPLE_KINDS = [
 ]
 """The modules of this package whose `KIND` needs no nemesis of its own."""
 
+
+def _import_simple_kind(module: str) -> FaultKind:
+    kind = getattr(import_module(f"{__package__}.{module}"), "KIND", None)
+    if not (isinstance(kind, FaultKind) and kind.inject):
+        raise TypeError(f"{__package__}.{module} must define KIND = FaultKind(NAME, inject=FUNCTION)")
+    return kind
+
+
 STARTUP_KINDS = (PARTITION, NETWORK, PAUSE, CRASH_POINT, POWER, KILL)
 """The kinds that can hit before the cluster has formed, in the order in which they are healed."""
 
@@ -41,7 +49,7 @@ KINDS: Mapping[str, FaultKind] = {
             *(PARTITION, NETWORK, CLOCK, DISK, POWER, CRASH_POINT, KILL, PAUSE),
             *(PROCESSOR, MEMORY, DESCRIPTORS, MEMBERSHIP, MAINTENANCE, UPGRADE, SYSCALL, SYSCALL_ERROR),
             *(GOROUTINE, REQUEST),
-            *(import_module(f"{__package__}.{module}").KIND for module in _SIMPLE_KINDS),
+            *map(_import_simple_kind, _SIMPLE_KINDS),
         )
     },
     CRASH_IMAGES.name: CRASH_IMAGES,

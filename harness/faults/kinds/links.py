@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Self
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 
-from splitbrain.harness.faults.kinds.base import FaultKind
+from splitbrain.harness.faults.kinds.base import FaultKind, LinkEnds
 from splitbrain.harness.faults.kinds.narration import Narration, join_words
 from splitbrain.harness.faults.kinds.record import (
     FaultRecord,
@@ -161,17 +161,29 @@ def _format_links(nodes: Sequence[str], links: Sequence[Link]) -> str:
     return few if len(links) <= 4 else f"{len(links)} links"
 
 
+def _aim_partition(value: object, ends: LinkEnds) -> dict[str, Any]:
+    return {"cut": ends.list_links([node for node in ends.nodes if node not in ends.victims])}
+
+
+def _aim_network_fault(value: Mapping[str, Any], ends: LinkEnds) -> dict[str, Any]:
+    usual = value["links"]  # those of the variant, which may imply a direction
+    links = ends.list_links(ends.nodes, outgoing=usual != "to-one", incoming=usual != "from-one")
+    return {**value, "links": links}
+
+
 PARTITION = FaultKind(
     "partition",
     cuts=True,
     victims_known=True,
     needs=frozenset({"cut"}),
     aimed_variant="one",
+    aim_at_links=_aim_partition,
     record_type=PartitionRecord,
 )
 NETWORK = FaultKind(
     "network",
     degrades_links=True,
     depends_on_host=True,
+    aim_at_links=_aim_network_fault,
     record_type=NetworkRecord,
 )

@@ -171,7 +171,6 @@ MEMBERSHIP = replace(
     UPGRADE,
     name="membership",
     replaces_nodes=True,
-    needs_steady_cluster=True,
     needs=frozenset({"membership"}),
     record_type=MembershipRecord,
 )
@@ -181,6 +180,5 @@ MAINTENANCE = replace(
     restarts="never",
     spares_majority=True,
     needs=frozenset({"operations"}),
-    has_adapter_variants=True,
     record_type=MaintenanceRecord,
 )

@@ -79,6 +79,11 @@ class PauseRecord(FaultRecord, frozen=True, kw_only=True):
             )
         return text
 
+    def describe_briefly(self) -> str | None:
+        if not (self.held and self.nodes):
+            return None
+        return f"pause of {format_nodes(self.hit_nodes)} with incoming messages held"
+
     def describe_step(self) -> str | None:
         return f"pause {', '.join(self.aimed_nodes)}, and hold back incoming messages" if self.held else None
 

@@ -57,7 +57,7 @@ RESTARTING = {
 @pytest.mark.parametrize("name", [*KINDS, "fill-disk"])
 def test_a_server_may_go_back_only_after_a_fault_that_can_restart_it(name):
     recorded = KINDS[name].name if name in KINDS else name
-    restarting = name in RESTARTING or name not in KINDS
+    restarting = name in RESTARTING or name not in KINDS or KINDS[name].kills
     start = {"nodes": ["n2"], "condition": "slow" if name == "disk" else "full"}
     stop = {"nodes": ["n2"] if restarting or name == "pause" else []}
     between = [*fault(f"start-{recorded}", start), *fault(f"stop-{recorded}", stop)]

@@ -129,6 +129,7 @@ VARIANTS = {
     ],
     "request": [({**REQUEST, "action": one}, N2 | HIT) for one in requests.ACTIONS],
 }
+VARIANTS |= {name: [(N2, N2)] for name, kind in KINDS.items() if kind.inject and name not in VARIANTS}
 
 
 @pytest.mark.parametrize(("kind", "start", "stop", "sentence"), SENTENCES, ids=[one[0] for one in SENTENCES])

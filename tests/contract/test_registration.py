@@ -1,7 +1,8 @@
-"""Adds a kind of fault to a copy of the package, with one file and one line, and uses it as a user would."""
+"""Adds faults and a workload to a copy of the package, each with one file and one line, and uses them."""
 
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -10,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.history import History
-from tests.support.commands import ROOT, SPLITBRAIN, replace_in
+from tests.support.commands import PYTEST, ROOT, SPLITBRAIN, replace_in
 
+EXTENSIONS = Path(__file__).parent / "extensions"
 KIND = """
 from splitbrain.harness.faults.kinds.base import FaultKind, act_on_each
 
@@ -59,7 +61,16 @@ def run(tmp_path):
     link_all_but(ROOT / "splitbrain", tmp_path / "splitbrain", ["harness", "faults", "kinds"])
     kinds = tmp_path / "splitbrain/harness/faults/kinds"
     (kinds / "freeze.py").write_text(KIND)
-    replace_in(kinds / "catalogue.py", '    "terminate",\n', '    "terminate",\n    "freeze",\n')
+    shutil.copy(EXTENSIONS / "reset.py", kinds)
+    for name in ("deaf", "reboot"):
+        (kinds / f"{name}.py").write_text(
+            f"{(EXTENSIONS / 'effects.py').read_text()}\nKIND = {name.upper()}\n"
+        )
+    (workloads := tmp_path / "splitbrain/workloads").unlink()
+    shutil.copytree(ROOT / "workloads", workloads)
+    shutil.copy(EXTENSIONS / "once.py", workloads)
+    replace_in(workloads / "__init__.py", '"echo":', '"once": "splitbrain.workloads.once:Once", "echo":')
+    replace_in(kinds / "catalogue.py", '"terminate",', '"terminate", "freeze", "reset", "deaf", "reboot",')
 
     def run(*command):
         environment = {**os.environ, "PYTHONPATH": str(tmp_path)}
@@ -81,7 +92,8 @@ def list_faults(directory):
     ]
 
 
-def test_it_works_in_plans_replays_and_reports(run, tmp_path):
+@pytest.mark.nightly
+def test_overlapping_faults_of_a_new_kind_work_from_the_command_line(run, tmp_path):
     (tmp_path / "plan.toml").write_text(PLAN)
     [found] = json.loads(run(*SPLITBRAIN, "test", "--json", "--nemesis=plan.toml", *SMALL))["runs"]
     directory = tmp_path / found["path"]
@@ -108,15 +120,11 @@ print(*(one.text for one in list_fault_spans(History.read(sys.argv[1]), ())), se
     assert list_faults(replayed) == list_faults(directory)
 
 
-def test_hunts_draw_it(run):
-    draws = """
-from random import Random
-from splitbrain.harness.hunt.experience import TrialStatistics
-from splitbrain.harness.hunt.space import build_trial_space
-from splitbrain.harness.options.parsing import parse_run_options
-from splitbrain.nemesis.sampler import PlanSampler
-fixed = ["--world=sim", "--workload=register", "--nodes=3"]
-space = build_trial_space(fixed).build_fault_space(None, parse_run_options(fixed, "hunt"), TrialStatistics())
-print(*{kind for seed in range(1000) for kind in PlanSampler(space, Random(seed)).draw().plan.kinds})
-"""
-    assert "freeze" in run(sys.executable, "-c", draws).split()
+def test_they_keep_the_contract(run, tmp_path):
+    chosen = "(once or reset or freeze or deaf or reboot or without_being_asked) and not extensions"
+    contract = Path(__file__).with_name("test_contract.py")
+    paths = shlex.join(map(str, [tmp_path, ROOT]))
+    output = run(
+        *PYTEST, "-v", contract, "-k", chosen, f"-opythonpath={paths}", f"--basetemp={tmp_path / 'runs'}"
+    )
+    assert "reported[once] PASSED" in output and "reported[reset-plan] PASSED" in output
