@@ -44,6 +44,8 @@ _CONFLICTS = (
 _SIGNS_OF_DIVERGENCE = ("shared-revision", "inconsistent-revision", "divergent", "incompatible-order")
 """The kinds of anomaly in which two nodes show different histories, which lag cannot explain."""
 _OLDEST_DIFFERENCE = "Oldest known difference"
+_CHECK_REASON_MAX = 390
+"""A failed check has no diagram, so its reason may fill a line of the story."""
 _SHORT_REASON_MAX = 160
 _CLIENT_ON_NODE = re.compile(r"(\bprocess \d+) on (?=(\w[\w.-]*\w|\w))")
 
@@ -89,7 +91,8 @@ class Finding:
     @property
     def has_short_reason(self) -> bool:
         """Whether `reason` can head the report. A longer one stands beside the evidence's diagram."""
-        return 0 < len(self.reason) <= _SHORT_REASON_MAX
+        limit = _CHECK_REASON_MAX if self.title == FAILED_CHECK else _SHORT_REASON_MAX
+        return 0 < len(self.reason) <= limit
 
     @property
     def detected_at(self) -> float:
