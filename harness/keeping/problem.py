@@ -16,7 +16,7 @@ from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.index.problems import find_problem, list_problems
 from splitbrain.harness.keeping.pool import Labels, Observation
 from splitbrain.harness.kept.entries import KeptFailure
-from splitbrain.harness.kept.needs import are_needs_met, label_step
+from splitbrain.harness.kept.needs import are_needs_met, drop_wider_needs, label_step
 from splitbrain.harness.night import causes
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.shrinking.repeat_records import RepeatedFailure, is_in_store
@@ -106,17 +106,12 @@ class Problem:
 
     def list_needs(self) -> tuple[tuple[str, ...], ...]:
         """Return the sets of faults after which it has shown, without those that contain another."""
-        sets = [*dict.fromkeys([self.labels, *self.sightings])]
-        least = [labels for labels in sets if not any(is_fewer(other, labels) for other in sets)]
-        return tuple(tuple(sorted(labels)) for labels in sorted(least, key=len))
+        sets = sorted([self.labels, *self.sightings], key=len)
+        return drop_wider_needs(tuple(sorted(labels)) for labels in sets)
 
 
 def _is_anomaly(key: str) -> bool:
     return get_kind(key) not in (*_REPORTED_BY_NODES, NOT_RECOVERED)
-
-
-def is_fewer(labels: Labels, other: Labels) -> bool:
-    return are_needs_met(labels, other) and not are_needs_met(other, labels)
 
 
 def read_problem(path: Path, chosen_keys: Sequence[str] = ()) -> Problem:

@@ -14,7 +14,7 @@ from splitbrain.harness import limits
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.kept import DIRECTORY, FILE
-from splitbrain.harness.kept.needs import label_planned_fault, split_label
+from splitbrain.harness.kept.needs import drop_wider_needs, label_planned_fault, split_label
 from splitbrain.harness.store.errors import StoreError
 from splitbrain.harness.store.failure_kinds import is_key
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
@@ -186,7 +186,7 @@ def parse_entry(text: str, directory: Path) -> KeptFailure:
         reason=reason,
         system=identify_system(system, directory),
         keys=tuple(dict.fromkeys(key for route in routes for key in route.keys)),
-        needs=tuple(dict.fromkeys(needs for route in routes for needs in route.needs)),
+        needs=drop_wider_needs(needs for route in routes for needs in route.needs),
         repeats=routes[0].repeats,
         routes=tuple(routes),
     )

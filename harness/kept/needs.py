@@ -59,6 +59,16 @@ def are_needs_met(needs: Iterable[str], labels: Collection[str]) -> bool:
     return all(any(is_match(need, label) for label in labels) for need in needs)
 
 
+def _is_fewer(labels: Collection[str], other: Collection[str]) -> bool:
+    return are_needs_met(labels, other) and not are_needs_met(other, labels)
+
+
+def drop_wider_needs(alternatives: Iterable[tuple[str, ...]]) -> tuple[tuple[str, ...], ...]:
+    """Return the alternatives without those that contain another, whose further faults explain nothing."""
+    distinct = dict.fromkeys(alternatives)
+    return tuple(needs for needs in distinct if not any(_is_fewer(other, needs) for other in distinct))
+
+
 def format_needs(alternatives: Iterable[Iterable[str]]) -> str:
     """Return a phrase such as "kill and pause, or partition"."""
     return ", or ".join(" and ".join(needs) or "no fault" for needs in alternatives)

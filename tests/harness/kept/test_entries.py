@@ -1,6 +1,7 @@
 import pytest
 
 from splitbrain.harness.kept.entries import InvalidEntry, find_directory, load_entries, read_entry
+from splitbrain.harness.kept.matching import match_entries
 
 FORMAT_1 = """\
 format = 1
@@ -65,3 +66,9 @@ def test_the_directory_is_found_within_the_project_or_beside_the_system_file(tmp
     assert find_directory(start=tmp_path / "other") is None
     assert len(load_entries(str(tmp_path / "app.toml"), tmp_path / "other")) == 1
     assert load_entries("etcd", tmp_path) == []
+
+
+def test_a_route_that_only_adds_faults_to_another_does_not_make_them_known(tmp_path):
+    entry = read_entry(write(tmp_path, FORMAT_1.replace('"pause"', '"partition"')))
+    match = match_entries([entry], "lost-write", {"kill@db", "partition"})
+    assert (match.standing, match.unexplained) == ("open", {"kill@db"})
