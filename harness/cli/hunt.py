@@ -40,10 +40,9 @@ def add_hunt_command(commands: Any) -> None:
     """Add the `hunt` subcommand."""
     hunt = commands.add_parser(
         "hunt",
-        usage="%(prog)s [options]",
         help="search for bugs with short trials that have random workloads, faults and settings",
         description="Search for bugs in a system: run short trials with random workloads, faults and "
-        "settings until the time budget is spent, and list the failures by symptom.",
+        "settings until the time budget is spent, and list each problem once.",
         epilog="A run option that you give applies to every trial. The hunt draws the workload, nodes, "
         "concurrency, rate, nemesis, interval, fault duration, moment, time limit and settings that you "
         "leave out.",
