@@ -10,6 +10,7 @@ Rules
 3. A fault explains only the errors of a process that lived through it. If a later process serves and then
    fails too, the system may be ending its sessions, so a further restart cannot earn a pass. The recovery
    gives each new process enough operations to show that.
+4. A program that the workload does not use cannot explain its errors, and is left running.
 """
 
 from __future__ import annotations
@@ -21,8 +22,10 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.test import Test
+from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster
 
 PATIENCE_SECONDS = 3.0
@@ -39,6 +42,7 @@ class ClientRestarts:
 
     def __init__(self, test: Test, cluster: Cluster, driver: PhaseDriver) -> None:
         self._command = test.options.client
+        self._test = test
         self._cluster = cluster
         self._driver = driver
         self._patience_ns = gen.nanoseconds(PATIENCE_SECONDS)
@@ -142,6 +146,9 @@ class ClientRestarts:
 
     async def _replace_program(self, may_lose_state: bool, has_relapsed: bool) -> bool:
         assert self._command
+        system, profile = self._test.system, get_profile(self._test.workload)
+        if isinstance(system, DescribedSystem) and not system.uses_client_program(profile):
+            return False
         began_ns, reason = self._driver.now(), self._last_error
         if not await client_program.restart_program(
             self._command, self._cluster, may_lose_state=may_lose_state

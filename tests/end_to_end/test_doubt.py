@@ -132,6 +132,15 @@ def test_a_client_library_that_has_shut_down_is_restarted(tmp_path):
 
 
 @pytest.mark.nightly
+def test_a_client_program_that_the_workload_does_not_use_is_not_blamed(tmp_path):
+    (tmp_path / "client.py").write_text(CLIENT.replace('["read", "write"]', "[]"))
+    keys = f'client = "{sys.executable} {{here}}/client.py"\nrate = 10\nrecovery = "5s"\n{REGISTER}{TABLE}'
+    found, _, text = run_server(tmp_path, "hangs", keys, *PAUSE, "--op-timeout=1")
+    assert found["outcome"] == "no liveness", text
+    assert not any("client program" in note for note in found["untested"])
+
+
+@pytest.mark.nightly
 def test_restarts_of_the_client_do_not_hide_that_each_session_soon_fails(tmp_path):
     (tmp_path / "client.py").write_text(CLIENT)
     keys = f'client = "{sys.executable} {{here}}/client.py"\nrate = 20\n{REGISTER}'

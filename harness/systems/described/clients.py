@@ -20,7 +20,7 @@ from splitbrain.harness.systems.described.setup import run_setup
 from splitbrain.harness.systems.readiness import check_is_running
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.systems.support.queries import use_client
-from splitbrain.harness.workload_profile import find_profile, list_profiles
+from splitbrain.harness.workload_profile import WorkloadProfile, find_profile, list_profiles
 from splitbrain.harness.worlds import Cluster, SetupError
 
 _COUNT_SECONDS = 10.0
@@ -37,6 +37,23 @@ class WithClients(DescribedPart):
         self._load: tuple[Cluster, Load] | None = None
         self._calls = [one for one in description.actions if isinstance(one, Call)]
         self.called_functions = tuple(dict.fromkeys(one.function for one in self._calls))
+        self._program_methods: set[str] = set()
+        """The client methods that the program performs in place of a row of `[http]`."""
+
+    def uses_client_program(self, profile: WorkloadProfile) -> bool:
+        """Return whether a workload's operations may reach the client program. Open a client first."""
+        if profile.drives_application and self.invariant:
+            roles = [
+                *self.invariant.submissions.values(),
+                *(check.actions for check in self.invariant.checks.values()),
+            ]
+        else:
+            optional = ("cas", "create", "delete") if "cas" in profile.functions else ()
+            methods = {*profile.requests, *optional}
+            if not profile.requests or methods & self._program_methods:
+                return True
+            roles = [self.description.requests.get(name, ()) for name in methods]
+        return any(isinstance(action, Call) for actions in roles for action in actions)
 
     def find_traffic_error(self, options: Options) -> str | None:
         """Return what the file's clients lack for a run with these options, or None."""
@@ -124,6 +141,8 @@ class WithClients(DescribedPart):
             offered = [name for name in client_program.list_functions() if hasattr(program, name)]
             # A program that has its own function for a row replaces the whole table.
             if not rows or rows.keys() & ({*offered} - {*self.called_functions}):
+                self._program_methods = {*offered}
                 return program
-            table.add_functions(program, [name for name in offered if name not in rows])
+            self._program_methods = {*offered} - rows.keys()
+            table.add_functions(program, sorted(self._program_methods))
         return table

@@ -71,7 +71,7 @@ def read_guarantees(reader: Reader, traffic: Traffic) -> Guarantees:
     top, source = reader.read_top(GuaranteeKeys), os.path.basename(reader.file)
     implied = {"invariant": Promise(traffic.invariant.describe(), source=source)} if traffic.invariant else {}
     if traffic.lifecycle_requests:
-        implied |= _read_promises(reader, ["lifecycle"])
+        implied |= _read_promises(reader, ["lifecycle"], {})
     tables = {name: one for name, one in reader.content.get("service", {}).items() if isinstance(one, dict)}
     return Guarantees(
         survives=None if top.survives is None else _read_kinds(reader, top.survives, "survives"),
@@ -82,7 +82,7 @@ def read_guarantees(reader: Reader, traffic: Traffic) -> Guarantees:
         },
         unconnected_services=[*_list_unconnected_services(reader.content, tables)],
         default_bounds=[key for key in BOUNDS if key not in reader.content],
-        promises=implied | _read_promises(reader, top.promises),
+        promises=implied | _read_promises(reader, top.promises, implied),
         failover_seconds=reader.read_seconds(top.failover, "failover"),
         recovery_seconds=RECOVERY_SECONDS
         if top.recovery is None
@@ -100,15 +100,17 @@ def _read_kinds(reader: Reader, given: object, key: str) -> Sequence[str]:
     return given
 
 
-def _read_promises(reader: Reader, given: list[str] | dict[str, Any]) -> dict[str, Promise]:
+def _read_promises(
+    reader: Reader, given: list[str] | dict[str, Any], implied: Mapping[str, Promise]
+) -> dict[str, Promise]:
     promises = {}
     for name, table in (given if isinstance(given, dict) else {name: {} for name in given}).items():
         one = reader.convert(
             {"model": table} if isinstance(table, str) else table, _Promise, f"promises.{name}."
         )
-        staleness = one.staleness
+        staleness, is_implied = one.staleness, name in implied and not one.model
         promises[name] = Promise(
-            one.sentence or _describe_promise(name, one.model),
+            one.sentence or (implied[name].sentence if is_implied else _describe_promise(name, one.model)),
             source=os.path.basename(reader.file),
             model=one.model,
             staleness=None
