@@ -132,6 +132,8 @@ class WorkloadTraits(Protocol):
     """The anomalies of which it shows a single occurrence. A hunt pairs it with faults that aim at them."""
     writes_steadily: bool = True
     """False if its clients mostly watch or pause, and so build up no backlog at any rate."""
+    removes_data: bool = False
+    """Whether it deletes data, which gives maintenance operations work to do."""
     needs_true_clocks: bool = False
     """Whether it checks expiry times, which it cannot do while the clocks are apart."""
     needs_all_nodes: bool = False

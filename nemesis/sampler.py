@@ -6,7 +6,6 @@ Rules
 2. Each fault keeps its own timing and trigger, and a draw has one fault of a kind.
 3. The more faults take nodes out, the longer are their gaps, so that the cluster still serves.
 4. A plan whose faults may all miss gets a second one whose faults do not, so that its run has a verdict.
-5. Kinds that are due come first, two in each plan.
 """
 
 from __future__ import annotations
@@ -46,9 +45,6 @@ _SECOND_PLAN_GAP = 0.5
 _JITTERS_SECONDS = (0.0, 0.003, 0.02, 0.1, 0.5)
 """The longest delay from a trigger to its fault. Some work takes a millisecond, and some a second."""
 _OPERATIONS_MAX = 3
-_DUE_KINDS_MAX = 2
-_TIMES_AT_PLACE = 3
-"""How often a fault hits a learned line. After that, nodes get past it to the trial's other places."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,8 +70,6 @@ class FaultSpace:
     """Whether a declared event has yet to happen."""
     unreliable: Collection[str] = ()
     """The kinds that often have no effect. They are optional, and get a second plan."""
-    due: Collection[str] = ()
-    """The kinds that the next runs must have, however few runs there are."""
     outlasts_failovers: bool = False
     """Whether a fault that is not brief lasts at least `failover_seconds`. A shorter one would be long enough
     for the checker to expect progress, and too short for the system to make any."""
@@ -112,14 +106,36 @@ class PlanSampler:
         # `upgrade` joins every plan, and a run in which no maintenance takes effect has no verdict.
         self._kinds = space.kinds.keys() - {UPGRADE.name, *[MAINTENANCE.name] * (not self._works)}
 
-    def draw(self, quantile: float | None = None) -> DrawnPlan:
-        """Draw a plan. `quantile`, in [0, 1), is the position of its first named plan in the table."""
-        if quantile is not None and (due := sorted(self._kinds.intersection(self._space.due))):
-            row = NamedPlan(1, [Pick(" ".join(due), counts=[_DUE_KINDS_MAX])], LONG[2:3], QUIET[2:])
-            return DrawnPlan(FaultPlan(self._draw_faults(row, ())), ("mixture",))
-        tickets, chance = self._list_tickets(()) or ["none"], self._random.random()
+    def draw(self, quantile: float | None = None, name: str = "", *, may_vary: bool = True) -> DrawnPlan:
+        """Draw a plan. It begins with the named plan `name`, if that is possible.
+
+        Otherwise `quantile`, in [0, 1), is the position of its first named plan in the table. Without
+        `may_vary`, it gets a second plan only if all of its faults may miss.
+        """
+        tickets, chance = self.list_tickets() or ["none"], self._random.random()
         position = self._random.random() if quantile is None else quantile
-        first = self.draw_named(tickets[int(position * len(tickets))])
+        first = self.draw_named(name if name in tickets else tickets[int(position * len(tickets))])
+        return self._vary(first, chance) if may_vary else self._vary(first)
+
+    def draw_with(self, labels: Sequence[str]) -> DrawnPlan:
+        """Draw a plan with faults such as "kill" and "maintenance:backup", or any if the space lacks them."""
+        parts = [label.partition(":") for label in labels]
+        if not (kinds := sorted(self._kinds.intersection(kind for kind, _, _ in parts))):
+            return self.draw()
+        operations = tuple(operation for _, _, operation in parts if operation)
+        timing = (BRIEF[:2], SHORT_QUIET) if operations else (LONG[2:3], QUIET[2:])
+        faults = self._draw_faults(NamedPlan(1, [Pick(kind) for kind in kinds], *timing), ())
+        may_miss = {*operations}.isdisjoint(self._works)
+        faults = tuple(
+            replace(fault, variants=operations, is_optional=fault.is_optional or may_miss)
+            if fault.kind == MAINTENANCE.name
+            else fault
+            for fault in faults
+        )
+        return self._vary(DrawnPlan(FaultPlan(faults), ("operations" if operations else "mixture",)))
+
+    def _vary(self, first: DrawnPlan, chance: float = 0.5) -> DrawnPlan:
+        """Return the plan with one field changed if `chance` is low, and with a second plan if it is high."""
         faults = first.plan.faults
         avoided: Collection[str] = ()
         if all(fault.is_optional for fault in faults):
@@ -129,7 +145,7 @@ class PlanSampler:
         if (
             faults
             and chance > 1 - _COMBINE_CHANCE
-            and (tickets := self._list_tickets((*first.plan.kinds, *avoided)))
+            and (tickets := self.list_tickets((*first.plan.kinds, *avoided)))
         ):
             name = self._random.choice(tickets)
             second = self._draw_faults(NAMED_PLANS[name], first.plan.kinds, _SECOND_PLAN_GAP, avoided)
@@ -147,7 +163,7 @@ class PlanSampler:
         return self.draw_named("crash-at-action" if moment and moment.event == "action" else "mixture")
 
     def extend_plan(self, plan: FaultPlan, aimed: Sequence[PlannedFault]) -> FaultPlan:
-        """Return `plan`, by chance with one field changed, and the `aimed` faults. All are optional."""
+        """Return `plan` with the `aimed` faults. All are optional."""
         random, faults, added = self._random, plan.faults, []
         for fault in aimed:
             place, gap, times = fault.trigger.at, QUIET[0], None
@@ -160,12 +176,11 @@ class PlanSampler:
                     faults = tuple(one for one in faults if one not in rivals)
             else:
                 duration = self._draw_duration(BRIEF * 2 * get_fault_kind(fault.kind).kills + LONG[:3])
-                place, times = replace(place, jitter=random.choice(_JITTERS_SECONDS[:4])), _TIMES_AT_PLACE
+                # After one hit, nodes get past the line to the trial's other places.
+                place, times = replace(place, jitter=random.choice(_JITTERS_SECONDS[:4])), 1
             every, duration = _round((duration + gap) * self._unit), _round(duration * self._unit)
             timed = replace(fault, every=every, duration=duration, is_irregular=True, times=times)
             added.append(replace(timed, trigger=Trigger(at=place)))
-        if any(one.every and one.duration for one in faults) and random.random() < 2 * _CHANGE_CHANCE:
-            faults = self._change_one_field(faults)
         return FaultPlan(tuple(replace(one, is_optional=True) for one in (*faults, *added)))
 
     def draw_timing(self, kinds: Sequence[str], row: NamedPlan, extra_gap: float = 0) -> tuple[float, float]:
@@ -189,7 +204,7 @@ class PlanSampler:
         duration = self._random.choice(choices)
         return max(duration, 1.0) if self._space.outlasts_failovers and duration > max(BRIEF) else duration
 
-    def _list_tickets(self, taken: Collection[str]) -> list[str]:
+    def list_tickets(self, taken: Collection[str] = ()) -> list[str]:
         """Return the plans that can join faults of the kinds `taken`, each as often as its weight says."""
         space = self._space
         pace = "slow failovers" if space.failover_seconds >= SLOW_FAILOVER_SECONDS else "fast failovers"

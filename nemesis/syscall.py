@@ -1,8 +1,8 @@
 """`syscall` holds or kills at one write, sync, rename, unlink or mkdir. `syscall-error` makes it fail.
 
 The nemesis knows nothing about the system. It draws among the pairs of a call and a class of files that the
-nodes have really made. Each pair is equally likely, however rare it is, until its faults miss. A plan
-may name pairs instead, as in at="call:recovery sync wal/#.log". They then take turns.
+victims' services have really made. Each pair is equally likely, however rare it is, until its faults miss.
+A plan may name pairs instead, as in at="call:recovery sync wal/#.log". They then take turns.
 
 A fault has one of three phases:
 
@@ -19,7 +19,7 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import cycle, filterfalse, product
@@ -33,6 +33,7 @@ from splitbrain.harness.faults.kinds import SYSCALL, SYSCALL_ERROR, FaultKind
 from splitbrain.harness.faults.places import note_places
 from splitbrain.harness.faults.values import SyscallFaultValue
 from splitbrain.harness.generator import Operation, nanoseconds
+from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import (
     Exit,
@@ -95,7 +96,7 @@ class SyscallNemesis:
         self._places = cycle([_PLACE.findall(place)[0] for place in places])
         """The phase, call and file of each place that the plan names."""
         self._phase = RUNNING
-        self._noted: set[str] = set()
+        self._noted: defaultdict[str, set[str]] = defaultdict(set)
         self._plans: dict[str, SyscallFaultValue] = {}
         """The active fault of each node."""
         self._down_after_fault: set[str] = set()
@@ -127,14 +128,15 @@ class SyscallNemesis:
         if isinstance(given, Mapping):
             plan = msgspec.convert({**given, "nodes": nodes}, SyscallFaultValue)
         else:
-            surveys = await asyncio.gather(*map(cluster.count_file_calls, environment.cluster.nodes))
-            counts = [count for survey in surveys for count in survey]
-            self._note_reached_places(environment, counts)
+            counts = await self._survey_calls(environment, cluster, nodes)
             phase, *pair = next(self._places, ("",))
             self._phase = phase or (given[2] if counts else RUNNING)
             if phase == CATCH_UP and len(nodes) == len(environment.cluster.nodes):
                 nodes = [environment.random.choice(nodes)]  # the others must get ahead
             plan = self._draw_fault_plan(environment, nodes, given[1], self._phase, counts, pair)
+            for node in nodes:
+                place = _format_place(self._phase, plan.call, plan.file)
+                note_places(environment.cluster.get_log_path(node), tried=[(place, plan.action)])
             if not counts and "write" in self._calls:
                 note["unwritten"] = nodes
         await asyncio.gather(*(self._arm_fault(environment, cluster, node, plan) for node in nodes))
@@ -145,17 +147,34 @@ class SyscallNemesis:
             **note,
         }
 
-    def _note_reached_places(self, environment: Environment, counts: Sequence[FileCallCount]) -> None:
-        """Note the calls since the first fault. A rare one is attributed to a catch-up if there was one."""
+    async def _survey_calls(
+        self, environment: Environment, cluster: SyscallFaultCluster, victims: Sequence[str]
+    ) -> list[FileCallCount]:
+        """Note the places of the nodes that the fault may hit. Return the calls of the victims' services."""
+        services = map_services(environment.cluster.nodes, environment.options.roles)
+        nodes = [node for node in services if node in victims or node not in environment.spared]
+        surveys = await asyncio.gather(*map(cluster.count_file_calls, nodes))
+        counts = [count for survey in surveys for count in survey]
+        places, victim_services = self._map_reached_places(counts), {services[node] for node in victims}
+        possible: set[tuple[Call, str]] = set()
+        for node, survey in zip(nodes, surveys, strict=True):
+            made = {(count.call, count.file) for count in survey}
+            reached = {place for place, pair in places.items() if pair in made}
+            note_places(environment.cluster.get_log_path(node), reached=reached - self._noted[node])
+            self._noted[node] |= reached
+            if services[node] in victim_services:
+                possible |= made
+        return [count for count in counts if (count.call, count.file) in possible]
+
+    def _map_reached_places(self, counts: Sequence[FileCallCount]) -> dict[str, tuple[Call, str]]:
+        """Return the calls since the first fault by place. A rare one is attributed to a recent catch-up."""
         running = self._count_calls_in_phase(counts, RUNNING) - self._before_first_fault
-        reached = set()
+        reached = {}
         for phase, pairs in ((RUNNING, running), (RECOVERY, self._count_calls_in_phase(counts, RECOVERY))):
             for pair in pairs:
                 is_catch_up = self._phase == CATCH_UP and not self._before_first_fault[pair]
-                reached.add(_format_place(CATCH_UP if is_catch_up else phase, *pair))
-        cluster = environment.cluster
-        note_places(cluster.get_log_path(cluster.nodes[0]), reached=reached - self._noted)
-        self._noted |= reached
+                reached[_format_place(CATCH_UP if is_catch_up else phase, *pair)] = pair
+        return reached
 
     def _draw_fault_plan(
         self,

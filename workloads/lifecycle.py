@@ -57,6 +57,7 @@ class Lifecycle(Workload):
     detects = ("lost write",)
     models = SINGLE_KEYS
     has_rare_functions = True
+    removes_data = True
     profile = WorkloadProfile(
         functions=("create", "update", "put", "touch", "remove", "purge", "clear", "trim", "delete", "read"),
         activity="create, fill, update, purge, delete and read objects, such as streams",

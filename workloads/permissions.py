@@ -46,6 +46,7 @@ class Permissions(Workload):
     accesses that they permit."""
 
     name = "permissions"
+    removes_data = True
     profile = WorkloadProfile(
         functions=("create", "assign", "permit", "remove", "access", "ping"),
         activity="change users, roles and permissions, while those users read and write",

@@ -49,6 +49,7 @@ class Queue(Workload):
         }
     )
     """The default is "at-least-once". A guarantee may come with an order: "exactly-once,producer"."""
+    removes_data = True
     profile = WorkloadProfile(
         functions=("enqueue", "dequeue"),
         activity="enqueue unique numbers, and dequeue them",

@@ -90,6 +90,7 @@ class Revisions(Workload):
     hunt_weight = 3  # reads and writes, the history of revisions, and watches
     rate = 300.0
     models = SINGLE_KEYS | {f"{model},dense" for model in SINGLE_KEYS}
+    removes_data = True
     profile = WorkloadProfile(
         functions=("write", "read", "compact", "watch", "poll"),
         activity="write, read and compact keys, while others watch them",

@@ -1,7 +1,7 @@
 """Finds the crash points in a run's journals, and lets their places take turns.
 
 A *point* is the last instant before a node's next change, when its clients have been told the most. Its
-*place* is the change before it and the next one in the same directory, without the numbers in their names.
+*place* is the change before it and the next one in the same directory, with generated names masked.
 Most points share a few places, and most bugs are at the others. A point also has a place of its own if
 a response to a client has overtaken the syncs of most nodes. After an unsynced write that does not continue
 the file's previous one, such as a commit record, a second point has the disk persist them out of order.
@@ -25,20 +25,28 @@ from splitbrain.harness.crash_images.mapped_pages import Guess
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.faults.kinds import KILL, POWER
 from splitbrain.harness.faults.kinds.images import DamagedFile, DiskChange, LostChange
+from splitbrain.harness.faults.operations import list_fault_operations
+from splitbrain.harness.faults.places import add_service, note_places
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.store.places import PLACES_MAX
+from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.worlds.disk.cuts import Loss, PowerCut
 from splitbrain.harness.worlds.disk.journal import Kind, Record
 from splitbrain.harness.worlds.disk.writeback import Keep
+from splitbrain.harness.worlds.file_calls import classify_file
 
 POINTS_PER_PLACE = 400
 """The size of the random sample that is kept of each place's points."""
 _POINTS_MAX = 50_000
 """Beyond this many, only a place without a point gets one."""
 _PAGE_BYTES, _REQUEST_BYTES = 4096, 1 << 17
+_STARTUP_NS = 1_500_000_000
+"""A place that only comes so soon after a restart is taken for a part of the recovery."""
 _THEN = ", then "
 _SYNCS = Kind.SYNC, Kind.SYNCFS
 _CALLS = {int(kind): kind.name.lower() for kind in Kind}
+_LIVE_CALLS = {"write": "write", "sync": "sync", "rename": "rename", "replace": "rename", "remove": "unlink"}
+"""The changes at which the fault `syscall` can hit, each with its name for the call."""
 
 
 class NodeLoss(NamedTuple):
@@ -130,12 +138,32 @@ class Points:
         """The number of points at each place."""
         self._samples: defaultdict[str, list[Point]] = defaultdict(list)
         self._random, self._size = random, 0
-        syncs = _Syncs(recording)
+        self._recording = recording
+        syncs, services = _Syncs(recording), map_services(recording.record.nodes, recording.record.roles)
         for crash in recording.crashes:
             for node in recording.list_victims(crash):
                 for point in iter_points(node, recording.read_journal(node), crash == POWER.name):
                     if recording.can_rebuild(point.time_ns):
-                        self._add(syncs.refine_place(point))
+                        place = add_service(syncs.refine_place(point).place, services[node])
+                        self._add(point._replace(place=place))
+
+    def note_calls(self) -> None:
+        """Note the recorded calls as reached places, so that a hunt aims live faults at them too."""
+        labels: defaultdict[str, set[str]] = defaultdict(set)
+        operations = list_fault_operations(History.read(self._recording.directory / "history.jsonl"))
+        stops = (operation for operation in operations if operation.is_stop and operation.kind.kills)
+        restarts = [self._recording.zero_ns + stop.begun.time for stop in stops]
+
+        def is_in_startup(point: Point) -> bool:
+            return any(0 <= point.time_ns - restart < _STARTUP_NS for restart in restarts)
+
+        for sample in self._samples.values():
+            point, phase = sample[0], "recovery" if all(map(is_in_startup, sample)) else "running"
+            if point.last and (call := _LIVE_CALLS.get(point.last.call)):
+                file = classify_file(point.last.to or point.last.path)
+                labels[point.node].add(f"call:{phase} {call} {file}")
+        for node, reached in labels.items():
+            note_places(self._recording.directory / "nodes" / node / "log", reached=reached)
 
     def _add(self, point: Point) -> None:
         if point.place not in self.counts and len(self.counts) >= PLACES_MAX:
@@ -249,4 +277,4 @@ def _generalize(change: DiskChange) -> str:
 
 @lru_cache(maxsize=1024)
 def _generalize_path(path: str) -> str:
-    return re.sub(r"[^./]*\d[^./]*|[\x00-\x1f\x7f-\x9f|]", "#", "/".join(path.split("/")[-3:]))[-120:]
+    return re.sub(r"[\x00-\x1f\x7f-\x9f|]", "#", classify_file("/".join(path.split("/")[-3:])))[-120:]

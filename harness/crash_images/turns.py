@@ -27,6 +27,7 @@ class PlaceMemory:
             warn(f"the places of earlier runs are unknown: {error}")
 
     def add(self, search: ImageSearch) -> None:
+        search.points.note_calls()
         tally, suspicious = search.tally, search.list_suspicious_places()
         try:
             with places.edit_table(self._path) as table:

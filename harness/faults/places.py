@@ -1,7 +1,12 @@
-"""A run's notes about the places that its nodes reached. A hunt learns from them where to aim its faults.
+"""The names of places, and a run's notes about those that its nodes reached. A hunt learns from the notes.
 
-A place is named as in a plan's key `at`, such as "call:sync wal/#.log". The notes are in a file beside each
-node's log and not in the history, because a program has thousands of functions.
+A place is a point in a program's execution that can be recognised from outside. Its label is a value of a
+fault plan's key `at`, such as "call:sync wal/#.log", or for a crash image the changes around the crash. Where
+the nodes are not alike, the service follows: "call:sync wal/#.log @db". Each file in a label is masked by
+`harness.worlds.file_calls.classify_file`.
+
+The notes are in a file beside each node's log and not in the history, because a program has thousands of
+functions. They leave out the service, which follows from the node.
 """
 
 from __future__ import annotations
@@ -9,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -17,6 +23,25 @@ from splitbrain.harness.secrecy import hide_recent_secrets
 _FILE = "places.jsonl"
 FORMAT = 1
 """The version of a line. Each line has it, because several faults append to the file."""
+
+
+class PlaceName(NamedTuple):
+    """The parts of a place's label."""
+
+    kind: str
+    text: str
+    service: str = ""
+
+    @classmethod
+    def parse(cls, label: str) -> PlaceName:
+        kind, _, rest = label.partition(":")
+        text, _, service = rest.partition(" @")
+        return cls(kind, text, service)
+
+
+def add_service(label: str, service: str) -> str:
+    """Return the label of a place in one service. A request's label has its services already."""
+    return f"{label} @{service}" if service and not label.startswith("request:") else label
 
 
 class PlaceNote(msgspec.Struct, omit_defaults=True):
@@ -28,7 +53,7 @@ class PlaceNote(msgspec.Struct, omit_defaults=True):
     log_size: int | None = None
     """The size of the log when the first fault began. No fault can wait for the lines before that."""
     tried: list[tuple[str, str]] = []
-    """The requests at which a fault was armed, each with its action."""
+    """The requests and calls at which a fault was armed, each with its action."""
     format: int = 1
 
 

@@ -24,6 +24,8 @@ UNTRIED_WEIGHT = 4.0
 FUTILE_TRIALS = 3
 """A kind of fault is no longer drawn after so many trials without an effect, unless it ever had one."""
 
+_MISSED_TRY = 0.4
+"""The part of a try that a fault counts for if its trial has not tested it."""
 _EVENT_TRIALS_MAX = 12
 """The most trials that seek missing events. This version of the system may never log them."""
 
@@ -39,6 +41,17 @@ def _list_features(entry: EntryRecord) -> list[str]:
     labels = list_fault_labels(read_plan(entry))
     settings = [word for word in entry.options if word.startswith("--setting=")]
     return [*entry.plan_names[:1], *settings, *labels, *(f"{entry.workload} {one}" for one in labels)]
+
+
+def count_tries(entry: EntryRecord) -> dict[str, float]:
+    """Return the tries that a trial counts for: of its named plan, and of each fault and operation."""
+    plan = read_plan(entry)
+    tries = dict.fromkeys([*plan.kinds, *list_fault_labels(plan)] if plan.faults else (), 1.0)
+    for run in entry.trial_runs[:1]:
+        tries = dict.fromkeys(tries, _MISSED_TRY)
+        if run.trial and run.outcome in KEPT | FAILED:
+            tries |= {name: 1.0 for label in run.trial.faults for name in (label, label.partition(":")[0])}
+    return tries | {next(iter(entry.plan_names), ""): 1.0}
 
 
 def _find_unserved_seconds(entry: EntryRecord) -> float:
@@ -62,13 +75,15 @@ class TrialStatistics:
         self.may_speed_up = not is_awaiting_first_result(entries)
         self.trials_by_event: defaultdict[str, list[EntryRecord]] = defaultdict(list)
         self.trials_by_plan = Counter(name for entry in entries for name in entry.plan_names[:1])
+        self.tries: defaultdict[str, float] = defaultdict(float)
+        """The sums of `count_tries`."""
+        self.workloads = {entry.workload for entry in entries}
         self.interruptions: Counter[str] = Counter()
         """For each maintenance operation, the number of trials that had it together with a trigger."""
         self._tried: Counter[str] = Counter()
         self._wasted: Counter[str] = Counter()
         self._drawn: Counter[tuple[str, bool]] = Counter()
         """The number of trials with each workload and fault label, with and without a trigger."""
-        self._drawn_kinds: set[str] = set()
         self._drawn_options: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
         """The options that trials have had, by workload and fault label."""
         self._has_appeared: dict[str, bool] = {}
@@ -100,7 +115,8 @@ class TrialStatistics:
             labels = list_fault_labels(plan)
             self._drawn.update((name, bool(plan.places)) for name in (entry.workload, *labels))
             self.interruptions.update(plan.list_words("maintenance") if plan.places else ())
-            self._drawn_kinds.update(plan.kinds)
+            for name, tries in count_tries(entry).items():
+                self.tries[name] += tries
             for name in labels:
                 self._drawn_options[entry.workload, name].update(entry.options)
             for run in entry.trial_runs[:1]:
@@ -115,7 +131,7 @@ class TrialStatistics:
                     self._idle.update(suspects.union(run.trial.idle) - effective)
                 self._tried.update(choices)
                 if run.outcome in FAILED:
-                    if known.issuperset(run.trial.symptoms):
+                    if known.issuperset(run.trial.symptoms) and not run.trial.images:
                         self._wasted.update(choices)
                     known.update(run.trial.symptoms)
                 elif run.outcome not in KEPT:
@@ -153,15 +169,12 @@ class TrialStatistics:
     def has_only_missed(self, kind: str) -> bool:
         return self._idle[kind] > 0 and not self._effective[kind]
 
-    def mark_as_drawn(self, kinds: Iterable[str]) -> None:
-        self._drawn_kinds.update(kinds)
-
     def was_drawn(self, kind: str) -> bool:
-        return kind in self._drawn_kinds
+        return self.tries[kind] > 0
 
-    def compute_trial_weight(self, entry: EntryRecord) -> float:
-        """Return the lowest `compute_novelty_weight` among the features of a drawn trial."""
-        return min(map(self.compute_novelty_weight, _list_features(entry)))
+    def compute_setting_weight(self, word: str, workload: str) -> float:
+        """Return less than 1 if the trials with this `--setting` were wasted more than the workload's."""
+        return min(1.0, self.compute_novelty_weight(word) / self.compute_novelty_weight(workload))
 
     def count_trials(self, fault: str) -> int:
         """Return how many trials have had `fault`, one of `list_fault_labels`."""
@@ -181,16 +194,17 @@ class TrialStatistics:
 
         It is UNTRIED_WEIGHT if no trial has drawn the type yet, and otherwise `compute_novelty_weight(kind)`.
         """
-        return self.compute_novelty_weight(kind) if kind in self._drawn_kinds else UNTRIED_WEIGHT
+        return self.compute_novelty_weight(kind) if self.was_drawn(kind) else UNTRIED_WEIGHT
 
     def compute_workload_weight(self, workload: str, faults: Sequence[str]) -> float:
         """Return the factor by which to scale the probability of drawing `workload` for a trial.
 
-        The factor starts at `compute_novelty_weight(workload)`. It grows with the fraction of `faults` that
-        no earlier trial has run with this workload. `faults` has the trial's `list_fault_labels`.
+        The factor starts at the lowest `compute_novelty_weight` of the workload, alone or with one of
+        `faults`, the trial's `list_fault_labels`. It grows with the fraction of those that it has not met.
         """
         untried = sum((workload, name) not in self._drawn_options for name in faults) / len(faults)
-        return self.compute_novelty_weight(workload) * (1 + UNTRIED_PAIR_BONUS * untried)
+        choices = workload, *(f"{workload} {name}" for name in faults)
+        return min(map(self.compute_novelty_weight, choices)) * (1 + UNTRIED_PAIR_BONUS * untried)
 
     def draw_untried_setting(self, words: Sequence[str], workload: str, nemesis: str, random: Random) -> str:
         """Choose among `words`, the `--setting` options for the values of one setting.

@@ -1,12 +1,12 @@
-"""Decides which of a hunt's trials record crash images, and with which workload and faults.
+"""Draws the trials that record crash images. Each has the least recorded subject, workload and size.
 
 Rules
 -----
-1. These trials get a share of all trials' time. It follows the part of their places that is new.
-2. Each workload that is made to detect lost writes gets one, and so do the others if those are few. Then the
-   workloads with the most places get more, on one node and on the smallest cluster: an image of few nodes is
-   cheap, and no peer repairs what a lone server loses.
-3. They have restarts, elections and maintenance, whose writes a quiet run lacks.
+1. Maintenance comes first, until each operation has been recorded. It begins once there is data, and with
+   the workloads that remove data, because those give it work.
+2. The subject "places" repeats the route to the most places that no recording has reached.
+3. The sizes are one node and the smallest cluster: an image of few nodes is cheap, and no peer repairs what a
+   lone server loses.
 """
 
 from __future__ import annotations
@@ -15,36 +15,41 @@ import math
 from collections import Counter
 from dataclasses import replace
 from random import Random
-from statistics import fmean
 
 from splitbrain.harness import assembly
-from splitbrain.harness.faults.kinds import KILL, MAINTENANCE, PARTITION
+from splitbrain.harness.crash_images.recording import is_undone_by_restart
+from splitbrain.harness.faults.kinds import KILL, MAINTENANCE, PARTITION, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
-from splitbrain.harness.faults.plan import FaultPlan, PlannedFault, Trigger
-from splitbrain.harness.faults.plan_text import format_plan
+from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
+from splitbrain.harness.faults.plan_text import parse_plan
+from splitbrain.harness.hunt.draw import Settings, draw_in_space, fix_trial, follow_route
+from splitbrain.harness.hunt.experience import TrialStatistics, count_tries
+from splitbrain.harness.hunt.places import AIMED, PlaceSearch
 from splitbrain.harness.hunt.space import TrialSpace, fill_in_options
+from splitbrain.harness.night.plan import PlanError, Trial
+from splitbrain.harness.options import WrongOption
 from splitbrain.harness.store.night import EntryRecord, ImageStatistics, NightRecord
+from splitbrain.harness.store.places import Route
 from splitbrain.harness.test import get_traits
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
-SHARE_MIN, SHARE_MAX = 0.05, 0.4
 BUDGET_SECONDS_MIN = 180.0
 
 _MAIN_SECONDS = 15.0
 _CHECK_SECONDS_MIN, _CHECK_SECONDS_MAX = 30, 60
 """A trial's checks get at most a tenth of the budget, within these bounds."""
-_USUAL_SECONDS, _IMAGE_TRIAL_SECONDS = 30.0, 70.0
-"""The assumed lengths of trials that have not ended."""
-_FIRST_TRIALS = 2
-"""These show whether the system starts at all."""
-_RECENT_TRIALS = 3
-_WORKLOADS_MIN = 3
+_SUBJECTS = {MAINTENANCE.name: 3, "failover": 2, AIMED: 3, "catch-up": 1, "quiet": 0.7}
+"""Their weights. A quiet run is for a frequent bug that any restart shows, and that fails the other runs."""
+_CLIENTS_MIN = 3
+_OPERATIONS_MAX = 4
+_OPERATION_ROUNDS = 4
+_ALL_SETTINGS_CHANCE = 3 / 4
+"""Most settings lower a threshold, and so add writes that a short run would lack."""
+_FUTILE_TRIALS = 3
 _REFUSALS_MAX = 3
 _TRIALS_PER_RECORDING = 3
 """Among the running trials. A recording is admitted while it is cheap, and its checks come later."""
-_UNCHECKED = ImageStatistics(novelty=0.3)
-"""What a trial counts as if its recorded run did not pass."""
 
 
 class ImageShare:
@@ -55,17 +60,17 @@ class ImageShare:
         self._applies = (
             "nemesis" not in space.given.given and get_world_traits(space.given.world).has_processes
         )
-        self._offered = -1
+        self._followed: list[Route] = []
         self.refusals: list[str] = []
         """Why the draws since the last recording trial have failed."""
 
     def explain_absence(self) -> dict[str, str]:
         """Return the entry for `HuntRecord.left_out`, if later trials can have no images."""
         space, given, results = self._space, self._space.given, self._list_results()
-        is_futile = len(results) >= _RECENT_TRIALS and all(one.obstacle for one in results)
+        is_futile = len(results) >= _FUTILE_TRIALS and all(one.obstacle for one in results)
         reasons = {
             "it needs --world=netns and access to /dev/fuse": DISK_JOURNAL not in space.capabilities,
-            "`survives` does not cover a kill of all nodes": space.unkillable,
+            "`survives` does not cover a kill of any node": not space.may_kill_callers,
             "it cannot have the hunt's --speed, --moment or --upgrade-to": (
                 given.speed not in (None, 1) or given.moment or given.upgrade_to
             ),
@@ -77,109 +82,151 @@ class ImageShare:
         why = next((why for why, holds in reasons.items() if holds), None)
         return {CRASH_IMAGES.name: why} if why and self._applies else {}
 
-    def compute_share(self) -> float:
-        novelty = fmean([one.novelty for one in self._list_results()[-_RECENT_TRIALS:]] or [1.0])
-        return SHARE_MIN + (SHARE_MAX - SHARE_MIN) * novelty
+    def may_record(self) -> bool:
+        running = [entry for entry in self._record.entries if entry.state == "running"]
+        recordings = sum(CRASH_IMAGES.name in entry.plan_names for entry in running)
+        has_room = _TRIALS_PER_RECORDING * recordings <= len(running)
+        return self._applies and has_room and not self.explain_absence()
 
-    def take_turn(self) -> bool:
-        """Return whether the next trial should record. If that one does not fit the budget, another may."""
-        entries = self._record.entries
-        if (
-            not self._applies
-            or len(entries) < max(_FIRST_TRIALS, self._offered + 1)
-            or self.explain_absence()
-        ):
-            return False
-        running = [CRASH_IMAGES.name in one.plan_names for one in entries if one.state == "running"]
-        if _TRIALS_PER_RECORDING * sum(running) > len(running):
-            return False
-        self._offered = len(entries)
-        own = sum(map(_estimate_seconds, self.list_trials())) + _IMAGE_TRIAL_SECONDS / 2
-        return own <= self.compute_share() * (sum(map(_estimate_seconds, entries)) + _IMAGE_TRIAL_SECONDS / 2)
-
-    def narrow(self, space: TrialSpace, random: Random) -> TrialSpace:
-        """Return the space of the next recording trial, in which only settings and clients are left open."""
-        workload, nodes = self._choose_workload_and_size(space, random)
-        seconds = space.given.time_limit or _MAIN_SECONDS
-        every = round(min(space.fault_seconds, seconds / 2), 1)
-        restart = PlannedFault(KILL.name, ("one",), every=every, duration=every / 2)
-        failover = restart
-        if space.has_leader and (nodes or space.given.nodes) != 1:
-            down = round(min(space.fault_seconds, seconds / 3), 1)
-            failover = PlannedFault(
-                KILL.name, ("leader",), trigger=Trigger(start=down / 2), every=2 * down, duration=down
-            )
-        choices = [
-            [failover],
-            [restart, PlannedFault(MAINTENANCE.name, every=every / 2, duration=every / 8, is_optional=True)],
-            [
-                PlannedFault(PARTITION.name, ("one",), every=2 * every, duration=every, is_optional=True),
-                failover,
-            ],
-            [],  # a frequent bug that any restart shows would fail the recording itself
-        ]
-        # Failed images take up much of a trial's time, so the same faults deserve another recording.
-        turn = sum(nodes in (None, _get_size(one)) and not one.failed_image for one in self.list_trials())
-        faults = choices[turn % len(choices)]
+    def draw_trial(
+        self,
+        places: PlaceSearch | None,
+        space: TrialSpace,
+        seed: int,
+        settings: Settings,
+        experience: TrialStatistics,
+    ) -> Trial | None:
+        """Draw the next recording, or return None if it cannot run."""
+        random = Random(f"{seed}/images")
+        routes = places.list_unrecorded_routes(space) if places else []
+        route = next((route for route in routes if route not in self._followed and _can_record(route)), None)
+        subject = self._choose_subject(space, has_route=route is not None)
         checks = min(max(self._record.budget_seconds // 10, _CHECK_SECONDS_MIN), _CHECK_SECONDS_MAX)
-        plan = FaultPlan(
-            tuple(one for one in faults if one.kind in space.kinds[nodes]),
-            images=PlannedFault(CRASH_IMAGES.name, duration=checks, is_optional=True),
-        )
-        rate = None if space.is_described else max(space.rates, default=assembly.find_workload(workload).rate)
-        given = fill_in_options(space.given, nemesis=format_plan(plan), time_limit=seconds, rate=rate)
-        return replace(
-            space, given=given, workloads=[workload], nodes=[nodes], highest_speed=1, read_modes={}
-        )
+        images = PlannedFault(CRASH_IMAGES.name, duration=checks, is_optional=True)
+        try:
+            if route and subject == AIMED:
+                self._followed.append(route)
+                plan = FaultPlan(_list_recordable_faults(route), images=images)
+                space = follow_route(
+                    fix_trial(space, route.workload, route.nodes, plan, route.seconds), route
+                )
+            else:
+                space = self._fix_subject(space, subject, images, random)
+            settings = "all" if random.random() < _ALL_SETTINGS_CHANCE else settings
+            trial = draw_in_space(self._make_cheap(space), seed, settings, experience)
+        except (PlanError, WrongOption, NemesisError) as error:
+            self.refusals.append(f"no trial can record them: {error}")
+            return None
+        self.refusals.clear()
+        trial.entry.plan_names = [CRASH_IMAGES.name, subject]
+        return trial
 
-    def _choose_workload_and_size(self, space: TrialSpace, random: Random) -> tuple[str, int | None]:
-        traits = {name: get_traits(assembly.find_workload(name)) for name in space.workloads}
-        names = [
-            name for name, one in traits.items() if "lost write" in one.detects and not one.needs_true_clocks
-        ]
-        sizes = sorted({*space.nodes}, key=lambda count: count or 0)[: 1 + (1 in space.nodes)]
-        trials = _drop_first_unchecked_trials(self.list_trials())
-        if len(names) < _WORKLOADS_MIN and {one.workload for one in trials}.issuperset(names):
-            names = [name for name, one in traits.items() if not one.needs_true_clocks]
-        places: Counter[str] = Counter()
-        for entry in trials:
-            found = (run.trial.images.places for run in entry.runs if run.trial and run.trial.images)
-            places[entry.workload] = max(places[entry.workload], 1, *found)
-        unknown = max(places.values(), default=1)
+    def _make_cheap(self, space: TrialSpace) -> TrialSpace:
+        """Return the space at normal speed with few clients. Each repeats the final reads in every check."""
+        fewest = max(_CLIENTS_MIN, space.nodes[0] or len(space.services))
+        clients = fill_in_options(self._space.given, concurrency=fewest).concurrency
+        given = replace(space.given, concurrency=clients, given=space.given.given | {"concurrency"})
+        return replace(space, given=given, highest_speed=1, read_modes={})
 
-        def compute_worth(pair: tuple[str, int | None]) -> tuple[float, int, float]:
-            name, size = pair
-            alike = [one.workload for one in trials if _get_size(one) == size or not sizes[1:]]
-            count = math.inf if name not in places else places[name] if places[name] > 1 else unknown
-            return count / (1 + alike.count(name)) ** 2, -len(alike), random.random() - sizes.index(size)
+    def _choose_subject(self, space: TrialSpace, *, has_route: bool) -> str:
+        operations = self._count_operations(space)
+        if min(operations.values(), default=1) < 0.5 and not self.refusals:  # a miss gets a second chance
+            return MAINTENANCE.name
+        counts = Counter(entry.plan_names[-1] for entry in self.list_trials())
+        is_possible = {MAINTENANCE.name: bool(operations) and not self.refusals, AIMED: has_route}
+        subjects = [name for name in _SUBJECTS if is_possible.get(name, True)]
+        return min(subjects, key=lambda name: (counts[name] + 0.5) / _SUBJECTS[name])
 
-        return max(((name, size) for name in names or traits for size in sizes), key=compute_worth)
+    def _count_operations(self, space: TrialSpace) -> dict[str, float]:
+        """Return how often each operation has been recorded. A run without images counts for little."""
+        counts = dict.fromkeys(space.list_operations(_list_sizes(space)[-1]), 0.0)
+        for entry in self.list_trials():
+            tries = count_tries(entry)
+            is_checked = all(run.trial and run.trial.images for run in entry.trial_runs[:1])
+            for name in counts:
+                counts[name] += min(tries.get(f"{MAINTENANCE.name}:{name}", 0), 1 if is_checked else 0.25)
+        return counts
+
+    def _fix_subject(
+        self, space: TrialSpace, subject: str, images: PlannedFault, random: Random
+    ) -> TrialSpace:
+        counts = self._count_operations(space) if subject == MAINTENANCE.name else {}
+        operations = sorted(counts, key=counts.__getitem__)[:_OPERATIONS_MAX]
+        workload = self._choose_workload(space, subject, random)
+        sizes = [size for size in _list_sizes(space) if {*operations} <= {*space.list_operations(size)}]
+        alike = (entry for entry in self.list_trials() if entry.plan_names[-1] == subject)
+        if subject == "failover":  # the first maintenance has had the smallest size
+            sizes.reverse()
+        nodes = sizes[-1] if subject == "catch-up" else min(sizes, key=[*map(_get_size, alike)].count)
+        seconds = space.given.time_limit or _MAIN_SECONDS
+        victim = "leader" if space.has_leader and (nodes or space.given.nodes) != 1 else "one"
+        down = min(space.fault_seconds or 1.0, seconds / 3)
+        failover = _repeat(KILL.name, victim, down / 2, 2 * down, down)
+        faults = {
+            MAINTENANCE.name: _plan_maintenance(operations, seconds),
+            "failover": [failover],
+            "catch-up": [_repeat(PARTITION.name, "one", down / 4, seconds, 1.5 * down), failover],
+        }.get(subject, [])
+        plan = FaultPlan(tuple(fault for fault in faults if fault.kind in space.kinds[nodes]), images=images)
+        return fix_trial(space, workload, nodes, plan, seconds)
+
+    def _choose_workload(self, space: TrialSpace, subject: str, random: Random) -> str:
+        """Return the least recorded workload. One that has shown more places deserves more recordings."""
+        counts, places = Counter[str](), dict[str, int]()
+        for entry in self.list_trials():
+            counts[entry.workload] += 1
+            for found in (run.trial.images for run in entry.runs if run.trial and run.trial.images):
+                places[entry.workload] = max(places.get(entry.workload, 1), found.places)
+        most = max(places.values(), default=1)
+
+        def compute_rank(name: str) -> tuple[bool, float, float]:
+            traits = get_traits(assembly.find_workload(name))
+            weight = math.sqrt(places.get(name, most)) * (4 if "lost write" in traits.detects else 1)
+            if subject == MAINTENANCE.name and traits.removes_data:
+                weight *= 6 if traits.writes_steadily else 3
+            return traits.needs_true_clocks, (counts[name] + 0.5) / weight, random.random()
+
+        return min(space.workloads, key=compute_rank)
 
     def list_trials(self) -> list[EntryRecord]:
         return [entry for entry in self._record.entries if CRASH_IMAGES.name in entry.plan_names]
 
     def _list_results(self) -> list[ImageStatistics]:
         trials = (run.trial for entry in self.list_trials() for run in entry.trial_runs[:1])
-        return [trial.images or _UNCHECKED for trial in trials if trial]
+        return [trial.images or ImageStatistics() for trial in trials if trial]
 
 
 def _get_size(entry: EntryRecord) -> int | None:
     return next((int(one.partition("=")[2]) for one in entry.options if one.startswith("--nodes=")), None)
 
 
-def _estimate_seconds(entry: EntryRecord) -> float:
-    seconds = sum(run.seconds or 0 for run in entry.runs)
-    if CRASH_IMAGES.name in entry.plan_names:  # the time beyond this goes to reruns and to waits for a hang
-        return min(seconds or _IMAGE_TRIAL_SECONDS, _USUAL_SECONDS + _CHECK_SECONDS_MAX)
-    return seconds or _USUAL_SECONDS
+def _list_sizes(space: TrialSpace) -> list[int | None]:
+    return sorted({*space.nodes}, key=lambda count: count or 0)[: 2 if 1 in space.nodes else 1]
 
 
-def _drop_first_unchecked_trials(trials: list[EntryRecord]) -> list[EntryRecord]:
-    """Give a workload its turn back once, if its recorded run has failed. The hunt knows that failure now."""
-    unchecked = (
-        one
-        for one in reversed(trials)
-        if any(run.trial and not run.trial.images for run in one.trial_runs[:1])
-    )
-    first = {one.workload: one for one in unchecked}
-    return [one for one in trials if first.get(one.workload) is not one]
+def _repeat(kind: str, word: str, start: float, every: float, duration: float) -> PlannedFault:
+    times = f"start={start:.3f} every={every:.3f} duration={duration:.3f}"
+    return parse_plan(f"{kind}:{word}[{times} optional=true]").faults[0]
+
+
+def _plan_maintenance(operations: list[str], seconds: float) -> list[PlannedFault]:
+    """Return rounds of the operations after a round of only writes, and a restart before the last two."""
+    every = seconds / (_OPERATION_ROUNDS + 1)
+    step = every / _OPERATIONS_MAX
+    faults = [
+        _repeat(MAINTENANCE.name, name, every + position * step, every, step / 2)
+        for position, name in enumerate(operations)
+    ]
+    return [*faults, _repeat(KILL.name, "one", seconds - 2 * every - step / 2, seconds, step / 4)]
+
+
+def _list_recordable_faults(route: Route) -> tuple[PlannedFault, ...]:
+    faults = parse_plan(route.plan).faults
+    return tuple(fault for fault in faults if is_undone_by_restart(get_fault_kind(fault.kind)))
+
+
+def _can_record(route: Route) -> bool:
+    """Return whether a route keeps its operators' actions, and some fault, in a recording."""
+    faults = _list_recordable_faults(route)
+    lost = (fault for fault in parse_plan(route.plan).faults if fault not in faults)
+    return bool(faults) and not any(get_fault_kind(fault.kind).operator_action for fault in lost)

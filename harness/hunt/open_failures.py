@@ -48,8 +48,6 @@ class OpenFailureShare:
         self._record = record
         self._open = [kept for kept in record.kept if kept.status == "open"]
         self._redraws = 0
-        self.withheld_kinds: set[str] = set()
-        """The kinds of fault that trials have lost. They have had their turn."""
 
     def narrow(self, space: TrialSpace) -> TrialSpace:
         """Return the space without the workloads that fail without faults, unless a probe is due."""
@@ -74,7 +72,6 @@ class OpenFailureShare:
         ]:
             random = Random(f"{entry.seed}/open")
             rest = _copy_without(trial, record, {random.choice(needs) for needs in barred})
-            self.withheld_kinds.update(read_plan(entry).kinds)
             if rest is None and self._redraws < _REDRAWS_MAX:
                 self._redraws += 1
                 return None

@@ -1,7 +1,8 @@
 """Learns the places that trials reach, and aims the faults of later trials at them.
 
-A place is a point in a program's execution that can be recognised from outside. A route is the choices of a
-trial that reached it. An aimed trial follows a route, with further faults at some of the route's places.
+`harness.faults.places` says what a place is. A route is the choices of a trial that reached one: its
+workload, size, load, settings, maintenance and faults. An aimed trial follows a route, with further faults at
+some of the route's places. A recording follows one to get crash images there (`harness.hunt.images`).
 
 To add a kind of place, add its row to `PLACE_KINDS` and to `faults.plan.ARMING_KINDS`, and let its nemesis
 call `faults.places.note_places`.
@@ -17,17 +18,23 @@ Rules
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import cache, partial
+from itertools import groupby
 from pathlib import Path
 from random import Random
 
 import msgspec
 from msgspec.structs import replace
 
+from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import REQUEST, UPGRADE
+from splitbrain.harness.faults.places import PlaceName, add_service
 from splitbrain.harness.faults.plan import (
     ARMING_KINDS,
     FaultOption,
@@ -38,14 +45,24 @@ from splitbrain.harness.faults.plan import (
 )
 from splitbrain.harness.faults.plan_text import format_plan, parse_place, parse_plan
 from splitbrain.harness.faults.requests import KILL_CALLER, RequestPlace
+from splitbrain.harness.hunt.draw import (
+    Settings,
+    draw_in_space,
+    follow_route,
+    force_plan,
+    has_unsupported_power_cuts,
+)
+from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.space import TrialSpace
-from splitbrain.harness.night.plan import parse_entry_options
-from splitbrain.harness.options import resolve
+from splitbrain.harness.night.plan import PlanError, Trial, parse_entry_options
+from splitbrain.harness.options import WrongOption, resolve
 from splitbrain.harness.store import FAILED, KEPT, StoreError, places
 from splitbrain.harness.store.night import EntryRecord, NightRecord, PlaceCoverage, read_plan
 from splitbrain.harness.store.places import PlaceRecord, PlaceTable, Route
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.worlds.cluster import CLIENT
+from splitbrain.harness.worlds.file_calls import classify_file
+from splitbrain.nemesis.sampler import PlanSampler
 
 AIMED = "places"
 """The name of an aimed trial's plan."""
@@ -53,7 +70,7 @@ AIMED = "places"
 
 @dataclass(frozen=True, slots=True)
 class PlaceKind:
-    """The entries of one kind of place. Earlier faults and roles tend to get their turn first."""
+    """The entries of one kind of place. Earlier roles get their turn first, and earlier faults tend to."""
 
     faults: Sequence[str]
     """Each is a kind with any variants."""
@@ -63,14 +80,17 @@ class PlaceKind:
 
 
 PLACE_KINDS = {
-    "log": PlaceKind(("kill", "power", "pause", "partition"), ("one", "leader", "follower"), 3),
-    "call": PlaceKind(("syscall:hold-kill", "syscall:kill", "syscall:hold"), ("all", "leader", "one"), 2),
+    "log": PlaceKind(("kill", "pause", "partition", "power"), ("one", "leader", "follower"), 8),
+    "call": PlaceKind(("syscall:hold-kill", "syscall:kill", "syscall:hold"), ("all", "leader", "one"), 6),
     "function": PlaceKind(("goroutine",), ("all", "leader", "follower"), 64),
 }
 
 _RARE_SHARE = 0.25
 """Places that at most this share of the trials reach are equally rare. The very rarest are mostly noise."""
-_ROUTE_FAULTS_MAX = 6
+_ROUTE_FAULTS_MAX = 10
+_FRESH_TRIES = 6
+"""A place with fewer tries keeps the hunt's aimed trials at their full pace."""
+_ATTEMPTS = 5
 _NAMES_SHOWN = 20
 
 
@@ -101,6 +121,7 @@ class PlaceSearch:
         self.table = PlaceTable()
         try:
             self.table = places.read_table(self._path)
+            _mask_old_calls(self.table)
         except StoreError as error:
             self._abandon_file(error)
 
@@ -111,6 +132,7 @@ class PlaceSearch:
             if self._path is not None:
                 try:
                     with places.edit_table(self._path) as table:
+                        _mask_old_calls(table)
                         self._add_trial(table, entry)
                     self.table = table
                 except StoreError as error:
@@ -122,29 +144,81 @@ class PlaceSearch:
         for trial in trials:
             trial.reached, trial.hit, trial.tried = [], [], []
 
+    def draw_trial(
+        self, space: TrialSpace, seed: int, settings: Settings, experience: TrialStatistics
+    ) -> Trial | None:
+        """Draw a trial with faults at the least tried places, or return None if none can run."""
+        random = Random(f"{seed}/places")
+        unpromised: list[Trial] = []  # these can still show crashes, divergence and failures to recover
+        for _ in range(_ATTEMPTS):
+            if (aim := self.choose(space, random)) is None:
+                break
+            with suppress(PlanError, WrongOption, NemesisError):  # the adapter may have changed since then
+                sampler = PlanSampler(
+                    space.build_fault_space(aim.route.nodes, space.given, experience), random
+                )
+                plan = sampler.extend_plan(parse_plan(aim.route.plan), aim.faults)
+                aimed = dataclasses.replace(space, given=force_plan(space.given, plan))
+                entry, options = trial = draw_in_space(
+                    follow_route(aimed, aim.route), seed, settings, experience
+                )
+                entry.plan_names = [AIMED]
+                test = assembly.build_test(resolve.build_test_record(options, entry.workload, entry.nemesis))
+                if has_unsupported_power_cuts(plan, test):
+                    space = space.copy_without_power_cuts()
+                elif test.promise is None or test.promise.given:
+                    return trial
+                else:
+                    unpromised.append(trial)
+        return next(iter(unpromised), None)
+
     def choose(self, space: TrialSpace, random: Random) -> Aim | None:
-        """Choose the entries within `space` whose turn it is, or return None if there is no route to any."""
-        routes = {key: route for key, route in self.table.routes.items() if self._is_allowed(space, route)}
-        running = (one for one in self._record.entries if one.state in ("planned", "running"))
-        pending = Counter(label for one in running for label, _ in _iter_tries(one))
-        trials = Counter(one.workload for one in self._record.entries)
-        queue = sorted(
-            self.table.places.items(),
-            key=lambda one: self._compute_rank(one[0]) + pending[one[0]] + random.random() / 2,
-        )
+        """Choose a route to the least tried place, and faults at its least tried places of each kind."""
+        routes, known = self._find_routes(space), self.table.places
+        pending = Counter(label for label, _ in self._list_pending_tries())
+        trials = Counter(entry.workload for entry in self._record.entries)
+        list_entries = cache(partial(self._list_entries, space))
         # The kind comes first, because thousands of functions would crowd out a few dozen calls.
         kinds = sorted(self._kinds & PLACE_KINDS.keys())
-        for kind in random.sample(kinds, len(kinds)):
-            usable = {key for key, route in routes.items() if self._list_entries(space, kind, route)}
-            due = [one for one in queue if _get_kind(one[0]) == kind and usable.intersection(one[1].routes)]
-            if due:
-                keys = sorted(usable.intersection(due[0][1].routes))
-                key = min(keys, key=lambda one: trials[routes[one].workload] + random.random())
-                labels = [label for label, place in due if key in place.routes][: PLACE_KINDS[kind].per_trial]
-                groups = [labels] if kind in ARMING_KINDS else [[label] for label in labels]
-                entries = self._list_entries(space, kind, routes[key])
-                return Aim(routes[key], [self._build_fault(group, entries, random) for group in groups])
-        return None
+        random.shuffle(kinds)
+        ranks = {
+            label: (kinds.index(kind), self._compute_rank(label, pending[label]) + random.random() / 2)
+            for label in known
+            if (kind := _get_kind(label)) in kinds
+        }
+        due: dict[str, list[str]] = {}
+        for label in sorted(ranks, key=ranks.__getitem__):
+            kind, _, service = PlaceName.parse(label)
+            for key in known[label].routes:
+                if key in routes and list_entries(kind, service, routes[key].nodes):
+                    due.setdefault(key, []).append(label)
+        if not due:
+            return None
+        key = min(due, key=lambda key: (ranks[due[key][0]], trials[routes[key].workload] + random.random()))
+        faults = []
+        for kind, same_kind in groupby(due[key], _get_kind):
+            labels = [*same_kind]
+            service = PlaceName.parse(labels[0]).service
+            labels = [label for label in labels if PlaceName.parse(label).service == service]
+            del labels[PLACE_KINDS[kind].per_trial :]
+            groups = [labels] if kind in ARMING_KINDS else [[label] for label in labels]
+            entries = list_entries(kind, service, routes[key].nodes)
+            faults += [self._build_fault(group, entries, random) for group in groups]
+        return Aim(routes[key], faults)
+
+    def list_unrecorded_routes(self, space: TrialSpace) -> list[Route]:
+        """Return the routes to places that no recording has reached, first those with the most."""
+        routes, known = self._find_routes(space), self.table.places.values()
+        counts = Counter(key for place in known if not place.recorded for key in place.routes)
+        return [routes[key] for key, _ in counts.most_common() if key in routes]
+
+    def has_fresh_places(self) -> bool:
+        known = [place for label, place in self.table.places.items() if _get_kind(label) in PLACE_KINDS]
+        return not known or any(map(_is_fresh, known))
+
+    def has_fresh_requests(self, workloads: Sequence[str]) -> bool:
+        routes = {f"request:{name}" for name in workloads}
+        return any(_is_fresh(place) for place in self.table.places.values() if routes & {*place.routes})
 
     @property
     def aims_at_requests(self) -> bool:
@@ -155,8 +229,7 @@ class PlaceSearch:
 
     def list_due_requests(self, workload: str, action: str, random: Random) -> list[str]:
         """Return the places of a workload's requests, first those at which `action` was tried least."""
-        running = (one for one in self._record.entries if one.state in ("planned", "running"))
-        pending, entry = Counter(pair for one in running for pair in _iter_tries(one)), f"request:{action}"
+        pending, entry = Counter(self._list_pending_tries()), f"request:{action}"
         ranks, ends = {}, {*self._space.request_ends}.difference([CLIENT] * (action == KILL_CALLER))
         spared = self._space.unkillable if action == KILL_CALLER else ()
         for label, place in self.table.places.items():
@@ -185,35 +258,64 @@ class PlaceSearch:
         self._path = None
         self._warn(make_printable(f"This hunt does not save the places that it learns: {error}"))
 
-    def _compute_rank(self, label: str) -> float:
-        """Return the place's position in the queue, in units of one try."""
-        place = self.table.places[label]
-        share = place.reached / max(1, self.table.trials.get(_get_kind(label), 0))
-        tries = max(place.hits, sum(place.tries.values())) + place.wasted
-        is_declared = label.removeprefix("log:") in self._seeds
+    def _compute_rank(self, label: str, pending: int = 0) -> float:
+        """Return the place's position in the queue. A try outweighs its rarity."""
+        place, (kind, text, _) = self.table.places[label], PlaceName.parse(label)
+        share = place.reached / max(1, self.table.trials.get(kind, 0))
+        tries = max(place.hits, sum(place.tries.values())) + place.wasted + pending - (text in self._seeds)
         # A name that only one trial had may contain a random part.
-        return tries + 2 * max(_RARE_SHARE, share) + (place.reached < 2) / 2 - 1.5 * is_declared
+        return 3 * tries + 2 * max(_RARE_SHARE, share) + (place.reached < 2) / 2
 
-    def _list_entries(self, space: TrialSpace, kind: str, route: Route) -> dict[str, float]:
-        """Return the entries that are possible on a route, each with its delay in the order."""
-        row = PLACE_KINDS[kind]
-        has_leader = space.has_leader and (route.nodes or self._given.nodes) != 1
+    def _list_entries(
+        self, space: TrialSpace, kind: str, service: str, nodes: int | None
+    ) -> dict[str, float]:
+        """Return the entries that are possible at a service's places, each with its delay in the order."""
+        row, has_leader = PLACE_KINDS[kind], space.has_leader and (nodes or self._given.nodes) != 1
+        roles = [role for role in row.roles if has_leader or role in ("one", "all")]
+        if service:
+            roles = [node for node, name in space.services.items() if name == service]
         return {
-            f"{fault}:{role}": (i + j) / 4
+            f"{fault}:{role}": i / 4 + 2 * j
             for i, fault in enumerate(row.faults)
-            for j, role in enumerate(row.roles)
-            if _get_kind(fault) in space.kinds[route.nodes] and (has_leader or role in ("one", "all"))
+            for j, role in enumerate(roles)
+            if _get_kind(fault) in self._list_kinds(space, nodes)
+            if space.survival.is_survived(role, _get_kind(fault))
         }
+
+    def _list_kinds(self, space: TrialSpace, nodes: int | None) -> set[str]:
+        """Return the usable kinds of fault. One that has only missed may yet hit a place that is known."""
+        arming = {kind for kinds in ARMING_KINDS.values() for kind in kinds}
+        return arming.intersection(self._space.kinds.get(nodes, ())).union(space.kinds.get(nodes, ()))
 
     def _build_fault(self, labels: Sequence[str], entries: dict[str, float], random: Random) -> PlannedFault:
         kind, tries = _get_kind(labels[0]), self.table.places[labels[0]].tries
         entry = min(entries, key=lambda one: (tries.get(one, 0), entries[one] + random.random()))
-        place = parse_place(f"{kind}:" + "|".join(one.partition(":")[2] for one in labels), may_arm=True)
+        texts = "|".join(PlaceName.parse(label).text for label in labels)
+        place = parse_place(f"{kind}:{texts}", may_arm=True)
         return replace(parse_plan(f"{entry}[]").faults[0], trigger=Trigger(at=place))
+
+    def _list_labels(self, fault: PlannedFault) -> list[str]:
+        if not (place := fault.trigger.at) or not place.text:
+            return []
+        service = next(filter(None, map(self._space.services.get, fault.words)), "")
+        return [add_service(f"{place.event}:{text}", service) for text in place.alternatives]
+
+    def _iter_tries(self, entry: EntryRecord) -> Iterator[tuple[str, str]]:
+        """Yield each place at which a trial aims, with its entry."""
+        for fault in read_plan(entry).faults:
+            for label in self._list_labels(fault):
+                yield label, ":".join((fault.kind, *fault.variants, *fault.victims))
+
+    def _list_pending_tries(self) -> list[tuple[str, str]]:
+        running = (entry for entry in self._record.entries if entry.state in ("planned", "running"))
+        return [pair for entry in running for pair in self._iter_tries(entry)]
+
+    def _find_routes(self, space: TrialSpace) -> dict[str, Route]:
+        return {key: route for key, route in self.table.routes.items() if self._is_allowed(space, route)}
 
     def _is_allowed(self, space: TrialSpace, route: Route) -> bool:
         try:
-            plan, kinds = parse_plan(route.plan), {*space.kinds.get(route.nodes, ())}
+            plan, kinds = parse_plan(route.plan), self._list_kinds(space, route.nodes)
         except NemesisError:
             return False
         required = kinds if "nemesis" in self._given.given else kinds & {UPGRADE.name}
@@ -228,7 +330,10 @@ class PlaceSearch:
     def _add_trial(self, table: PlaceTable, entry: EntryRecord) -> None:
         run = entry.trial_runs[0]
         assert run.trial is not None
-        trial, hit = run.trial, {*run.trial.hit}
+        trial, planned = run.trial, [*self._iter_tries(entry)]
+        # The history names an awaited line without its service.
+        located = {":".join(PlaceName.parse(label)[:2]): label for label, _ in planned}
+        hit = {located.get(label, label) for label in trial.hit}
         requests = [label for label in trial.reached if _get_kind(label) == REQUEST.name]
         for place in table.places.values() if requests else ():  # the application may have changed
             place.routes = [one for one in place.routes if one != f"request:{entry.workload}"]
@@ -236,8 +341,8 @@ class PlaceSearch:
             place = table.places[label] = table.places.pop(label, PlaceRecord())
             place.reached += 1
             place.routes = sorted({*place.routes, f"request:{entry.workload}"})
+        labels = {*filter(self._is_learnable, map(self._merge_with_seed, trial.reached))} - {*requests}
         if run.outcome in KEPT and (route := self._build_route(entry, hit)) is not None:
-            labels = {*filter(self._is_learnable, map(self._merge_with_seed, trial.reached))} - {*requests}
             key = f"{entry.seed}/{sum(table.trials.values())}"
             table.routes[key] = route
             for kind in {*map(_get_kind, labels)}:
@@ -247,9 +352,11 @@ class PlaceSearch:
                 place.reached += 1
                 if AIMED not in entry.plan_names or not place.routes:  # or plans would keep growing
                     place.routes = [*place.routes, key][-places.ROUTES_MAX :]
+        if trial.images:
+            for label in labels & table.places.keys():
+                table.places[label].recorded += 1
         is_repeat = run.outcome in FAILED and self._record.list_failure_names(run.folder) >= {*trial.symptoms}
-        planned = [pair for pair in _iter_tries(entry) if _get_kind(pair[0]) != REQUEST.name]
-        for label, name in (*planned, *((label, f"request:{action}") for label, action in trial.tried)):
+        for label, name in _list_real_tries(planned, trial.tried):
             place = table.places.get(label, PlaceRecord())
             place.tries[name] = place.tries.get(name, 0) + 1
             place.wasted += is_repeat or label not in hit
@@ -258,13 +365,19 @@ class PlaceSearch:
         table.trim()
 
     def _is_learnable(self, label: str) -> bool:
-        return _get_kind(label) in self._kinds and bool(re.match(places.LABEL, label))
+        """Return whether a label is valid, and its service survives some fault at such a place."""
+        kind, _, service = PlaceName.parse(label)
+        if kind not in self._kinds or not re.match(places.LABEL, label):
+            return False
+        if service and kind in PLACE_KINDS:
+            return any(self._list_entries(self._space, kind, service, nodes) for nodes in self._space.kinds)
+        return True
 
     def _merge_with_seed(self, label: str) -> str:
         """Return the declared text in place of a template that contains it."""
-        return next(
-            (f"log:{one}" for one in self._seeds if _get_kind(label) == "log" and one in label), label
-        )
+        kind, text, service = PlaceName.parse(label)
+        seeds = (seed for seed in self._seeds if kind == "log" and seed in text)
+        return add_service(f"{kind}:{next(seeds, text)}", service)
 
     def _build_route(self, entry: EntryRecord, hit: set[str]) -> Route | None:
         options, space = parse_entry_options(entry, self._root), self._space
@@ -274,7 +387,7 @@ class PlaceSearch:
             if isinstance(one, FaultOption) and spec.interval
             else one
             for one in read_plan(entry).faults
-            if not _list_labels(one) or hit.intersection(_list_labels(one))
+            if not self._list_labels(one) or hit.intersection(self._list_labels(one))
         ]
         settings = (one.partition("=") for one in options.setting)
         fields = {
@@ -297,13 +410,25 @@ def _get_kind(name: str) -> str:
     return name.partition(":")[0]
 
 
-def _list_labels(fault: PlannedFault) -> list[str]:
-    place = fault.trigger.at
-    return [f"{place.event}:{text}" for text in place.alternatives] if place and place.text else []
+def _is_fresh(place: PlaceRecord) -> bool:
+    return bool(place.routes) and sum(place.tries.values()) < _FRESH_TRIES
 
 
-def _iter_tries(entry: EntryRecord) -> Iterator[tuple[str, str]]:
-    """Yield each place at which a trial aims, with its entry."""
-    for fault in read_plan(entry).faults:
-        for label in _list_labels(fault):
-            yield label, ":".join((fault.kind, *fault.variants, *fault.victims))
+def _list_real_tries(planned: list[tuple[str, str]], armed: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Return a trial's tries. It may have had no time for some places, and chooses requests by itself too."""
+    labels = {label for label, _ in armed}
+    noted_kinds = {*map(_get_kind, labels)}
+    return [(label, f"request:{action}") for label, action in armed if _get_kind(label) == REQUEST.name] + [
+        (label, entry)
+        for label, entry in planned
+        if _get_kind(label) != REQUEST.name and (label in labels or _get_kind(label) not in noted_kinds)
+    ]
+
+
+def _mask_old_calls(table: PlaceTable) -> None:
+    """Keep one of the calls that differ only in a random name. Format 1 has a place for each."""
+    if table.format == 1:
+        table.places = {
+            re.sub(r"\A(call:\S+ \S+ )(.*)", lambda found: found[1] + classify_file(found[2]), label): place
+            for label, place in table.places.items()
+        }

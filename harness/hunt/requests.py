@@ -6,6 +6,7 @@ faults in a row, and no others.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from itertools import cycle, islice
 from random import Random
@@ -13,7 +14,18 @@ from random import Random
 from splitbrain.harness.faults.kinds import REQUEST
 from splitbrain.harness.faults.plan import FaultPlan, Place, PlannedFault, Trigger
 from splitbrain.harness.faults.requests import KILL_CALLER, RequestPlace
-from splitbrain.harness.night.plan import PlanError
+from splitbrain.harness.hunt.draw import (
+    TIME_LIMIT_SECONDS,
+    Settings,
+    draw_in_space,
+    find_needed_seconds,
+    fix_trial,
+)
+from splitbrain.harness.hunt.experience import TrialStatistics
+from splitbrain.harness.hunt.places import PlaceSearch
+from splitbrain.harness.hunt.space import TrialSpace
+from splitbrain.harness.night.plan import PlanError, Trial
+from splitbrain.harness.store.night import NightRecord
 from splitbrain.harness.worlds.cluster import CLIENT
 from splitbrain.nemesis.schedule import LEAD_IN
 
@@ -34,6 +46,44 @@ _RETRY_MARGIN_SECONDS = 1.0
 """The time for a request to occur, and for the client to retry it and go on before the original arrives."""
 _RETRY_TURNS = 30
 """Enough for each kind of request that a typical library sends."""
+
+
+def has_fresh_requests(space: TrialSpace, places: PlaceSearch, record: NightRecord) -> bool:
+    """Return whether a workload or a request still lacks its tries. A library's retries never have enough."""
+    untried = {*space.workloads} - _count_trials(record).keys()
+    return bool(space.client_timeout_seconds or untried) or places.has_fresh_requests(space.workloads)
+
+
+def _count_trials(record: NightRecord) -> Counter[str]:
+    return Counter(entry.workload for entry in record.entries if REQUESTS in entry.plan_names)
+
+
+def draw_request_trial(
+    places: PlaceSearch,
+    record: NightRecord,
+    space: TrialSpace,
+    seed: int,
+    settings: Settings,
+    experience: TrialStatistics,
+) -> Trial:
+    """Draw a trial for the least tried requests of the workload that has had the fewest such trials."""
+    random, seconds, counts = Random(f"{seed}/requests"), space.given.time_limit, _count_trials(record)
+    workload = min(space.workloads, key=lambda name: (counts[name] + 1) / space.shares[name])
+    if timeout := space.client_timeout_seconds:
+        seconds = seconds or compute_retry_seconds(timeout)
+        plan = build_retry_plan(seconds, timeout)
+    else:
+        seconds = seconds or max(TIME_LIMIT_SECONDS, find_needed_seconds(experience, workload))
+        plan = draw_request_plan(
+            seconds,
+            lambda action: places.list_due_requests(workload, action, random),
+            random,
+            may_kill=space.may_kill_callers,
+        )
+    largest = max(space.nodes, key=lambda count: count or 0)  # it has the nodes of all places
+    trial = draw_in_space(fix_trial(space, workload, largest, plan, seconds), seed, settings)
+    trial.entry.plan_names = [REQUESTS]
+    return trial
 
 
 def draw_request_plan(

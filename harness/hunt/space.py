@@ -37,9 +37,22 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.store.redaction import redact_setting
-from splitbrain.harness.systems import Operated, Promise, Reconfigurable, System, get_unknown_setting_error
-from splitbrain.harness.systems.declared import get_search_space, get_shrinking_operations
+from splitbrain.harness.systems import (
+    Operated,
+    Options,
+    Promise,
+    Reconfigurable,
+    System,
+    get_unknown_setting_error,
+)
+from splitbrain.harness.systems.abilities import AddsRequiredSettings
+from splitbrain.harness.systems.declared import (
+    get_search_space,
+    get_shrinking_operations,
+    list_maintenance_operations,
+)
 from splitbrain.harness.systems.described import is_system_file
+from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.systems.search import SearchSpace
 from splitbrain.harness.test import Anomaly, Test, get_traits, list_ignored_traits
 from splitbrain.harness.worlds import World
@@ -109,6 +122,11 @@ class TrialSpace:
     has_slow_failovers: bool = False
     """Whether trials have shown that a failover takes longer than declared, and raised `fault_seconds`."""
     can_transfer_leadership: bool = True
+    unavailable_operations: Collection[tuple[str, int | None]] = ()
+    """The operations that the adapter refuses, each with the node count."""
+    services: Mapping[str, str] = field(default_factory=dict)
+    """The `map_services` of the largest cluster."""
+    survival: Survival = field(default_factory=Survival)
 
     def estimate_failover_seconds(self, experience: TrialStatistics) -> float:
         """Return `fault_seconds`, or more if a system file's majority served nothing during such faults."""
@@ -152,15 +170,15 @@ class TrialSpace:
             self, kinds=kinds, fault_seconds=seconds, has_slow_failovers=seconds > self.fault_seconds
         )
 
-    def list_due_kinds(self, experience: TrialStatistics) -> list[str]:
-        """Return the basic kinds of fault that no trial has had. Even the shortest hunt must draw them.
+    def list_faults(self, nodes: int | None) -> list[str]:
+        """Return the kinds of fault for a node count, with each operation as in "maintenance:backup"."""
+        kinds = [kind for kind in self.kinds[nodes] if kind != MAINTENANCE.name]
+        return kinds + [f"{MAINTENANCE.name}:{name}" for name in self.list_operations(nodes)]
 
-        The simulator needs none, because its trials are many, and most have several kinds.
-        """
-        if "nemesis" in self.given.given or get_world_traits(self.given.world).is_simulated:
+    def list_operations(self, nodes: int | None) -> list[str]:
+        if MAINTENANCE.name not in self.kinds[nodes]:
             return []
-        kinds = {kind for some in self.kinds.values() for kind in some}
-        return sorted(kind for kind in kinds if _is_basic(kind) and not experience.was_drawn(kind))
+        return [name for name in self.operations if (name, nodes) not in self.unavailable_operations]
 
     def build_fault_space(
         self, nodes: int | None, given: RunOptions, experience: TrialStatistics
@@ -185,10 +203,9 @@ class TrialSpace:
                 kind
                 for kind in kinds
                 if experience.is_unreliable(kind)
-                or (self.is_described and not (_is_basic(kind) or experience.has_taken_effect(kind)))
+                or (self.is_described and not (is_basic(kind) or experience.has_taken_effect(kind)))
             ],
             outlasts_failovers=self.has_slow_failovers,
-            due=self.list_due_kinds(experience),
         )
 
     @property
@@ -212,7 +229,7 @@ class TrialSpace:
         return replace(self, kinds=kinds)
 
 
-def _is_basic(name: str) -> bool:
+def is_basic(name: str) -> bool:
     """Return whether a kind of fault takes nodes out and does nothing else, as partitions and kills do."""
     kind = get_fault_kind(name)
     return kind.isolates_nodes and not kind.loses_unsynced
@@ -261,7 +278,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
             left_out[name] = "only --nemesis selects it, because a new pod has empty `emptyDir` volumes"
         elif (
             is_application
-            or (is_described and _is_basic(name))
+            or (is_described and is_basic(name))
             or (kind is REQUEST and declared.client_timeout_seconds)
         ):
             try:
@@ -327,7 +344,22 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         is_described=is_described,
         unkillable=fragile | {name for name, hosts in services.items() if fragile.intersection(hosts)},
         may_kill_callers=len(fragile) < len(test.nodes),
+        unavailable_operations={
+            (name, count)
+            for count, sized in tests.items()
+            for name in _list_unavailable_operations(system, sized.options)
+        },
+        services=map_services(test.nodes, test.options.roles),
+        survival=survival,
     )
+
+
+def _list_unavailable_operations(system: System, options: Options) -> set[str]:
+    """Return the operations that a run cannot have, even with the settings that the adapter adds for them."""
+    declared = system.operations if isinstance(system, Operated) else ()
+    if isinstance(system, AddsRequiredSettings):
+        options = replace(options, extra=system.add_required_settings(options.extra or {}, (), declared))
+    return {*declared}.difference(list_maintenance_operations(system, options))
 
 
 def fill_in_options(given: RunOptions, **drawn: Any) -> RunOptions:

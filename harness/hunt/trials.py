@@ -1,115 +1,86 @@
-"""Draws a trial, a short run with random options, from a seed.
+"""Decides what a hunt does next: the least tried.
+
+A *goal* is something that a hunt must try: a kind of fault, a maintenance operation, a named plan, crash
+images, requests, or the other learned places. Each has a `Pace`, and the next trial serves the goal that is
+furthest behind its pace. All places share one goal, so that thousands of them cannot crowd out a named plan.
 
 Rules
 -----
-1. A trial is an ordinary run. Its options and its seed describe it completely.
-2. The user's options are never drawn.
-3. A trial has a few kinds of fault and a subset of the settings, because some features hide the bugs of
-   others (Groce et al., "Swarm Testing", ISSTA 2012).
-4. Faults that no system promises to survive (`nemesis.list_unsurvivable_fault_factories`) are not drawn,
-   except by `swarm` in the simulator.
-5. The first trial has no drawn setting, and the second has all. So a system that does not start and a
+1. A trial counts for every goal that it serves, whichever it was drawn for (`experience.count_tries`). The
+   counts come from the hunt's record, so a resumed hunt goes on where it was.
+2. A goal loses its turn if its trial cannot be drawn, does not fit the budget, or would repeat an open
+   failure (`harness.hunt.open_failures`).
+3. A goal slows down while its trials only repeat known failures, or once its places have been tried.
+4. The first trial has no drawn setting, and the second has all. So a system that does not start and a
    search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
-6. A trial that could break no promise is drawn again, unless the user's options leave no other.
-7. Later draws depend on the outcomes of earlier trials (`harness.hunt.experience`).
-8. The named plans follow a low-discrepancy sequence, so that even a short hunt gives each its share.
-9. Every third trial aims at learned places, once there are any (`harness.hunt.places`).
-10. Every other trial of an application hits requests (`harness.hunt.requests`). The same goes for a system
-    that declares `SearchSpace.client_timeout_seconds`.
-11. The first of the other trials have the basic faults, so that a hunt of four trials has tried them all.
-12. A system file's run measures its capacity, and chooses its rate. A later trial has a drawn rate only if it
-    aims at a high load, or if the system is fast enough for the workload's usual rate. The trials of a
-    slow system last longer.
-13. Some trials record crash images (`harness.hunt.images`). They take no other kind of trial's turn.
-14. Most trials leave out what an open failure needs (`harness.hunt.open_failures`).
 """
 
 from __future__ import annotations
 
-import dataclasses
-from collections import Counter
-from collections.abc import Iterator
-from contextlib import suppress
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
 from random import Random
-from typing import Any, Literal
+from typing import NamedTuple
 
-from msgspec.structs import replace
-
-from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import REQUEST, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
-from splitbrain.harness.faults.plan import FaultOption, FaultPlan, NemesisError
-from splitbrain.harness.faults.plan_text import format_place, format_plan, parse_plan
-from splitbrain.harness.hunt import speed
-from splitbrain.harness.hunt.experience import TrialStatistics, list_fault_labels
+from splitbrain.harness.hunt.draw import HIGH_LOAD_SECONDS as HIGH_LOAD_SECONDS
+from splitbrain.harness.hunt.draw import TIME_LIMIT_SECONDS as TIME_LIMIT_SECONDS
+from splitbrain.harness.hunt.draw import Settings as Settings
+from splitbrain.harness.hunt.draw import draw_in_space
+from splitbrain.harness.hunt.draw import pool_faults as pool_faults
+from splitbrain.harness.hunt.experience import TrialStatistics, count_tries
 from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.open_failures import OpenFailureShare
-from splitbrain.harness.hunt.places import AIMED, Aim, PlaceSearch
-from splitbrain.harness.hunt.requests import (
-    REQUESTS,
-    build_retry_plan,
-    compute_retry_seconds,
-    draw_request_plan,
-)
-from splitbrain.harness.hunt.space import TrialSpace, fill_in_options
-from splitbrain.harness.night.plan import PlanError, Trial, build_trial
-from splitbrain.harness.options import RunOptions, WrongOption, resolve
-from splitbrain.harness.run.capacity import compute_needed_seconds
-from splitbrain.harness.store.night import EntryRecord, NightRecord, read_plan
-from splitbrain.harness.test import Test, Workload, get_traits
-from splitbrain.nemesis.sampler import TURNS_MIN, DrawnPlan, PlanSampler
-from splitbrain.nemesis.schedule import CONSTANT
+from splitbrain.harness.hunt.places import AIMED, PlaceSearch
+from splitbrain.harness.hunt.requests import REQUESTS, draw_request_trial, has_fresh_requests
+from splitbrain.harness.hunt.space import TrialSpace, is_basic
+from splitbrain.harness.night.plan import Trial
+from splitbrain.harness.store.night import EntryRecord, NightRecord
+from splitbrain.harness.worlds.catalogue import get_world_traits
+from splitbrain.nemesis.sampler import PlanSampler
 
-Settings = Literal["none", "all", "some"]
 
-TIME_LIMIT_SECONDS = 18.0
-"""The shortest main phase of a trial. Starting and checking it takes about half as long again."""
-HIGH_LOAD_SECONDS = 8.0
-"""The shortest main phase of a trial with a high load, which takes the processor time of several others."""
+class Pace(NamedTuple):
+    """When a goal is due. The unit is about one trial."""
 
-_EXTENDED_SECONDS_MAX = 50.0
-"""The longest main phase to which `NamedPlan.turns` extends a trial."""
-_LENGTHS = (2.0, 3.0, 3.0)
-"""The main phase of a trial with faults, in units of `System.get_fault_duration_seconds`."""
-_TURNS_ENOUGH = 8
-"""A trial with so many faults is not extended to one of `_LENGTHS`."""
-_RATES = (0.25, 0.25, 0.5, 0.5, 0.5, 1.0, 1.0, 2.0)
-"""In units of the workload's own rate. Operations take most of a trial's processor time."""
-_LOWEST_RATE = 0.15
-_HIGH_RATES = (4.0, 8.0)
-_RATE_MAX = 1000.0
-"""One event loop performs and records all operations, and does not get much further."""
-_CAPACITY_SHARE = 0.4
-"""The share of a measured capacity that a trial may use unless it aims at a high load."""
-_HIGH_LOAD_CHANCE = 1 / 8
-_CLIENTS_PER_NODE = (1, 2, 4)
-_HIGH_CLIENTS_PER_NODE = (4, 8)
-_SETTING_CHANCES = (0.25, 0.5, 0.75, 1.0)
-"""A trial draws one of them for all its settings, because some work needs several small thresholds."""
-_CRASH_SETTINGS_CHANCE = 3 / 4
-"""How often a trial that aims at lost writes has all `Setting.crash_values`, and few other settings."""
-_LONG_FAULT_CHANCE = 1 / 2
-_READ_MODE_CHANCE = 1 / 2
+    first: float
+    every: float
+    faults_per_trial: int = 1
+    """How many goals with this pace can share a trial."""
+
+
+_REQUESTS = Pace(0, 1)
+_BASIC_FAULT = Pace(0.5, 10, faults_per_trial=2)
+_IMAGES = Pace(1.5, 5)
+_POWER_CUT = Pace(2.5, 30)
+_NAMED_PLANS = Pace(3, 1.8)
+"""The pace of all named plans together. Each gets a part by its weight."""
+_PLACES = Pace(5, 3.5)
+_OPERATION = Pace(6, 50, faults_per_trial=3)
+_OTHER_FAULT = Pace(8, 50, faults_per_trial=3)
+
+_STALE_SLOWDOWN = 8
+_PLAN_PHASES = (0.0, 0.6)
+"""A named plan is first due within this part of its period, so that short hunts differ from each other."""
 _EXPERIENCE_TRIALS = 1000
 """How many of the latest trials influence a draw."""
-_ATTEMPTS = 50
-"""How often a seed draws again after a combination that cannot run."""
-_ATTEMPTS_IN_STYLE = 5
-"""How many of those attempts keep the named plan whose turn it is."""
-_UNPROMISED_MAX = 3
-"""How often a seed draws a trial whose violations would all be `allowed`, before it takes the first."""
-_STYLE_STEP = (5**0.5 - 1) / 2
-"""The multiples of the golden ratio, modulo 1, spread evenly however many there are."""
-_AIMED_EVERY = 3
-_REJECTIONS_MAX = 3
-"""How often a trial is drawn again because it is likely to repeat a known failure."""
 
 
-def draw_trials(
-    space: TrialSpace, record: NightRecord, places: PlaceSearch | None = None
-) -> Iterator[EntryRecord]:
-    """Yield the entries of `generate_trials`."""
-    return (trial.entry for trial in generate_trials(space, record, places))
+class Goal(NamedTuple):
+    """Something that a hunt must try. `name` is a key of `TrialStatistics.tries`."""
+
+    name: str
+    pace: Pace
+    draw: Callable[[TrialSpace, int, Settings, TrialStatistics], Trial | None]
+    is_fresh: bool = True
+
+    def compute_due_time(self, experience: TrialStatistics) -> float:
+        every = self.pace.every if self.is_fresh else _STALE_SLOWDOWN * self.pace.every
+        tries = experience.tries[self.name] / experience.compute_novelty_weight(self.name)
+        return self.pace.first + tries * every
 
 
 def generate_trials(
@@ -124,159 +95,106 @@ def generate_trials(
     """
     hunt = record.hunt
     assert hunt is not None
-    rejections, open_failures = 0, OpenFailureShare(record)
+    open_failures, offered_workloads = OpenFailureShare(record), set[str]()
+    lost_turns: list[tuple[int, str]] = []
     while hunt.trials_max is None or len(record.entries) < hunt.trials_max:
         number, experience = len(record.entries), collect_experience(record)
-        experience.mark_as_drawn(open_failures.withheld_kinds)
+        lost_turns = [turn for turn in lost_turns if turn[0] >= number - _EXPERIENCE_TRIALS]
+        for _, name in lost_turns:
+            experience.tries[name] += 1
+        experience.workloads |= offered_workloads
         usable = open_failures.narrow(space.narrow(experience))
-        has_due_kinds = bool(usable.list_due_kinds(experience))
-        may_record = not has_due_kinds and experience.has_files is not False
-        if images and may_record and (recording := _draw_image_trial(usable, hunt.seed, images, experience)):
-            yield open_failures.admit(recording) or recording
-            continue
         seed = Random(f"{hunt.seed}/trial/{hunt.drawn}").getrandbits(31)
         hunt.drawn += 1
         settings: Settings = "none" if number == 0 else "all" if number == 1 else "some"
-        style_quantile = (Random(f"{hunt.seed}/styles").random() + hunt.drawn * _STYLE_STEP) % 1
-        trial = None
-        if (
-            places
-            and places.aims_at_requests
-            and hunt.drawn % 2
-            and not experience.has_only_missed(REQUEST.name)
-        ):
-            counts = Counter(one.workload for one in record.entries if REQUESTS in one.plan_names)
-            workload = min(usable.workloads, key=lambda name: (counts[name] + 1) / space.shares[name])
-            trial = _draw_request_trial(
-                usable, seed, settings, places, workload, _find_needed_seconds(experience, workload)
-            )
-        elif places and settings == "some" and hunt.drawn % _AIMED_EVERY == 0 and not has_due_kinds:
-            trial = _draw_aimed_trial(usable, seed, places, experience)
-        trial = trial or _draw_trial(usable, seed, settings, experience, style_quantile)
-        may_reject = rejections < _REJECTIONS_MAX and not has_due_kinds
-        if may_reject and Random(seed).random() > experience.compute_trial_weight(trial.entry):
-            rejections += 1
-        elif admitted := open_failures.admit(trial):
-            rejections = 0
-            yield admitted
+        goals = _list_fault_goals(usable, experience, hunt.seed)
+        if places and places.aims_at_requests and not experience.has_only_missed(REQUEST.name):
+            is_fresh = has_fresh_requests(usable, places, record)
+            goals.append(Goal(REQUESTS, _REQUESTS, partial(draw_request_trial, places, record), is_fresh))
+        if places and settings == "some":
+            goals.append(Goal(AIMED, _PLACES, places.draw_trial, places.has_fresh_places()))
+        if images and settings == "some" and experience.has_files is not False and images.may_record():
+            goals.append(Goal(CRASH_IMAGES.name, _IMAGES, partial(images.draw_trial, places)))
+        goal = min(goals, key=lambda goal: goal.compute_due_time(experience))
+        if trial := goal.draw(usable, seed, settings, experience):
+            offered_workloads.add(trial.entry.workload)
+            if admitted := open_failures.admit(trial):
+                yield admitted
+        if not any(goal.name in count_tries(entry) for entry in record.entries[number:]):
+            lost_turns.append((number, goal.name))
+
+
+def _list_fault_goals(space: TrialSpace, experience: TrialStatistics, hunt_seed: int) -> list[Goal]:
+    """Return a goal for each named plan, kind of fault and operation, or one for the user's own faults."""
+    if "nemesis" in space.given.given:
+        return [Goal("", _NAMED_PLANS._replace(first=_BASIC_FAULT.first), draw_in_space)]
+    sizes: defaultdict[str, list[int | None]] = defaultdict(list)
+    for nodes, count in Counter(space.nodes).items():
+        sampler = PlanSampler(space.build_fault_space(nodes, space.given, experience), Random(0))
+        for name in sampler.list_tickets() or ["none"]:
+            sizes[name] += [nodes] * count
+    goals = []
+    for name, tickets in sizes.items():
+        every = _NAMED_PLANS.every * sum(map(len, sizes.values())) / len(tickets)
+        first = _NAMED_PLANS.first + every * Random(f"{hunt_seed}/{name}").uniform(*_PLAN_PHASES)
+        goals.append(Goal(name, Pace(first, every), partial(_draw_named_plan, name, tickets)))
+    paces = {label: _choose_pace(space, label) for nodes in space.nodes for label in space.list_faults(nodes)}
+    tries = experience.tries
+    queue = sorted(paces, key=lambda label: (tries[label], Random(f"{hunt_seed}/{label}").random()))
+    for label in queue:
+        alike = (other for other in queue if paces[other] == paces[label] and tries[other] < tries[label] + 1)
+        labels = [*dict.fromkeys([label, *alike])][: paces[label].faults_per_trial]
+        goals.append(Goal(label, paces[label], partial(_draw_faults, labels)))
+    return goals
+
+
+def _choose_pace(space: TrialSpace, label: str) -> Pace:
+    kind, _, operation = label.partition(":")
+    if operation:
+        return _OPERATION
+    # The simulator's trials are many, and most have several kinds.
+    if get_world_traits(space.given.world).is_simulated or not get_fault_kind(kind).isolates_nodes:
+        return _OTHER_FAULT
+    return _BASIC_FAULT if is_basic(kind) else _POWER_CUT
+
+
+def _draw_named_plan(
+    name: str,
+    sizes: Sequence[int | None],
+    space: TrialSpace,
+    seed: int,
+    settings: Settings,
+    experience: TrialStatistics,
+) -> Trial:
+    draw_plan = partial(PlanSampler.draw, name=name, may_vary=experience.was_drawn(name))
+    return draw_in_space(replace(space, nodes=sizes), seed, settings, experience, draw_plan)
+
+
+def _draw_faults(
+    labels: Sequence[str], space: TrialSpace, seed: int, settings: Settings, experience: TrialStatistics
+) -> Trial:
+    sizes = [nodes for nodes in space.nodes if {*labels} <= {*space.list_faults(nodes)}] or space.nodes
+    draw_plan = partial(PlanSampler.draw_with, labels=labels)
+    return draw_in_space(replace(space, nodes=sizes), seed, settings, experience, draw_plan)
 
 
 def collect_experience(record: NightRecord) -> TrialStatistics:
     return TrialStatistics(record.entries[-_EXPERIENCE_TRIALS:])
 
 
-def _find_needed_seconds(experience: TrialStatistics, workload: str) -> float:
-    """Return how long a trial must last at the rate that it will choose, or 0 before any measurement."""
-    load = experience.loads.get(workload)
-    return 0.0 if load is None else compute_needed_seconds(load.capacity)
-
-
-def _draw_request_trial(
-    space: TrialSpace,
-    seed: int,
-    settings: Settings,
-    places: PlaceSearch,
-    workload: str,
-    seconds_min: float = 0.0,
-) -> Trial:
-    random, seconds = Random(f"{seed}/requests"), space.given.time_limit
-    if timeout := space.client_timeout_seconds:
-        seconds = seconds or compute_retry_seconds(timeout)
-        plan = build_retry_plan(seconds, timeout)
-    else:
-        seconds = seconds or max(TIME_LIMIT_SECONDS, seconds_min)
-        plan = draw_request_plan(
-            seconds,
-            lambda action: places.list_due_requests(workload, action, random),
-            random,
-            may_kill=space.may_kill_callers,
-        )
-    rate = None if space.is_described else max(space.rates, default=assembly.find_workload(workload).rate)
-    given = _force_plan(fill_in_options(space.given, time_limit=_shorten(seconds), rate=rate), plan)
-    largest = max(space.nodes, key=lambda count: count or 0)  # it has the nodes of all places
-    trial = _draw_trial(
-        dataclasses.replace(space, given=given, workloads=[workload], nodes=[largest]), seed, settings
-    )
-    trial.entry.plan_names = [REQUESTS]
-    return trial
-
-
-def _draw_image_trial(
-    space: TrialSpace, hunt_seed: int, images: ImageShare, experience: TrialStatistics
-) -> Trial | None:
-    """Draw a trial that records crash images, or return None if it is not their turn or none can run."""
-    if not images.take_turn():
-        return None
-    random = Random(f"{hunt_seed}/images/{len(images.list_trials())}/{len(images.refusals)}")
-    # Most settings lower a threshold, and so add writes that a short run would lack.
-    settings: Settings = "all" if random.random() < _CRASH_SETTINGS_CHANCE else "some"
-    try:
-        trial = _draw_trial(images.narrow(space, random), random.getrandbits(31), settings, experience)
-    except (PlanError, WrongOption, NemesisError) as error:
-        images.refusals.append(f"no trial can record them: {error}")
-        return None
-    images.refusals.clear()
-    trial.entry.plan_names = [CRASH_IMAGES.name]
-    return trial
-
-
-def _force_plan(options: RunOptions, plan: FaultPlan) -> RunOptions:
-    """Return the options with this plan, even in place of the user's bare kinds."""
-    return dataclasses.replace(options, nemesis=format_plan(plan), given=options.given | {"nemesis"})
+def draw_trials(
+    space: TrialSpace, record: NightRecord, places: PlaceSearch | None = None
+) -> Iterator[EntryRecord]:
+    """Yield the entries of `generate_trials`."""
+    return (trial.entry for trial in generate_trials(space, record, places))
 
 
 def draw_aimed_trial(
     space: TrialSpace, seed: int, places: PlaceSearch, experience: TrialStatistics
 ) -> EntryRecord | None:
     """Draw a trial with faults at the learned places whose turn it is, or return None if none can run."""
-    trial = _draw_aimed_trial(space, seed, places, experience)
+    trial = places.draw_trial(space, seed, "some", experience)
     return None if trial is None else trial.entry
-
-
-def _draw_aimed_trial(
-    space: TrialSpace, seed: int, places: PlaceSearch, experience: TrialStatistics
-) -> Trial | None:
-    random = Random(f"{seed}/places")
-    unpromised: list[Trial] = []  # these can still show crashes, divergence and failures to recover
-    for _ in range(_ATTEMPTS_IN_STYLE):
-        if (aim := places.choose(space, random)) is None:
-            break
-        with suppress(PlanError, WrongOption, NemesisError):  # the adapter may have changed since the route
-            options = _draw_aimed_options(space, aim, experience, random)
-            trial = build_trial(options, aim.route.workload, seed)
-            entry = trial.entry
-            entry.plan_names = [AIMED]
-            test = assembly.build_test(resolve.build_test_record(options, entry.workload, entry.nemesis))
-            if _has_unsupported_power_cuts(read_plan(entry), test):
-                space = space.copy_without_power_cuts()
-            elif entry.state == "planned":
-                if test.promise is None or test.promise.given:
-                    return trial
-                unpromised.append(trial)
-    return next(iter(unpromised), None)
-
-
-def _draw_aimed_options(
-    space: TrialSpace, aim: Aim, experience: TrialStatistics, random: Random
-) -> RunOptions:
-    route, given = aim.route, space.given
-    sampler = PlanSampler(space.build_fault_space(route.nodes, given, experience), random)
-    options = fill_in_options(
-        given,
-        nodes=route.nodes,
-        concurrency=route.concurrency,
-        rate=None if space.is_described else _shorten(route.rate),
-        time_limit=_shorten(route.seconds),
-        setting=[f"{name}={value}" for name, value in route.settings.items()],
-        speed=_draw_speed(space, experience, given.rate or route.rate, random),
-    )
-    return _force_plan(options, sampler.extend_plan(parse_plan(route.plan), aim.faults))
-
-
-def _draw_speed(space: TrialSpace, experience: TrialStatistics, rate: float, random: Random) -> int | None:
-    if space.highest_speed > 1 and experience.may_speed_up:
-        return speed.draw_speed(space.highest_speed, experience.slowdowns, rate, random)
-    return None
 
 
 def draw_trial(
@@ -292,245 +210,10 @@ def draw_trial(
     `style_quantile` selects the named plan to try first (`PlanSampler.draw`), and `plan_name` the only one.
     Raises PlanError if no runnable trial fits the user's options.
     """
-    return _draw_trial(space, seed, settings, experience, style_quantile, plan_name).entry
-
-
-def _draw_trial(
-    space: TrialSpace,
-    seed: int,
-    settings: Settings,
-    experience: TrialStatistics | None = None,
-    style_quantile: float | None = None,
-    plan_name: str | None = None,
-) -> Trial:
-    random, given = Random(f"{seed}/hunt"), space.given
-    experience = experience or TrialStatistics()
-    unpromised: list[Trial] = []
-    for attempt in range(_ATTEMPTS):
-        quantile = style_quantile if attempt < _ATTEMPTS_IN_STYLE else None
-        draw = _TrialDraw(space, given, experience, random, quantile, plan_name)
-        drawn = draw.draw_options(settings)
-        entry, options = build_trial(fill_in_options(given, **drawn), draw.workload_name, seed)
-        if entry.state != "planned":
-            continue
-        test = assembly.build_test(resolve.build_test_record(options, entry.workload, entry.nemesis))
-        if (longer := draw.make_room_for_long_fault(test)) is not None:
-            entry, options = build_trial(fill_in_options(given, **drawn | longer), entry.workload, seed)
-        entry.plan_names = [*draw.drawn.names]
-        if entry.plan_names and _has_unsupported_power_cuts(read_plan(entry), test):
-            # A kill must take the power cut's place, or the system would get far fewer crashes than others.
-            space = space.copy_without_power_cuts()
-            continue
-        if test.promise is None or test.promise.given or settings != "some":
-            return Trial(entry, options)
-        unpromised.append(Trial(entry, options))
-        if len(unpromised) == _UNPROMISED_MAX:
-            break
-    if unpromised:
-        return unpromised[0]
-    raise PlanError(entry.reason)
-
-
-class _TrialDraw:
-    """One attempt at a trial. Its faults come first, and the other choices suit them."""
-
-    def __init__(
-        self,
-        space: TrialSpace,
-        given: RunOptions,
-        experience: TrialStatistics,
-        random: Random,
-        quantile: float | None,
-        plan_name: str | None,
-    ) -> None:
-        self._space, self._given, self._experience, self._random = space, given, experience, random
-        self._nodes = random.choice(space.nodes)
-        self._sampler = PlanSampler(space.build_fault_space(self._nodes, given, experience), random)
-        self.drawn = self._draw_plan(quantile, plan_name)
-        self._plan, row = self.drawn.plan, self.drawn.row
-        if row.needs_spare_nodes:
-            self._nodes = max(space.nodes, key=lambda count: count or 0)
-        turn = sum(experience.trials_by_plan[name] for name in self.drawn.names[:1])
-        self._aim, self._load = row.aims[turn % len(row.aims)], random.choice(row.loads)
-        # A trial without faults can find only races. A high load must not last through long faults.
-        is_short = 0 < max(TURNS_MIN, row.turns) * max(self.drawn.intervals) <= TIME_LIMIT_SECONDS
-        self._is_high = self._plan.is_empty or (is_short and random.random() < _HIGH_LOAD_CHANCE)
-        self._is_high &= self._plan.images is None
-        self.workload_name = self._draw_workload()
-        self._workload = assembly.find_workload(self.workload_name)
-
-    def draw_options(self, settings: Settings) -> dict[str, Any]:
-        """Return values for `fill_in_options`: all of the trial's options but its workload and seed."""
-        space, given, plan = self._space, self._given, self._plan
-        wants_skew = space.allows_constant_skew and not get_traits(self._workload).needs_true_clocks
-        if self.drawn.names and wants_skew and not plan.moment:
-            plan = self._plan = self._sampler.add_skew_by_chance(plan)
-        # The default time limit has room for a plan that the user has timed.
-        seconds = self._draw_time_limit() if self.drawn.names or plan.has_only_options else None
-        concurrency, rate = self._draw_load(seconds or TIME_LIMIT_SECONDS)
-        load = self._experience.loads.get(self.workload_name)
-        drawn = _convert_plan_to_options(plan) | {
-            "time_limit": seconds and _shorten(seconds),
-            "nodes": self._nodes,
-            "concurrency": concurrency,
-            "rate": rate and _shorten(rate),
-            "op_timeout": load.operation_timeout if load and rate else None,
-            "setting": [*self._draw_settings("all" if self.drawn.row.seeks_events else settings)],
-        }
-        if settings != "some":  # the first two trials show whether the system starts at all
-            return drawn
-        drawn["speed"] = _draw_speed(
-            space, self._experience, given.rate or rate or Workload.rate, self._random
-        )
-        # An anomaly could pass for an allowed stale read.
-        modes = [
-            one for one in space.read_modes.get(self.workload_name, ()) if one != "stale" or not self._aim
-        ]
-        if modes and self._random.random() < _READ_MODE_CHANCE:
-            drawn["reads"] = self._random.choice(modes)
-        return drawn
-
-    def make_room_for_long_fault(self, test: Test) -> dict[str, Any] | None:
-        """Return the options of a timing under which a fault outlasts the workload's bound, or else None.
-
-        A workload that needs more than the usual time tests little without such a fault, and always gets one.
-        Any other also finds bugs under brief faults.
-        """
-        workload, given, plan = self._workload, self._given, self._plan
-        is_fixed = given.interval or given.fault_duration or not (self.drawn.names or plan.has_only_options)
-        if is_fixed or plan.is_empty or not workload.long_fault_seconds(test.system, test.options):
-            return None
-        is_brief = not plan.mixture and (self._aim or self._random.random() >= _LONG_FAULT_CHANCE)
-        if is_brief and workload.time_limit <= Workload.time_limit:
-            return None
-        # Without an interval and a duration, the nemesis makes every second fault long enough.
-        seconds = max(
-            assembly.compute_default_time_limit(workload, test.system, test.options), test.time_limit
-        )
-        return _convert_plan_to_options(pool_faults(plan)) | {"time_limit": _shorten(seconds)}
-
-    def _draw_plan(self, quantile: float | None, name: str | None) -> DrawnPlan:
-        given, sampler = self._given, self._sampler
-        drawn = DrawnPlan(parse_plan(given.nemesis, given.moment))
-        if "nemesis" not in given.given:
-            moment = drawn.plan.moment
-            if "moment" in given.given:
-                drawn = sampler.draw_for_moment(moment)
-            else:
-                drawn = sampler.draw_named(name) if name else sampler.draw(quantile)
-            if not (moment or given.interval or given.fault_duration):
-                return drawn
-            drawn = replace(drawn, plan=pool_faults(replace(drawn.plan, moment=moment)))
-        if drawn.plan.is_empty or not drawn.plan.has_only_options:
-            return drawn
-        # These faults share one timing, of which the user may have given a part.
-        every, duration = sampler.draw_timing(drawn.plan.kinds, drawn.row)
-        interval = given.interval or every - duration + (given.fault_duration or duration)
-        return replace(
-            drawn, plan=replace(drawn.plan, interval=interval, duration=interval * duration / every)
-        )
-
-    def _draw_workload(self) -> str:
-        """Draw a workload. A long one is drawn less often, so that it gets only its share of the time."""
-        known = {name: assembly.find_workload(name) for name in self._space.workloads}
-        suitable = [name for name in known if self._aim in get_traits(known[name]).detects]
-        if self._load == "backlog":
-            suitable = [name for name in suitable if get_traits(known[name]).writes_steadily] or suitable
-        labels, weigh = list_fault_labels(self._plan), self._experience.compute_workload_weight
-        weights = {
-            name: self._space.shares[name] * weigh(name, labels) / known[name].time_limit
-            for name in suitable or known
-        }
-        has_moment = bool(self._plan.places)
-        return self._experience.draw_underused_choice(weights, self._random, has_moment=has_moment)
-
-    def _draw_time_limit(self) -> float:
-        own, intervals = self._workload.time_limit, self.drawn.intervals
-        least = HIGH_LOAD_SECONDS if self._is_high and not self._space.is_described else TIME_LIMIT_SECONDS
-        length = min(_LENGTHS) if self._is_high else self._random.choice(_LENGTHS)
-        return max(
-            own if own > Workload.time_limit else least,  # such a workload measures something slow
-            TURNS_MIN * max(intervals),
-            min(self._space.fault_seconds * length, _TURNS_ENOUGH * intervals[0]),
-            0 if self._is_high else min(self.drawn.row.turns * intervals[0], _EXTENDED_SECONDS_MAX),
-            0 if self._is_high else _find_needed_seconds(self._experience, self.workload_name),
-        )
-
-    def _draw_load(self, seconds: float) -> tuple[int, float | None]:
-        """Return the number of clients, and the rate unless the run chooses it."""
-        workload, random = self._workload, self._random
-        size = (self._nodes or self._given.nodes or 5) * self._given.datacenters
-        clients = size * random.choice(_HIGH_CLIENTS_PER_NODE if self._is_high else _CLIENTS_PER_NODE)
-        factor = random.choice(_HIGH_RATES if self._is_high else _RATES)
-        if workload.time_limit <= Workload.time_limit:
-            # A trial that is long because of its faults needs no more operations than a short one.
-            factor = max(_LOWEST_RATE, round(factor * min(1, TIME_LIMIT_SECONDS / seconds), 2))
-        if self._load == "busy":
-            clients, factor = max(clients, size * max(_CLIENTS_PER_NODE)), max(factor, *_RATES)
-        if self._load == "backlog":
-            clients, factor = size * max(_HIGH_CLIENTS_PER_NODE), max(_HIGH_RATES)
-        if self._aim == "stale read":  # every node needs a reader and a writer, with requests in flight
-            clients, factor = max(clients, 2 * size), max(factor, 1)
-        has_cuts = any(get_fault_kind(kind).cuts for kind in self._plan.kinds)
-        if has_cuts and "stale read" in get_traits(workload).detects:
-            clients = max(clients, 2 * size)  # or one side of a cut may lack a reader, or the other a writer
-        rate = min(workload.rate * factor, max(_RATE_MAX, workload.rate))
-        if declared := self._space.rates:
-            rate = max(declared) if factor > 1 else random.choice(declared)
-        return max(2, clients), self._limit_rate(rate) if self._space.is_described else rate
-
-    def _limit_rate(self, rate: float) -> float | None:
-        """Return what a system file can take of a drawn rate, or None if the run should choose its own."""
-        if (load := self._experience.loads.get(self.workload_name)) is None:
-            return None
-        if self._is_high or self._load == "backlog":  # above the capacity, a backlog gives only timeouts
-            return min(rate, load.capacity)
-        room = _CAPACITY_SHARE * load.capacity
-        return min(rate, room) if room >= self._workload.rate else None
-
-    def _draw_settings(self, settings: Settings) -> Iterator[str]:
-        random, nemesis = self._random, format_plan(self._plan)
-        chance = {"none": 0.0, "all": 1.0, "some": random.choice(_SETTING_CHANCES)}[settings]
-        is_aimed = (
-            settings == "some" and self._aim == "lost write" and random.random() < _CRASH_SETTINGS_CHANCE
-        )
-        preferred = self._space.crash_settings if is_aimed else {}
-        for name, values in self._space.settings.items():
-            if name in preferred or random.random() < (min(_SETTING_CHANCES) if preferred else chance):
-                words = [f"--setting={name}={value}" for value in preferred.get(name, values)]
-                word = self._experience.draw_untried_setting(words, self.workload_name, nemesis, random)
-                yield word.removeprefix("--setting=")
-
-
-def pool_faults(plan: FaultPlan) -> FaultPlan:
-    """Return the plan's faults without their own timing, and with its first trigger as the moment of all."""
-    faults = [
-        FaultOption(fault.kind, variants=words)
-        for fault in plan.faults
-        if not (plan.places and CONSTANT in fault.words)  # it would wait for the moment
-        for words in [fault.words[i : i + 1] for i in range(len(fault.words) or 1)]
-    ]
-    return FaultPlan(tuple(faults), plan.mixture, next(iter(plan.places), None))
-
-
-def _convert_plan_to_options(plan: FaultPlan) -> dict[str, Any]:
-    return {
-        "nemesis": format_plan(plan),
-        "moment": format_place(plan.moment) if plan.moment else None,
-        "interval": _shorten(plan.interval) if plan.interval else None,
-        "fault_duration": float(f"{plan.duration:.3g}") if plan.interval else None,
-    }
-
-
-def _shorten(number: float) -> float:
-    """Round a number, so that the trial's command is readable."""
-    return float(f"{number:g}")
-
-
-def _has_unsupported_power_cuts(plan: FaultPlan, test: Test) -> bool:
-    """Return whether the trial may have power cuts although the system promises nothing after one."""
-    has_cuts = bool(plan.mixture) or any(get_fault_kind(kind).loses_unsynced for kind in plan.kinds)
-    return has_cuts and any(
-        one.after == "power cut" and one.count == 1 and not one.nodes and not one.recovers
-        for one in (test.promise.unless if test.promise else ())
-    )
+    return draw_in_space(
+        space,
+        seed,
+        settings,
+        experience,
+        lambda sampler: sampler.draw_named(plan_name) if plan_name else sampler.draw(style_quantile),
+    ).entry

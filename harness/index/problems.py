@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from splitbrain.harness.faults.places import PlaceName
 from splitbrain.harness.index.failures import FailureGroup, build_failure_groups
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.failure_kinds import CRASH, get_kind, get_rank
@@ -123,7 +124,7 @@ class _Place(NamedTuple):
 def _list_places(group: FailureGroup) -> list[_Place]:
     places = []
     for image in filter(None, (trial.failed_image for trial in group.trials)):
-        crash, _, text = image.place.partition(":")
+        crash, text, _ = PlaceName.parse(image.place)
         changes = [change.partition(", ")[0] for change in text.split(", then ")]  # without any remark
         if len(changes) > 1:
             places.append(_Place(crash, {*changes}, {change.partition(" ")[2] for change in changes}))

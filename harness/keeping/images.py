@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import math
 import os
-import re
 import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -46,6 +45,7 @@ from splitbrain.harness.runner import Run, run_and_check, write_record
 from splitbrain.harness.store import Results, TestRecord, formats
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.worlds.file_calls import classify_file
 
 _POINTS_AT_PLACE = 4
 _POINTS_NEARBY = 8
@@ -213,16 +213,16 @@ def read_remains(unpacked: Path, losses: Iterable[LostChange]) -> Remains:
             with file.open("rb") as stream:
                 stream.seek(lost.change.offset)
                 sample = stream.read(_SAMPLE_BYTES)
-            remains.add((_strip_numbers(path), "data" if any(sample) else "zeros" if sample else "nothing"))
+            remains.add((classify_file(path), "data" if any(sample) else "zeros" if sample else "nothing"))
     return frozenset(remains)
 
 
 def _describe_loss(lost: LostChange) -> tuple[str, str, bool]:
-    return lost.change.call, _strip_numbers(lost.change.to or lost.change.path), lost.survivor is not None
+    return lost.change.call, classify_file(lost.change.to or lost.change.path), lost.survivor is not None
 
 
 def _list_lost_files(crash: CrashImageRecord) -> set[str]:
-    return {_strip_numbers(lost.change.to or lost.change.path) for lost in crash.needed or ()}
+    return {classify_file(lost.change.to or lost.change.path) for lost in crash.needed or ()}
 
 
 def _list_changes(place: Point | CrashImageRecord) -> list[DiskChange]:
@@ -230,17 +230,13 @@ def _list_changes(place: Point | CrashImageRecord) -> list[DiskChange]:
 
 
 def _describe_place(place: Point | CrashImageRecord) -> list[tuple[str, str]]:
-    return [(change.call, _strip_numbers(change.to or change.path)) for change in _list_changes(place)]
+    return [(change.call, classify_file(change.to or change.path)) for change in _list_changes(place)]
 
 
 def _list_files(place: Point | CrashImageRecord) -> set[str]:
     return {
-        _strip_numbers(path) for change in _list_changes(place) for path in (change.path, change.to) if path
+        classify_file(path) for change in _list_changes(place) for path in (change.path, change.to) if path
     }
-
-
-def _strip_numbers(path: str) -> str:
-    return re.sub(r"[^./]*\d[^./]*", "#", path)
 
 
 def _record_recovery(recording: Recording, point: Point, like: Life) -> tuple[Results, Recording | None]:

@@ -6,13 +6,14 @@ import shutil
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from splitbrain.harness.faults.kinds import ActionRecord, PartitionRecord
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
-from splitbrain.harness.faults.places import read_notes
+from splitbrain.harness.faults.places import add_service, read_notes
 from splitbrain.harness.faults.timeline import list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.night.log_templates import read_templates
@@ -21,6 +22,7 @@ from splitbrain.harness.store.former_names import map_symptom_names
 from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialRecord
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 from splitbrain.harness.store.signatures import list_keys, list_red_failures, map_former_names
+from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.verdict import LATE
 
 _RECORDS = ("test.json", "verdicts.json")
@@ -47,17 +49,21 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
             moments.append(record.met_moment)
     happened: set[str] = set()
     reached, hit, tried = set[str](), {*moments}, set[tuple[str, str]]()
+    test = read_test_record(directory)
+    services = map_services(test.nodes, test.roles)
     for log in directory.glob("nodes/*/log"):
+        locate = partial(add_service, service=services.get(log.parent.name, ""))
         with suppress(OSError):
             text = log.read_bytes()
             happened.update(name for name, line in events.items() if line.encode() in text)
             for note in read_notes(log):
-                reached.update(note.reached)
-                hit.update(note.hit)
-                tried.update(note.tried)
+                reached.update(map(locate, note.reached))
+                hit.update(map(locate, note.hit))
+                tried.update((locate(label), action) for label, action in note.tried)
                 if note.log_size is not None:
                     declared = {one for one in events.values() if text.find(one.encode(), note.log_size) >= 0}
-                    reached.update(f"log:{one}" for one in read_templates(log, note.log_size) | declared)
+                    lines = read_templates(log, note.log_size) | declared
+                    reached.update(locate(f"log:{line}") for line in lines)
     return TrialRecord(
         symptoms=list_keys(results),
         former_names=map_former_names(results),

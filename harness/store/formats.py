@@ -49,8 +49,8 @@ PRIVATE_OPTIONS = 1
 """nodes/options.json."""
 CRASH_IMAGE = 2
 """crash.image. Its first line holds the version. Format 1 has an English name in place of a key."""
-PLACES = 1
-"""A table in places/."""
+PLACES = 2
+"""A table in places/. Format 1 has no services and no `recorded`, and masks only the numbers in a call."""
 EMBEDDED_RUN = 1
 """The archive in report.html. Its first member, format.json, holds the version."""
 

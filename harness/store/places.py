@@ -60,6 +60,8 @@ class PlaceRecord(msgspec.Struct, omit_defaults=True):
     """In how many trials a fault took effect there."""
     wasted: _Count = 0
     """How many of the tries missed the place, or only repeated a known failure."""
+    recorded: _Count = 0
+    """How many of the trials that reached the place had crash images."""
 
 
 class PlaceTable(msgspec.Struct, kw_only=True):
@@ -115,6 +117,7 @@ def edit_table(path: Path) -> Iterator[PlaceTable]:
             if not file_locks.acquire(lock, seconds=_LOCK_SECONDS):
                 raise StoreError(f"{path}: another hunt keeps it locked; end that hunt, or let it continue")
             yield (table := read_table(path))
+            table.format = formats.PLACES
             paths.write_atomically(path, msgspec.json.encode(table))
     except OSError as error:
         raise store.make_unwritable_error(path, error) from error

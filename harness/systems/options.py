@@ -36,6 +36,14 @@ class Roles:
     """The replicas of the services that name no other service, and that nothing else in their file names."""
 
 
+def map_services(nodes: Sequence[str], roles: Roles) -> dict[str, str]:
+    """Return the service under which each node's places are learned. That is "" if the nodes are alike."""
+    if len(nodes) == 1 or (roles.has_majority and roles.has_replicas):
+        return dict.fromkeys(nodes, "")
+    services = {replica: name for name, replicas in roles.services.items() for replica in replicas}
+    return {node: services.get(node, node) for node in nodes}
+
+
 @dataclass(frozen=True, slots=True)
 class Options:
     """The options of a run that concern the system under test. The harness passes them to the adapter's

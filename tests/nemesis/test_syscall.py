@@ -7,11 +7,13 @@ from random import Random
 import pytest
 
 from splitbrain.harness.faults.kinds import SYSCALL, decode_record, get_fault_kind
+from splitbrain.harness.faults.places import read_notes
 from splitbrain.harness.faults.values import validate_fault_value
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.run.audit import FaultVerifier
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory.adapter import Memory
+from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.conformance import ProbeClient
@@ -177,6 +179,27 @@ def test_the_files_of_the_set_up_do_not_crowd_out_the_log():
     assert 120 < draw()["log"] < 180
     counts[0] = FileCallCount("write", "table-a", 0, 3)
     assert draw()["table-a"] > 70
+
+
+def test_each_service_has_its_own_calls_and_a_spared_one_has_none(tmp_path):
+    class Cluster:
+        nodes = ("api", "db", "receiver")
+
+        async def count_file_calls(self, node):
+            return [FileCallCount("write", f"{node}.log", 0, writes)]
+
+        def get_log_path(self, node):
+            (tmp_path / node).mkdir(exist_ok=True)
+            return tmp_path / node / "log"
+
+    cluster, nemesis = Cluster(), SyscallNemesis(SYSCALL, ["write"], catch_up_seconds=4.0)
+    options = Options(cluster.nodes, servers=3, roles=Roles(has_majority=False))
+    environment = Environment(cluster, Memory(), options, Random(1), spared=frozenset({"receiver"}))
+    for writes in (1, 2):
+        counts = asyncio.run(nemesis._survey_calls(environment, cluster, ["db"]))
+        assert counts == [("write", "db.log", 0, writes)]
+    reached = [[note.reached for note in read_notes(cluster.get_log_path(node))] for node in cluster.nodes]
+    assert reached == [[["call:running write api.log"]], [["call:running write db.log"]], []]
 
 
 def test_targets_narrow_the_faults_and_the_watched_calls():

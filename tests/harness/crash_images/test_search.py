@@ -15,8 +15,10 @@ from splitbrain.harness.crash_images.history import (
 from splitbrain.harness.crash_images.points import Points
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.execution import images
+from splitbrain.harness.faults.places import read_notes
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.described.forms import KnownForms, compute_form
+from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.workloads.ids import UniqueIdsWorkload
 
@@ -28,12 +30,15 @@ def test_each_last_change_gets_a_turn_before_any_gets_a_second(tmp_path):
         journal.encode(journal.Kind.WRITE, at, 2, 0, name, b"x") for at, name in enumerate("aabacadaea", 1)
     )
     (tmp_path / "nodes/n1" / journal.FILE).write_bytes(b"".join(writes))
-    recording = Recording(tmp_path, SimpleNamespace(nodes=["n1"]), 0, 99, crashes=("kill",))
+    recording = Recording(tmp_path, SimpleNamespace(nodes=["n1"], roles=Roles()), 0, 99, crashes=("kill",))
     for seed in range(10):
         points = Points(recording, Random(seed))
         turns = points.list_in_turns({})
         assert {one.last.path for one in turns[:5]} == {*"abcde"}
         assert points.list_in_turns({turns[0].place: 1})[-1] == turns[0]
+    points.note_calls()
+    [note] = read_notes(tmp_path / "nodes/n1/log")
+    assert note.reached == [f"call:running write {name}" for name in "abcde"]
 
 
 @pytest.mark.parametrize(

@@ -1,26 +1,26 @@
 """The share of a hunt that goes to crash images."""
 
 from dataclasses import replace
-from random import Random
+from statistics import mode
 from unittest.mock import Mock
 
 import pytest
 
 from splitbrain.harness.faults.plan import NemesisError
-from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.hunt import images, session
-from splitbrain.harness.hunt import trials as drawing
+from splitbrain.harness.hunt.experience import TrialStatistics, list_fault_labels
 from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.index.hunt import format_summary, summarize
 from splitbrain.harness.night.work import TrialContext
-from splitbrain.harness.store.night import EntryRecord, ImageStatistics, RunRecord, TrialRecord
+from splitbrain.harness.store.night import EntryRecord, ImageStatistics, RunRecord, TrialRecord, read_plan
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
+from tests.support.privileges import require_fuse
 
 
 @pytest.fixture
 def space(real_processes):
-    found = build_trial_space(["--system=etcd", "--world=netns"], is_local=False)
-    return replace(found, capabilities=found.capabilities | {DISK_JOURNAL})
+    require_fuse()
+    return build_trial_space(["--system=etcd", "--world=netns"], is_local=False)
 
 
 def make_entry(statistics, workload="set", outcome="valid", symptoms=(), nodes=3):
@@ -31,60 +31,53 @@ def make_entry(statistics, workload="set", outcome="valid", symptoms=(), nodes=3
     return EntryRecord(**names, options=[f"--nodes={nodes}"], seed=1, plan_names=[nemesis], runs=[run])
 
 
-def hunt(space, find_statistics):
+def hunt(space, find_statistics, count=8):
+    """Return the share after `count` recordings, in which every fault took effect."""
     record = session.create_hunt_record(space, 600, 1, None)
     share = images.ImageShare(space, record)
-    for seed in range(100):
-        if not share.take_turn():
-            record.entries.append(make_entry(None))
-            continue
-        assert not share.take_turn()
-        own = share.narrow(space, Random(seed))
-        assert parse_plan(own.given.nemesis).images.is_optional
-        record.entries.append(make_entry(find_statistics(*own.workloads), *own.workloads, nodes=own.nodes[0]))
+    for seed in range(count):
+        if share.may_record() and (trial := share.draw_trial(None, space, seed, "some", TrialStatistics())):
+            entry = trial.entry
+            assert read_plan(entry).images.is_optional
+            entry.runs = make_entry(find_statistics(entry.workload)).runs
+            entry.runs[0].trial.faults = dict.fromkeys(list_fault_labels(read_plan(entry)), 1)
+            record.entries.append(entry)
     return share
 
 
-@pytest.mark.parametrize(("novelty", "trials"), [(1.0, 40), (0.0, 5)])
-def test_the_share_follows_the_new_places(space, novelty, trials):
-    share = hunt(space, lambda workload: ImageStatistics(places=10, novelty=novelty))
-    assert len(share.list_trials()) == pytest.approx(trials, abs=1)
+def test_the_first_recording_has_the_operations_on_data_with_deletions(space):
+    first, second = hunt(space, lambda name: ImageStatistics(places=5), 2).list_trials()
+    assert (first.workload, read_plan(first).list_words("maintenance")) == ("lifecycle", space.operations)
+    assert min(fault.trigger.start for fault in read_plan(first).faults) >= 3
+    assert second.plan_names == ["crash-images", "failover"]
 
 
+@pytest.mark.nightly
 def test_the_workload_with_most_places_gets_most_trials_on_both_small_sizes(space):
-    trials = hunt(
-        space, lambda name: ImageStatistics(places=500 if name == "set" else 5, novelty=1)
-    ).list_trials()
+    trials = hunt(space, lambda name: ImageStatistics(places=500 if name == "set" else 5), 24).list_trials()
     assert len({one.workload for one in trials}) > 2
-    assert sum(one.workload == "set" for one in trials) > len(trials) / 2
-    assert {one.options[0] for one in trials if one.workload == "set"} == {"--nodes=1", "--nodes=3"}
+    assert mode(one.workload for one in trials) == "set"
+    assert {images._get_size(one) for one in trials if one.workload == "set"} == {1, 3}
 
 
-def test_a_workload_gets_one_more_turn_after_its_recorded_run_has_failed(space):
-    share = hunt(space, lambda name: ImageStatistics(places=5, novelty=1))
-    first, second, *others = (one for one in share.list_trials() if one.workload == "set")
-    for entry in others:
-        entry.plan_names = []
-    first.runs[0].trial.images = second.runs[0].trial.images = None
-    counted = images._drop_first_unchecked_trials(share.list_trials())
-    assert [one is second for one in counted if one.workload == "set"] == [True]
+def test_operations_get_one_more_turn_after_their_recorded_run_has_failed(space):
+    subjects = [one.plan_names[1] for one in hunt(space, lambda name: None, 3).list_trials()]
+    assert subjects == ["maintenance", "maintenance", "failover"]
 
 
 def test_a_system_with_few_workloads_records_them_all(space):
-    space = replace(space, workloads=["counter", "register", "set"], shares={**space.shares, "counter": 1.0})
-    names = [
-        one.workload for one in hunt(space, lambda name: ImageStatistics(places=5, novelty=1)).list_trials()
-    ]
-    assert (names[0], sorted(names[:3])) == ("set", space.workloads)
+    space = replace(space, workloads=["register", "session", "set"])
+    names = [one.workload for one in hunt(space, lambda name: ImageStatistics(places=5), 4).list_trials()]
+    assert (names[0], sorted({*names})) == ("set", space.workloads)
 
 
 def test_recordings_do_not_pile_up(space):
     record = session.create_hunt_record(space, 600, 1, None)
-    record.entries += [make_entry(ImageStatistics(novelty=1)), *(make_entry(None) for _ in range(20))]
+    record.entries += [make_entry(ImageStatistics()), make_entry(None), make_entry(None)]
     turns = []
-    for entry in record.entries[:3]:
+    for entry in record.entries:
         entry.state = "running"
-        turns.append(images.ImageShare(space, record).take_turn())
+        turns.append(images.ImageShare(space, record).may_record())
     assert turns == [False, False, True]
 
 
@@ -96,12 +89,8 @@ def test_a_hunt_says_why_it_has_no_images(space):
 
 
 def test_a_hunt_says_why_it_could_draw_no_recording_trial(space, monkeypatch):
-    record = session.create_hunt_record(space, 600, 1, 60)
-    share = images.ImageShare(space, record)
-    monkeypatch.setattr(share, "narrow", Mock(side_effect=NemesisError("no such fault")))
-    for trial in drawing.generate_trials(space, record, None, share):
-        record.entries.append(trial.entry)
-    assert share.explain_absence() == {"crash-images": "no trial can record them: no such fault"}
+    monkeypatch.setattr(images, "draw_in_space", Mock(side_effect=NemesisError("no such fault")))
+    assert hunt(space, None).explain_absence() == {"crash-images": "no trial can record them: no such fault"}
 
 
 def test_the_summary_has_a_failed_image_with_its_repeats_and_its_file(space, tmp_path):

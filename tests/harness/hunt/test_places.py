@@ -85,14 +85,14 @@ def test_each_entry_gets_its_turn_across_hunts(tmp_path):
 
 
 def test_running_trials_get_different_places_and_the_rest_is_reported(tmp_path):
-    hunt, labels = Hunt(tmp_path), {f"log:line {one}" for one in "abcdefg"}
+    hunt, labels = Hunt(tmp_path), {f"log:line {one}" for one in "abcdefghijklmnopq"}
     hunt.reach(*labels)
     first, second = hunt.aim(), hunt.aim()
     hunt.finish(first, hit=list_aims(first))
     hunt.finish(second)
     [untried] = labels - {*list_aims(first), *list_aims(second)}
     assert dict(hunt.record.hunt.places.describe()) == {
-        "Places learned": "log (7); faults have hit 3 of 7",
+        "Places learned": "log (17); faults have hit 8 of 17",
         "Places aimed at, but never hit": "; ".join(sorted(list_aims(second))),
         "Places never tried": untried,
     }
@@ -142,6 +142,21 @@ def test_format_1_opens(tmp_path):
     assert list_aims(Hunt(tmp_path).aim()) == ["log:restoring a snapshot"]
 
 
+def test_the_random_names_of_format_1_become_one_place(tmp_path):
+    rows = {f"call:running mkdir #{name}#H#QN.tmp": {"reached": 1} for name in ("MB", "KE")}
+    path = store_table(tmp_path, json.dumps({"format": 1, "places": rows}))
+    Hunt(tmp_path).reach("log:rare")
+    table = places.read_table(path)
+    assert (table.format, {*table.places}) == (2, {"call:running mkdir #.tmp", "log:rare"})
+
+
+def test_format_2_opens(tmp_path):
+    store_table(tmp_path, SAMPLE.with_name("places-format-2.json").read_text())
+    hunt = Hunt(tmp_path, services={"n2": "db"})
+    assert read_plan(hunt.aim()).faults[-1].words == ("n2",)
+    assert not hunt.search.list_unrecorded_routes(hunt.space)
+
+
 @pytest.mark.parametrize(
     "change",
     [
@@ -164,7 +179,7 @@ def test_a_stored_route_cannot_ask_for_more_than_the_hunt_could_draw(tmp_path, c
 
 @pytest.mark.parametrize(
     ("text", "remedy"),
-    [('{"pla', "delete"), ('{"places": {"x": {}}}', "delete"), ('{"format": 2}', "upgrade")],
+    [('{"pla', "delete"), ('{"places": {"x": {}}}', "delete"), ('{"format": 3}', "upgrade")],
 )
 def test_an_unreadable_table_gets_one_message_and_stays_as_it_is(tmp_path, text, remedy):
     path = store_table(tmp_path, text)

@@ -49,8 +49,13 @@ def test_each_action_meets_each_request_although_all_trials_fail(tmp_path):
     assert {aim for trial in trials for aim in list_aims(trial)} == {*product(PLACES, ACTIONS)}
 
 
+def test_a_few_requests_take_few_trials(tmp_path):
+    trials = islice(hunt(tmp_path, PLACES[:3]), 40)
+    assert 3 <= sum(trial.plan_names == ["requests"] for trial in trials) <= 6
+
+
 def test_a_stored_place_of_a_service_that_is_gone_is_skipped(tmp_path):
-    *_, second = islice(hunt(tmp_path, [PLACES[0], "request:GET from api to gone"], "--time-limit=3"), 3)
+    *_, second = islice(hunt(tmp_path, [PLACES[0], "request:GET from api to gone"], "--time-limit=3"), 4)
     assert {place for place, _ in list_aims(second)} == {PLACES[0]}
 
 
@@ -90,8 +95,9 @@ def test_a_client_librarys_requests_leave_half_of_the_first_trials_to_other_faul
     require_real_processes()
     space = build_trial_space(["--world=netns", "--system=kafka"], is_local=False)
     record = create_hunt_record(space, 3600, 1, None)
-    trials = islice(draw_trials(space, record, PlaceSearch(space, record, tmp_path, pytest.fail)), 4)
-    assert [one.plan_names == ["requests"] for one in trials] == [True, False] * 2
+    for entry in islice(draw_trials(space, record, PlaceSearch(space, record, tmp_path, pytest.fail)), 4):
+        record.entries.append(entry)
+    assert [one.plan_names == ["requests"] for one in record.entries] == [True, False, False, True]
 
 
 def test_a_link_with_one_request_is_in_each_phase_beside_one_with_many():

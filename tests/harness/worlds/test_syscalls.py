@@ -190,10 +190,18 @@ def is_in_write(thread: Path) -> bool:
         ("pg_wal/00000001000000000000000A", "pg_wal/#"),
         ("table12.sst", "table#.sst"),
         ("wal/#.log", "wal/#.log"),
+        ("01HXMB3H5QN7KEN2Q4F8BHPZTV.tmp/meta.json", "#.tmp/meta.json"),
+        ("#MB#H#QN#KEN#Q#F#BHP.tmp", "#.tmp"),
+        ("parts/3f2b8c1e-abcd-4e6f-9a1b-0c2d3e4f5a6b.part", "parts/#.part"),
+        ("state.json.xQpRzA", "state.json.#"),
+        ("tmpab_oxeki", "#"),
+        ("S-R3F-abodelik/tav.idx", "S-#/tav.idx"),
+        ("MANIFEST-000004", "MANIFEST-#"),
+        ("currentEpoch.tmp", "currentEpoch.tmp"),
     ],
 )
-def test_files_that_differ_only_in_numbers_are_one_class(path: str, expected: str) -> None:
-    assert classify_file(path) == expected
+def test_files_that_differ_only_in_generated_parts_are_one_class(path: str, expected: str) -> None:
+    assert classify_file(path) == expected == classify_file(expected)
 
 
 SUSPENDING_SUPERVISOR = """
