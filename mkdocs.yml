@@ -52,6 +52,7 @@ nav:
       - how-to/choose.md
       - how-to/hunt.md
       - how-to/shrink.md
+      - how-to/storage-engine.md
       - how-to/container.md
       - how-to/docker.md
       - how-to/kubernetes.md
