@@ -23,15 +23,17 @@ _PERIOD_SECONDS = 2.0
 def build_live_record(record: TestRecord, point: Point | None = None) -> TestRecord:
     """Return the record of a run without images, which ends with a kill of all nodes that survive one.
 
-    With a point, it ends with several crashes of that kind. Kills wait for its next change, if they can.
+    With a point, it ends with several crashes of that kind. Kills wait for the calls around it, if they can.
     """
     trigger = Trigger(start=record.time_limit)
     crash = PlannedFault(KILL.name, ("all",), trigger=trigger, duration=_PERIOD_SECONDS / 2, times=1)
     if point is None or not point.place:
         return _add_fault(record, crash)
     crash = replace(crash, kind=point.crash, every=_PERIOD_SECONDS, times=_TIMES)
-    if not point.is_power_cut and (change := point.following) and change.call in _CALLS:
-        place = Place("call", f"{_CALLS[change.call]} {classify_file(change.to or change.path)}")
+    changes = (change for change in (point.following, point.last) if change and change.call in _CALLS)
+    calls = [f"{_CALLS[change.call]} {classify_file(change.to or change.path)}" for change in changes]
+    if calls and not point.is_power_cut:
+        place = Place("call", "|".join(calls))
         aimed = replace(crash, kind=SYSCALL.name, victims=(point.node,), variants=("hold-kill",))
         live = _add_fault(record, replace(aimed, trigger=replace(trigger, at=place)))
         with suppress(NemesisError):  # this machine has no faults at system calls

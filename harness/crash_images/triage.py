@@ -56,6 +56,8 @@ REPEATS = 2
 _LOSSES = (LOST_WRITE, "missing-ids")
 _CONTROLS_MAX = 2
 _NEIGHBORS_MAX = 3
+_LIVE_PLACES_MAX = 4
+"""At how many places live crashes are tried for one symptom. They cannot be aimed at every place."""
 _EARLIER_SHARES = (0.9, 0.6, 0.3)
 """The instants of the earlier images, between the first operation and a failure."""
 
@@ -203,6 +205,7 @@ class Triage:
         self._recording, self._signs, self._tally, self._failures_max = recording, signs, tally, failures_max
         self._controls, self._are_images_sound = 0, False
         self._failed_control: Failure | None = None
+        self._live_places: dict[str, set[str]] = {}
         self._background: set[str] = set()
         """The symptoms to look past, because any restart has them."""
 
@@ -247,9 +250,10 @@ class Triage:
 
     def _has_usual_doubt(self, failure: Failure) -> bool:
         """Return whether the failure would only end in the doubt that an earlier one has raised."""
-        needs_live_crash = self._may_need_memory(failure) and not _is_loss_in_power_cut(failure)
-        is_doubtful = needs_live_crash or self._may_need_unseen_pages(failure)
-        return is_doubtful and failure.symptom in self._tally.doubts
+        if self._may_need_memory(failure):
+            tried = self._live_places.get(failure.symptom, ())
+            return failure.point.place in tried or len(tried) >= _LIVE_PLACES_MAX
+        return failure.symptom in self._tally.doubts and self._may_need_unseen_pages(failure)
 
     def examine_failed_control(self) -> None:
         """Examine the failure that any restart has, unless the images have shown another."""
@@ -495,6 +499,7 @@ class Triage:
             self._accept_failed_control(failure, [*ours, *seen.symptoms])
 
     def _doubt_memory(self, failure: Failure, summary: str) -> None:
+        self._live_places.setdefault(failure.symptom, set()).add(failure.point.place)
         hosts = ", ".join(self.list_protected(failure.point))
         self._tally.doubts[failure.symptom] = (
             f"an image failed ({summary}), but live crashes did not, so the image may only lack what {hosts} "

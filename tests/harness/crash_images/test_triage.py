@@ -185,3 +185,16 @@ def test_a_portability_finding_needs_a_pass_of_the_ordinary_image(
         check = triage.choose_check(())
     assert [(failure.symptom, failure.is_posix_only) for failure in triage.confirmed] == red
     assert (len(triage.portability_findings), bool(tally.undecided)) == (findings, undecided)
+
+
+@pytest.mark.parametrize(
+    ("failing", "restart", "count"),
+    [
+        ({50: "lost"}, "", 0),
+        ({50: "lost"}, "lost", 1),
+        ({50: "exit"}, "", 1),
+        ({50: "exit", 45: "lost", 100: "lost"}, "", 1),
+    ],
+)
+def test_beside_a_protected_service_only_an_exit_needs_no_live_crash(failing, restart, count):
+    assert len(examine(failing, {}, first=[50], restart=restart, protected={"kill": ["stub"]})) == count
