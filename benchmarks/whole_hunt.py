@@ -25,6 +25,7 @@ from benchmarks.targets.comparison import CHECKOUT, MeasurementFailed, run_pytho
 from benchmarks.trial_cost import WARM_UP
 from splitbrain import workloads
 from splitbrain.harness.crash_images.quick import SIGNS
+from splitbrain.harness.crash_images.second_crashes import AGAIN
 from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.store import StoreError, night, places
@@ -61,7 +62,7 @@ def measure_hunt(checkout: Path, root: Path, options: Sequence[str]) -> dict[str
 def mask_place(label: str) -> str:
     """Return a label without its service, and with this tree's mask over those of earlier releases."""
     kind, _, name = re.sub(r" @\S+$", "", label).partition(":")
-    if kind in _FILE_PLACES:
+    if kind in _FILE_PLACES or label.startswith(AGAIN):
         name = re.sub(r"[^\s,]+", lambda word: classify_file(word[0].replace("#", "1")), name)
     return f"{kind}:{name}"
 
@@ -81,6 +82,7 @@ def count_places(tables: Iterable[places.PlaceTable]) -> dict[str, int]:
         "places hit by a fault": len(faults),
         "places with a quick check": len(quick),
         "places with a thorough check": len(thorough),
+        "places of a second crash": sum(label.startswith(AGAIN) for label in thorough),
     }
 
 

@@ -13,4 +13,4 @@ def test_a_place_counts_once_and_only_if_it_was_hit():
         "power:write db, then sync db": PlaceRecord(tries={"quick": 0, "thorough": 1}),
         "warning:no peers": PlaceRecord(tries={"thorough": 1}),
     }
-    assert [*count_places([PlaceTable(places=rows)] * 2).values()] == [3, 1, 1, 1]
+    assert [*count_places([PlaceTable(places=rows)] * 2).values()] == [3, 1, 1, 1, 0]

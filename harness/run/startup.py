@@ -71,7 +71,8 @@ async def start_system(test: Test, cluster: Cluster, on_ready: Callable[[], None
 async def await_serving_nodes(test: Test, cluster: Cluster, timeout: float) -> None:
     """Wait until each node that gets requests has served the workload's probe. Raises SetupError."""
     probe = partial(_probe_node_readiness, test, cluster, began=asyncio.get_running_loop().time())
-    await await_nodes(cluster, timeout, probe, nodes=test.options.roles.requests_to)
+    poll = 0.05 if test.resumption is None else 0.25  # many crash images wait for an election at once
+    await await_nodes(cluster, timeout, probe, poll=poll, nodes=test.options.roles.requests_to)
 
 
 async def _inject_startup_faults(test: Test, faults: Package, cluster: Cluster) -> None:
