@@ -44,6 +44,7 @@ from splitbrain.harness.store.unfinished import IMAGE_SCRATCH
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test
 from splitbrain.harness.verdict import RECOVERY_EXEMPT_FROM, UNSURVIVED_FROM
+from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster, InjectionError
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
@@ -293,7 +294,11 @@ class RunRecorder:
 def _list_checked_hosts(test: Test) -> set[str]:
     """Return the replicas to which an application's checks are addressed by name."""
     system, services = test.system, test.options.roles.services
-    if not (isinstance(system, DescribedSystem) and system.invariant and test.workload.name == "invariant"):
+    if not (
+        isinstance(system, DescribedSystem)
+        and system.invariant
+        and get_profile(test.workload).drives_application
+    ):
         return set()
     names = {action.service for check in system.invariant.checks.values() for action in check.actions}
     return {host for name in names if name for host in services.get(name, (name,))}
