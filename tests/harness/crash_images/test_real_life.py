@@ -92,7 +92,7 @@ def test_a_failure_of_two_crashes_is_told_checked_again_and_kept(tmp_path):
     assert results.outcome == "invalid", results.summary
     assert (stored / "issue.md").read_text().count("n1 was killed (SIGKILL)") == 2
     assert run([*SPLITBRAIN, "check", "--trust", stored], tmp_path).returncode == store.EXIT_CODES["invalid"]
-    kept = run([*SPLITBRAIN, "keep", "--trust", stored], tmp_path)
+    kept = run([*SPLITBRAIN, "keep", "--trust", "--reason=test", stored], tmp_path)
     assert [*tmp_path.glob("kept-failures/*/crash.image")], kept.stdout + kept.stderr
 
 
