@@ -14,6 +14,7 @@ import msgspec
 
 from splitbrain.harness import assembly, registry, store
 from splitbrain.harness.crash_images import image, quick, thorough
+from splitbrain.harness.crash_images.live_crashes import list_calls_around
 from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.second_crashes import list_second_points
@@ -117,7 +118,9 @@ class RealRestartJob(ImageJob, kw_only=True):
     point: Point | None = None
 
     def check(self, send_update: Callable[[Any], None]) -> None:
-        send_update(thorough.check_real_restart(self.read_recording().record, self.directory, self.point))
+        recording = self.read_recording()
+        calls = list_calls_around(recording, self.point) if self.point else []
+        send_update(thorough.check_real_restart(recording.record, self.directory, self.point, calls))
 
 
 def preload_modules(job: ImageJob) -> None:

@@ -2,36 +2,50 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
 
 from splitbrain.harness import assembly
-from splitbrain.harness.crash_images.points import Point
+from splitbrain.harness.crash_images.points import Point, clean_path
+from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.faults.kinds import KILL, SYSCALL
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError, Place, PlannedFault, Trigger
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.store import TestRecord
+from splitbrain.harness.worlds.disk.journal import Kind
 from splitbrain.harness.worlds.file_calls import classify_file
 
-_CALLS = {"write": "write", "sync": "sync", "rename": "rename", "replace": "rename", "remove": "unlink"}
+_CALLS = {Kind.WRITE: "write", Kind.SYNC: "sync", Kind.RENAME: "rename", Kind.REMOVE: "unlink"}
 """The system call at which a fault can wait for each kind of change."""
-_TIMES = 4
+_TIMES = 6
 _PERIOD_SECONDS = 2.0
 
 
-def build_live_record(record: TestRecord, point: Point | None = None) -> TestRecord:
+def list_calls_around(recording: Recording, point: Point) -> list[str]:
+    """Return the node's nearest calls before and after the point at which a fault can wait."""
+    calls: list[str] = []
+    for record in recording.read_journal(point.node):
+        if record.kind in _CALLS and record.path:
+            path = os.fsdecode(record.data) if record.kind == Kind.RENAME else record.path
+            calls = [*calls[-1:], f"{_CALLS[record.kind]} {classify_file(clean_path(path))}"]
+            if record.time_ns > point.time_ns:
+                break
+    return calls
+
+
+def build_live_record(record: TestRecord, point: Point | None, calls: Sequence[str]) -> TestRecord:
     """Return the record of a run without images, which ends with a kill of all nodes that survive one.
 
-    With a point, it ends with several crashes of that kind. Kills wait for the calls around it, if they can.
+    With a point, it ends with several crashes of that kind. Kills wait for the `calls`, if they can.
     """
     trigger = Trigger(start=record.time_limit)
     crash = PlannedFault(KILL.name, ("all",), trigger=trigger, duration=_PERIOD_SECONDS / 2, times=1)
     if point is None or not point.place:
         return _add_fault(record, crash)
     crash = replace(crash, kind=point.crash, every=_PERIOD_SECONDS, times=_TIMES)
-    changes = (change for change in (point.following, point.last) if change and change.call in _CALLS)
-    calls = [f"{_CALLS[change.call]} {classify_file(change.to or change.path)}" for change in changes]
     if calls and not point.is_power_cut:
         place = Place("call", "|".join(calls))
         aimed = replace(crash, kind=SYSCALL.name, victims=(point.node,), variants=("hold-kill",))

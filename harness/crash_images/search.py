@@ -230,16 +230,17 @@ class ImageSearch:
 
     def _make_job(self, check: Check) -> ImageJob:
         self._checks[directory := self._make_directory()] = check
+        file = check.point.recording_file or self._file
         if check.role == "real restart":
             aim = check.point if self.triage.list_protected(check.point) else None
-            return RealRestartJob(recording_file=self._file, directory=directory, point=aim)
+            return RealRestartJob(recording_file=file, directory=directory, point=aim)
         signs = filter(self._signs.is_unusual, self._signs.by_point.get(check.point, ()))
         if check.role == "first" and check.point.recording_file is None:
             self._started.add(check.point._replace(is_posix=False))
         # A hunt's other trials do not pause. Their load would excuse every hang, after minutes of waiting.
         is_slow = self._control_seconds > _FAST_CONTROL_SECONDS
         return ThoroughJob(
-            recording_file=check.point.recording_file or self._file,
+            recording_file=file,
             directory=directory,
             point=check.point,
             records_recovery=check.role == "first" and self._second.take_turn(check.point, signs),

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -217,9 +217,11 @@ def _check_run(run: Run, directory: Path, *, is_patient: bool) -> CheckedRun:
     return checked
 
 
-def check_real_restart(record: store.TestRecord, directory: Path, point: Point | None = None) -> Results:
+def check_real_restart(
+    record: store.TestRecord, directory: Path, point: Point | None = None, calls: Sequence[str] = ()
+) -> Results:
     """Repeat a recorded run with a live kill in place of its images, or with live crashes like a point's."""
-    record = build_live_record(record, point)
+    record = build_live_record(record, point, calls)
     test = assembly.build_test(record)
     nemesis = replace(test.nemesis, capabilities=test.nemesis.capabilities | {FIXED_HOMES})
     test = replace(test, nemesis=nemesis, choose_extra_reads=partial(list_reads_of_earlier_keys, test))

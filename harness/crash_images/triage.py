@@ -469,7 +469,7 @@ class Triage:
         if not (is_alike or (seen.outcome == failure.results.outcome and failure.symptom in seen.symptoms)):
             summary = Observation(failure.directory, failure.results).summary
             if self._may_need_memory(failure):
-                self._doubt_memory(failure, summary)
+                self._doubt_memory(failure, summary, seen)
                 return
             if self._are_images_sound and self._may_need_unseen_pages(failure):
                 self.examined.remove(failure)
@@ -498,11 +498,12 @@ class Triage:
         if not self._are_images_sound:
             self._accept_failed_control(failure, [*ours, *seen.symptoms])
 
-    def _doubt_memory(self, failure: Failure, summary: str) -> None:
+    def _doubt_memory(self, failure: Failure, summary: str, live: Observation) -> None:
+        result = "did not" if live.outcome in store.KEPT else f"had another result ({live.summary})"
         self._live_places.setdefault(failure.symptom, set()).add(failure.point.place)
         hosts = ", ".join(self.list_protected(failure.point))
         self._tally.doubts[failure.symptom] = (
-            f"an image failed ({summary}), but live crashes did not, so the image may only lack what {hosts} "
+            f"an image failed ({summary}), but live crashes {result}. The image may only lack what {hosts} "
             "had in memory. If a service stores all that it acknowledges in `data`, let it be crashed too"
         )
         if self._are_images_sound:

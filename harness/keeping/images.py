@@ -158,6 +158,8 @@ def choose_points(crash: CrashImageRecord, points: Sequence[Point]) -> list[Poin
     same = [point for point in alike if _describe_place(point) == _describe_place(crash)]
     lost = _list_lost_files(crash)
     if same:
+        sizes = [change.size for change in _list_changes(crash)]  # they tell a record's header from its body
+        same.sort(key=lambda point: [change.size for change in _list_changes(point)] != sizes)
         elsewhere = [point for point in alike if (lost - files) & _list_files(point)]
         return _interleave(same, elsewhere)[:_POINTS_AT_PLACE]
     nearby = [point for point in alike if (files | lost) & _list_files(point)]
