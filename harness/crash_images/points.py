@@ -21,6 +21,7 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from splitbrain.harness.crash_images.history import list_interrupted_maintenance
 from splitbrain.harness.crash_images.mapped_pages import Guess
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.faults.kinds import KILL, POWER
@@ -42,6 +43,8 @@ _POINTS_MAX = 50_000
 _PAGE_BYTES, _REQUEST_BYTES = 4096, 1 << 17
 _STARTUP_NS = 1_500_000_000
 """A place that only comes so soon after a restart is taken for a part of the recovery."""
+_POINTS_EXAMINED = 8
+"""A place belongs to maintenance if so many of its points, or all, interrupt an operation."""
 _THEN = ", then "
 _SYNCS = Kind.SYNC, Kind.SYNCFS
 _CALLS = {int(kind): kind.name.lower() for kind in Kind}
@@ -105,8 +108,7 @@ class Point(NamedTuple):
 class _Syncs:
     """The times of a recording's syncs, and of its successful responses."""
 
-    def __init__(self, recording: Recording) -> None:
-        history = History.read(recording.directory / "history.jsonl")
+    def __init__(self, recording: Recording, history: History) -> None:
         self._responses = array("q", (history.time[history.type == OK] + recording.zero_ns).tolist())
         self._spans = {node: (array("q"), array("q")) for node in recording.record.nodes}
         for node, (begins, ends) in self._spans.items() if POWER.name in recording.crashes else ():
@@ -139,26 +141,37 @@ class Points:
         self._samples: defaultdict[str, list[Point]] = defaultdict(list)
         self._random, self._size = random, 0
         self._recording = recording
-        syncs, services = _Syncs(recording), map_services(recording.record.nodes, recording.record.roles)
+        history = History.read(recording.directory / "history.jsonl")
+        stops = (stop for stop in list_fault_operations(history) if stop.is_stop and stop.kind.kills)
+        self._restarts = [recording.zero_ns + stop.begun.time for stop in stops]
+        syncs = _Syncs(recording, history)
+        services = map_services(recording.record.nodes, recording.record.roles)
         for crash in recording.crashes:
             for node in recording.list_victims(crash):
                 for point in iter_points(node, recording.read_journal(node), crash == POWER.name):
                     if recording.can_rebuild(point.time_ns):
                         place = add_service(syncs.refine_place(point).place, services[node])
                         self._add(point._replace(place=place))
+        self._of_maintenance = {
+            place
+            for place, sample in self._samples.items()
+            if not self._is_in_startup(sample)
+            and all(
+                list_interrupted_maintenance(history, point.time_ns - recording.zero_ns)
+                for point in sample[:_POINTS_EXAMINED]
+            )
+        }
+
+    def _is_in_startup(self, sample: Iterable[Point]) -> bool:
+        return all(
+            any(0 <= point.time_ns - restart < _STARTUP_NS for restart in self._restarts) for point in sample
+        )
 
     def note_calls(self) -> None:
         """Note the recorded calls as reached places, so that a hunt aims live faults at them too."""
         labels: defaultdict[str, set[str]] = defaultdict(set)
-        operations = list_fault_operations(History.read(self._recording.directory / "history.jsonl"))
-        stops = (operation for operation in operations if operation.is_stop and operation.kind.kills)
-        restarts = [self._recording.zero_ns + stop.begun.time for stop in stops]
-
-        def is_in_startup(point: Point) -> bool:
-            return any(0 <= point.time_ns - restart < _STARTUP_NS for restart in restarts)
-
         for sample in self._samples.values():
-            point, phase = sample[0], "recovery" if all(map(is_in_startup, sample)) else "running"
+            point, phase = sample[0], "recovery" if self._is_in_startup(sample) else "running"
             if point.last and (call := _LIVE_CALLS.get(point.last.call)):
                 file = classify_file(point.last.to or point.last.path)
                 labels[point.node].add(f"call:{phase} {call} {file}")
@@ -179,15 +192,15 @@ class Points:
     def list_in_turns(self, tries: Mapping[str, int]) -> list[Point]:
         """Return the points in rounds of one for each place. The least tried places go first in a round.
 
-        Among those, each last change gets a turn before any gets a second, because it shapes the state.
+        Among those, the places of maintenance go first, because other recordings lack them. Then each last
+        change gets a turn before any gets a second, because it shapes the state.
         """
         random, siblings, ranked = self._random, Counter[str](), []
         for place in sorted(self._samples, key=lambda one: (-tries.get(one, 0), random.random())):
             siblings[last_change := place.partition(_THEN)[0]] += 1
-            rank, sample = (
-                (tries.get(place, 0), siblings[last_change], place.startswith("power:"), random.random()),
-                self._samples[place],
-            )
+            sample, is_usual = self._samples[place], place not in self._of_maintenance
+            is_power_cut = place.startswith("power:")
+            rank = tries.get(place, 0), is_usual, siblings[last_change], is_power_cut, random.random()
             ranked += [((turn, rank), point) for turn, point in enumerate(random.sample(sample, len(sample)))]
         return [point for _, point in sorted(ranked, key=lambda one: one[0])]
 

@@ -23,7 +23,7 @@ from splitbrain.harness.worlds.disk import journal
 from splitbrain.workloads.ids import UniqueIdsWorkload
 
 
-def test_each_last_change_gets_a_turn_before_any_gets_a_second(tmp_path):
+def test_each_last_change_gets_a_turn_before_any_gets_a_second(tmp_path, monkeypatch):
     (tmp_path / "history.jsonl").touch()
     (tmp_path / "nodes/n1").mkdir(parents=True)
     writes = (
@@ -39,6 +39,8 @@ def test_each_last_change_gets_a_turn_before_any_gets_a_second(tmp_path):
     points.note_calls()
     [note] = read_notes(tmp_path / "nodes/n1/log")
     assert note.reached == [f"call:running write {name}" for name in "abcde"]
+    monkeypatch.setattr(f"{Points.__module__}.list_interrupted_maintenance", lambda _, time_ns: time_ns == 7)
+    assert {Points(recording, Random(seed)).list_in_turns({})[0].last.path for seed in range(5)} == {"d"}
 
 
 @pytest.mark.parametrize(
