@@ -59,7 +59,8 @@ def split_command(reader: Reader, text: str, key: str, *, is_local: bool = True)
         _locate_program(reader, word, is_first=not number) if is_local else word
         for number, word in enumerate(words)
     ]
-    return [word.replace("{here}", here) for word in located]
+    # A list is filled later, because a space in the directory would change how it is split.
+    return [word if find_word_lists(word) else word.replace("{here}", here) for word in located]
 
 
 def _split_outside_lists(text: str) -> list[str]:

@@ -8,6 +8,7 @@ Rules
 3. A value is hidden from the moment it is saved, before any message quotes the response that has it.
 4. After a new login, an action is sent again only if the file says that its rejection had no effect. Even a
    401 may come from a second service, after the first has done its part.
+5. A list that has written in one session does not go on in another, which would pay for an empty cart.
 """
 
 from __future__ import annotations
@@ -24,7 +25,15 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import words
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.described import pages
-from splitbrain.harness.systems.described.actions import Action, Call, Command, Meaning, Request, Rule
+from splitbrain.harness.systems.described.actions import (
+    Action,
+    Call,
+    Command,
+    Meaning,
+    Request,
+    Rule,
+    is_query,
+)
 from splitbrain.harness.systems.described.doubts import Doubts
 from splitbrain.harness.systems.described.logins import Logins, Session
 from splitbrain.harness.systems.described.responses import MISSING, Reply, Response, UnexpectedResponse
@@ -90,6 +99,7 @@ class Performer:
         self._connections: dict[tuple[str, int, str | None], HttpClient] = {}
         self._sessions: dict[str, Session] = {}
         """Those of the current list of actions, by node. A form's token may be valid in only one session."""
+        self._has_written_in_session = False
         self._programs: dict[str, client_program.ProgramClient] = {}
 
     async def close(self) -> None:
@@ -140,6 +150,9 @@ class Performer:
         """
         self._sessions.clear()
         for number, action in enumerate(actions):
+            self._has_written_in_session = any(
+                self._uses_login(earlier) and not is_query(earlier) for earlier in actions[:number]
+            )
             try:
                 reply = await send(action, values)
                 if reply.meaning in ("fail", "redirect"):
@@ -162,7 +175,7 @@ class Performer:
         It goes to its `service`, or else to `node`. `via` is a proxy that passes requests on to `node`.
         """
         host, logins = self.find_host(action, node), self.context.logins
-        if logins is None or not self.context.is_set_up:
+        if logins is None or not self._uses_login(action):
             return self._accept(await self._send_once(action, host, values, via), values)
         login_node = logins.choose_node(host, node)
         if login_node not in self._sessions:
@@ -174,13 +187,20 @@ class Performer:
                 return self._accept(reply, values)
             logins.report_rejection(login_node, session)
             del self._sessions[login_node]
-            if reply.rule is None:
+            if reply.rule is None or self._has_written_in_session:
                 break
             self._sessions[login_node] = await logins.await_session(login_node)
             if self._sessions[login_node] is session:
                 break
         self.context.doubts.record(reply)
         raise _describe_ended_login(reply, logins.get_failure(login_node))
+
+    def _uses_login(self, action: Action) -> bool:
+        """Return whether the action depends on a login that can be renewed. Others must not wait for one."""
+        if (logins := self.context.logins) is None or not self.context.is_set_up:
+            return False
+        has_rule = any(rule.meaning == "logged_out" for rule in action.rules)
+        return has_rule or not logins.names.isdisjoint(action.placeholders)
 
     async def _send_once(self, action: Action, host: str, values: Values, via: str | None) -> Reply:
         known = self.list_values(action, host, values)
@@ -356,6 +376,8 @@ async def log_in(
                     break
             if reply.meaning != "ok":
                 raise reply.refuse()
+            if isinstance(action, Request):  # a program's log may have any words
+                context.doubts.check_success(reply)
 
 
 def _get_header(headers: Mapping[str, str], name: str) -> str:

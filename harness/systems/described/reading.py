@@ -37,14 +37,16 @@ Names = str | Annotated[list[str], msgspec.Meta(min_length=1)]
 MOVE_TO_TOP = "move it above the first [table] if it is about the whole system"
 """TOML puts a key that follows a table's heading into that table."""
 
-_TABLES_OF_NAMES = ("settings", "env", "headers", "operations", "checks", "maintenance", "promises")
+_TABLES_OF_ACTIONS = ("operations", "checks", "maintenance")
+_TABLES_OF_NAMES = ("settings", "env", "headers", "promises", *_TABLES_OF_ACTIONS)
 """The tables that accept any name as a key."""
 _HOMES = {
     "login": "add login = true to the actions of `setup` that log in",
     "within": "it belongs in [checks]",
     **dict.fromkeys(("headers", "logged_out", "redirect", "via"), "it belongs in [http]"),
 }
-_UNLIKELY_NAMES = ("promises", "survives", "failover", "recovery", "requests_to", "nodes", "rate", "tls")
+_NUMERIC_NAMES = ("failover", "recovery", "nodes", "rate")
+_UNLIKELY_NAMES = ("promises", "survives", "requests_to", "tls", *_NUMERIC_NAMES)
 
 
 class InvalidSystemFile(Exception):
@@ -82,13 +84,16 @@ class Reader:
             yield from self._iter_stray_keys(inner, f"{prefix}{key}.")
             for name, value in inner.items():
                 is_lacking = name in self._top_keys and name not in self.content
-                if key not in _TABLES_OF_NAMES or not is_lacking:
-                    continue
-                is_meant = (
-                    f"{{{name}}}" in str(self.content) if key == "settings" else isinstance(value, dict)
-                )
-                if not is_meant:
+                if key in _TABLES_OF_NAMES and is_lacking and not self._fits_table(key, name, value):
                     yield f"{prefix}{key}.{name}", name
+
+    def _fits_table(self, table: str, name: str, value: object) -> bool:
+        """Return whether an entry with the name of a top-level key looks like one of this table's own."""
+        if table == "settings":
+            return re.search(rf"\{{{name}[|}}]", str(self.content)) is not None
+        if table in _TABLES_OF_ACTIONS and name in _NUMERIC_NAMES:
+            return not str(value)[:1].isdigit()
+        return isinstance(value, dict)
 
     def _warn_of_other_defaults(self) -> None:
         """Warn where Compose and the file give a variable different values. Either may be secret."""

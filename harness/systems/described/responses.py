@@ -163,6 +163,8 @@ class Reply:
         if match is None or not (found := match[match.re.groups]):
             raise self.doubt(f"the pattern of {{{name}}} finds nothing in {self.describe()}")
         if re.search("html|xml", self.response.headers.get("content-type", "").lower()):
+            # Later pages escape the value in the same way.
+            self.credentials.add(found, is_secret=self.action.save[name].is_secret)
             # Without a semicolon, "&copy=1" is a parameter of a link.
             return re.sub(r"&#?\w+;", lambda reference: html.unescape(reference[0]), found)
         return found

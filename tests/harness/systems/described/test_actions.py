@@ -260,6 +260,27 @@ def test_a_list_of_peers_becomes_arguments(load, machine, arguments, expected):
     assert call(system, machine, "generate_unique_id", "ids").split("@")[:-1] == expected
 
 
+@pytest.mark.parametrize("argument", ["{here}/{nodes|words}", "{peers:{here}/{node}|words}"])
+def test_a_space_in_the_files_directory_does_not_change_a_list(tmp_path, machine, argument):
+    (here := tmp_path / "my project").mkdir()
+    (here / "s.toml").write_text(f'port = 80\nhttp.generate_unique_id = "printf %s@ {argument}"')
+    system = create_system_from_file(str(here / "s.toml"))
+    assert call(system, machine, "generate_unique_id", "ids") == f"{here}/a@{here}/b@"
+
+
+@pytest.mark.parametrize(
+    ("text", "is_stray"),
+    [
+        ('maintenance.failover = "ctl failover"', False),
+        ('maintenance.failover = "6s"', True),
+        (f'operations.rate = [{{ request = "PUT /" }}]\n{CHECKS}', False),
+        ('command = "x {rate|shell}"\nsettings.rate = [1, 2]', False),
+    ],
+)
+def test_an_action_or_a_setting_may_have_the_name_of_a_top_level_key(load, text, is_stray):
+    assert bool(load(text).description.warnings) == is_stray
+
+
 @pytest.mark.parametrize(
     ("text", "warning"),
     [
@@ -420,11 +441,39 @@ def test_a_write_whose_rejection_is_not_listed_is_not_sent_again_after_the_new_l
 
 
 def test_only_the_action_that_was_logged_out_is_sent_again(load, machine):
-    actions = operation('{ request = "PUT /cart" }', '{ request = "PUT /pay", ok = "302 /shop" }')
+    actions = operation('{ request = "GET /cart" }', '{ request = "PUT /pay", ok = "302 /shop" }')
     machine.responses["/pay"] = [(302, "", ("Location", target)) for target in ("/shop/login", "/shop")]
     system = load(f'{RENEWED}http.logged_out = "302 /login"\n{actions}')
     assert submit_in_rounds(system, machine, "a") == [None]
     assert [path for path, _ in machine.requests] == ["/cart", "/pay", "/login", "/pay"]
+
+
+def test_an_operation_that_has_written_in_one_session_does_not_go_on_in_another(load, machine):
+    actions = operation('{ request = "PUT /cart/{id}" }', '{ request = "PUT /pay" }')
+    machine.responses["/pay"] = [(401, ""), (200, "")]
+    error, result = submit_in_rounds(load(f"{RENEWED}http.logged_out = 401\n{actions}"), machine, "a", "a")
+    assert (type(error), result) == (Indeterminate, None)
+    assert [path for path, _ in machine.requests] == ["/cart/1", "/pay", "/login", "/cart/1", "/pay"]
+
+
+def test_an_action_without_the_login_does_not_wait_for_one(load, machine, monkeypatch):
+    monkeypatch.setattr(logins.Logins, "await_session", lambda *_: pytest.fail("it waited"))
+    assert submit_in_rounds(load(RENEWED + operation('"true"')), machine, "a") == [None]
+
+
+def test_a_new_login_that_reports_an_error_does_not_replace_the_session(load, machine):
+    machine.responses["/login"] = [(200, "first"), (200, '{"error": "the database is down"}')]
+    machine.responses["/"] = [(401, ""), (200, "")]
+    submit_in_rounds(load(RENEWED + operation('{ request = "PUT /" }')), machine, "a", "a")
+    assert machine.requests == [("/", "Bearer first"), ("/login", None), ("/", "Bearer first")]
+
+
+def test_a_token_from_a_page_is_also_hidden_as_the_page_spells_it(load, machine):
+    page = "<input value='s3cr3t&#x2B;t0ken'>"
+    machine.responses = {"/login": [(200, page, ("Content-Type", "text/html"))], "/": [(500, page)]}
+    text = LOGIN.replace('"key"', "\"regex:value='(.*?)'\"") + BEARER + operation('{ request = "PUT /" }')
+    (error,) = submit_in_rounds(load(text), machine, "a")
+    assert "value='(hidden)'" in str(error)
 
 
 @pytest.mark.parametrize("response", [(500, ""), (403, "sold out")])
