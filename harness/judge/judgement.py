@@ -56,7 +56,7 @@ def judge_run(
     verdicts = [cutoff.doubt_if_cut_off(verdict, problems, history) for verdict in verdicts]
     verdicts, problems = refusals.doubt_failures(history, verdicts, problems)
     if crash := resumed.find_image_crash(history):
-        verdicts, problems = resumed.apply_image_rules(history, crash, resumed.Findings(verdicts, problems))
+        verdicts, problems = resumed.apply_image_rules(history, crash, resumed.RunFacts(verdicts, problems))
     findings = [one.error for one in problems if one.kind == "logged" and one.error is not None]
     limits = [one.message for one in problems if one.kind == "untested"]
     problems = [one for one in problems if one.kind not in ("logged", "untested")]

@@ -32,7 +32,7 @@ _PROTECTED_EXIT = "protected-exit"
 _EARLY_CRASH = Excuse("exemption", "early-crash", "The crash came before each operation had succeeded.")
 
 
-class Findings(NamedTuple):
+class RunFacts(NamedTuple):
     verdicts: Sequence[Verdict]
     problems: Sequence[ProblemRecord]
 
@@ -49,7 +49,7 @@ def has_read_earlier_data(history: History, count: int) -> bool:
     return any(op.type == "ok" and op.key in keys and op.value is not None for op in history.ops[count:])
 
 
-def apply_image_rules(history: History, crash: FaultOperation, found: Findings) -> Findings:
+def apply_image_rules(history: History, crash: FaultOperation, found: RunFacts) -> RunFacts:
     """Return the verdicts with their excuses, and the problems that count."""
     verdicts = found.verdicts
     problems = [problem for problem in found.problems if problem.code != "never-succeeded"]
@@ -58,7 +58,7 @@ def apply_image_rules(history: History, crash: FaultOperation, found: Findings) 
     ]:
         violations = [verdict for verdict in verdicts if verdict.valid == "invalid"]
         others = [problem for problem in problems if problem.kind in ("logged", "interrupted")]
-        return Findings(_doubt_all(violations, "a node had crashed"), _judge_exits(crash, exits) + others)
+        return RunFacts(_doubt_all(violations, "a node had crashed"), _judge_exits(crash, exits) + others)
     limit = next((problem for problem in problems if problem.code in (UNJUDGED, UNJUDGED_OUTAGES)), None)
     if has_read_earlier_data(history, crash.begun.index):
         verdicts = [
@@ -69,7 +69,7 @@ def apply_image_rules(history: History, crash: FaultOperation, found: Findings) 
         ]
     elif limit is None:
         problems.append(_note_unread_data("the workload read nothing that it had written before"))
-    found = Findings(verdicts, [problem for problem in problems if problem is not limit])
+    found = RunFacts(verdicts, [problem for problem in problems if problem is not limit])
     return found if limit is None else _apply_limit(found, limit)
 
 
@@ -82,7 +82,7 @@ def _judge_exits(crash: FaultOperation, exits: list[ProblemRecord]) -> list[Prob
     return exits
 
 
-def _apply_limit(found: Findings, limit: ProblemRecord) -> Findings:
+def _apply_limit(found: RunFacts, limit: ProblemRecord) -> RunFacts:
     why = limit.detail or limit.message
     violations = [verdict for verdict in found.verdicts if verdict.valid == "invalid"]
     failures = [
@@ -96,11 +96,11 @@ def _apply_limit(found: Findings, limit: ProblemRecord) -> Findings:
         if limit.code == UNJUDGED_OUTAGES and not has_outage:
             return found
         if not summaries:
-            return Findings(found.verdicts, [*found.problems, _note_unread_data(why)])
+            return RunFacts(found.verdicts, [*found.problems, _note_unread_data(why)])
         message = f"“{summaries[0]}” proves nothing, because {why}"
         limit = ProblemRecord(kind="harness", message=message, code=UNJUDGED, detail=why)
     interrupts = [problem for problem in found.problems if problem.kind == "interrupted"]
-    return Findings(_doubt_all(violations, why), [limit, *interrupts])
+    return RunFacts(_doubt_all(violations, why), [limit, *interrupts])
 
 
 def _doubt_all(violations: Sequence[Verdict], why: str) -> list[Verdict]:
