@@ -46,7 +46,7 @@ _FIRST_FORMAT_WITH_CONVERGENCE = 4
 if TYPE_CHECKING:
     from splitbrain.harness.store.spec import Spec
     from splitbrain.harness.systems import Options, Promise, System
-    from splitbrain.harness.test import Checker, Package, Test, Workload
+    from splitbrain.harness.test import Checker, Nemesis, Package, Test, Workload
     from splitbrain.harness.worlds import World
 
 
@@ -218,6 +218,13 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
 
 def _build_longer_nemesis(record: TestRecord, time_limit: float) -> Package:
     return build_test(msgspec.structs.replace(record, time_limit=time_limit)).nemesis
+
+
+def create_maintenance_nemesis() -> Nemesis:
+    """Return a nemesis that performs the maintenance operations that it is given, and waits for each."""
+    from splitbrain.nemesis.maintenance import MaintenanceNemesis
+
+    return MaintenanceNemesis()
 
 
 def add_survived_faults(system: System, options: Options) -> Options:

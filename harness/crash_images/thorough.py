@@ -53,7 +53,6 @@ from splitbrain.harness.test import Environment, FaultChartStyle, Package, Scrip
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL, FIXED_HOMES
 from splitbrain.harness.worlds.netns.cluster import NetnsCluster
-from splitbrain.nemesis.maintenance import MaintenanceNemesis
 
 _START_SECONDS = 30.0
 """What the cluster gets before its time to recover begins, because many clusters start at once."""
@@ -81,8 +80,8 @@ class _Restart:
         self._starting: asyncio.Task[None] | None = None
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        if operation.f in MaintenanceNemesis.fs:
-            return await MaintenanceNemesis().invoke(environment, operation)
+        if operation.f not in self.fs:
+            return await assembly.create_maintenance_nemesis().invoke(environment, operation)
         deadline = time.monotonic() + _START_SECONDS
         self._starting = asyncio.create_task(self._start_nodes(environment))
         await asyncio.wait([self._starting], timeout=_START_SECONDS)
