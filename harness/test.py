@@ -138,6 +138,8 @@ class WorkloadTraits(Protocol):
     """Whether it checks expiry times, which it cannot do while the clocks are apart."""
     needs_all_nodes: bool = False
     """Whether `get_seconds_to_run_after_heal` applies only once every node is back."""
+    continues_after_crash: bool = True
+    """False if it cannot go on after a crash image, because its clients or the adapter keep state for it."""
     has_rare_functions: bool = False
     """Whether a function may never succeed in a run, because it is seldom drawn."""
     is_passive: bool = False

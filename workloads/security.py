@@ -43,6 +43,7 @@ class Security(Workload):
     name = "security"
     sweep_weight = 2
     rate = 20.0
+    continues_after_crash = False  # only the recorded run's adapter knows how far the keys were rotated
     features = frozenset({"encrypt", "tls"})
     profile = WorkloadProfile(functions=("install", "rotate", "remove", "list", "ping", "connect", "read"))
 

@@ -67,11 +67,13 @@ def choose_life(
 
     A control only has to show that the workload can go on. `like` is the life of a failure to repeat.
     """
+    if checks_timeouts(test) or not get_traits(test.workload).continues_after_crash:
+        return None
     count, random = int(history.time.searchsorted(time_ns, "right")), Random(time_ns)
     interrupted, performed = list_interrupted_maintenance(history, time_ns), _list_maintenance(test, history)
     is_drawn = like is None and not is_control
     may_skip = is_drawn and not interrupted and random.random() < _ONLY_READS_SHARE
-    if checks_timeouts(test) or (may_skip and _may_cover_loss(test, history.ops[:count])):
+    if may_skip and _may_cover_loss(test, history.ops[:count]):
         return None
     others = [work for name, work in performed.items() if all(name != own.name for own in interrupted)]
     if like is not None:
