@@ -158,8 +158,6 @@ def list_nodes_without_clients(test: Test) -> tuple[str, ...]:
 def build_final_operations(test: Test, running: Set[str]) -> Generator:
     """Return a generator of the workload's final operations, for the clients of the `running` nodes only."""
     source = test.workload.final_generator(test)
-    if test.resumption is not None:  # reads of all data are much of an image's cost
-        source = gen.on_threads(range(len(test.options.client_nodes)).__contains__, source)
     if len(running) < len(test.options.client_nodes):
         source = gen.on_threads(
             lambda thread: isinstance(thread, int) and test.get_node_of_thread(thread) in running, source
