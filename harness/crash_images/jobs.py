@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pickle
+import shutil
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -19,6 +20,7 @@ from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.second_crashes import list_second_points
 from splitbrain.harness.errors import describe_exception
+from splitbrain.harness.judge.refusals import REFUSED_CALL
 from splitbrain.harness.store.unfinished import remove_scratch_files
 from splitbrain.harness.workers.pool import Job
 
@@ -98,6 +100,12 @@ class ThoroughJob(ImageJob, kw_only=True):
         header, recovery, points = image.read_header(built), None, []
         if self.records_recovery:
             results, recovery = thorough.record_recovery(recording, built, header, run, os.rename)
+            if any(problem.code == REFUSED_CALL for problem in results.problems):
+                # Only the disk that keeps a journal refuses calls, so an ordinary one settles the doubt.
+                shutil.rmtree(built)
+                shutil.rmtree(run)
+                msgspec.structs.replace(self, records_recovery=False).check(send_update)
+                return
         else:
             results = thorough.check_cluster(
                 built, header, run, is_patient=self.is_patient, transfer=os.rename

@@ -22,6 +22,7 @@ from splitbrain.harness.faults.operations import FaultOperation, list_fault_oper
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.causes import doubt
 from splitbrain.harness.judge.outcomes import problem_to_outcome
+from splitbrain.harness.judge.refusals import REFUSED_CALL
 from splitbrain.harness.store import FAILED, ProblemRecord
 from splitbrain.harness.verdict import Excuse, Verdict
 
@@ -58,6 +59,7 @@ def apply_image_rules(history: History, crash: FaultOperation, found: RunFacts) 
     ]:
         violations = [verdict for verdict in verdicts if verdict.valid == "invalid"]
         others = [problem for problem in problems if problem.kind in ("logged", "interrupted")]
+        others += (problem for problem in problems if problem.code == REFUSED_CALL)
         return RunFacts(_doubt_all(violations, "a node had crashed"), _judge_exits(crash, exits) + others)
     limit = next((problem for problem in problems if problem.code in (UNJUDGED, UNJUDGED_OUTAGES)), None)
     if has_read_earlier_data(history, crash.begun.index):

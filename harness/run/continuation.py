@@ -2,8 +2,9 @@
 
     read the latest keys -> a moment of the workload -> (maintenance -> recovery) ... -> another moment
 
-A moment is a few dozen operations. If one of them gets an error, the ordinary recovery phase takes over, and
-keeps the workload going until each kind of operation is served as before, or the system's time is up.
+A moment is a few dozen operations. If one of them gets an error, or a kind gets only conflicts, the ordinary
+recovery phase takes over. It keeps the workload going until each kind of operation is served as before, or
+the system's time is up.
 """
 
 from __future__ import annotations
@@ -19,9 +20,10 @@ from splitbrain.harness.generator.core import EXHAUSTED
 from splitbrain.harness.history import Op
 from splitbrain.harness.judge.resumed import UNJUDGED, UNJUDGED_OUTAGES
 from splitbrain.harness.run import final_phase
-from splitbrain.harness.run.client_restarts import HEALTHY_CODES
 from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.run.evidence import may_be_unserved
 from splitbrain.harness.systems.declared import find_longest_recovery
+from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Resumption, Test
 
 _MOMENT_SECONDS = 0.4
@@ -46,7 +48,7 @@ class Continuation(Resumption):
     maintenance: Sequence[tuple[str, Sequence[str], bool]] = ()
     """Each operation's name, its nodes, and whether the crash has interrupted it."""
     unjudged: str = ""
-    """Why only an exit shows a bug. Once the interrupted operations are done, wrong data does too."""
+    """Why only an exit shows a bug. Once an adapter has repeated its operations, wrong data does too."""
 
 
 class ContinuationPhase:
@@ -70,7 +72,9 @@ class ContinuationPhase:
         if continuation.maintenance:
             await self._run_workload(1)
         if continuation.unjudged:
-            code = UNJUDGED_OUTAGES if interrupted and not unfinished else UNJUDGED
+            # A system file's steps, such as a dump, a wipe and a load, may not bear a start from the first.
+            may_repeat = not isinstance(self._test.system, DescribedSystem)
+            code = UNJUDGED_OUTAGES if interrupted and may_repeat and not unfinished else UNJUDGED
             problems.add("untested", continuation.unjudged, code=code, detail=continuation.unjudged)
         elif not (self._successes or continuation.writes):
             message = "The workload after the recovery."
@@ -97,8 +101,7 @@ class ContinuationPhase:
             self._clients, deadline=deadline_ns, stop_when=should_stop
         )
         self._successes += sum(op.type == "ok" for op in completions)
-        has_error = any(op.type != "ok" and op.code not in HEALTHY_CODES for op in completions)
-        if has_error and self._clients is not None and not self._is_over():
+        if may_be_unserved(completions) and self._clients is not None and not self._is_over():
             self._clients = await self._recover(replace(self._test, script=None), self._clients)
 
     async def _perform_maintenance(self, name: str, nodes: Sequence[str]) -> bool:

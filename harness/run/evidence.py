@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 
 from splitbrain.checkers.evidence.detection import FailureOutlastsBound
-from splitbrain.checkers.evidence.operations import OperationsRecover, ServiceCollector
+from splitbrain.checkers.evidence.operations import OperationsRecover, ServiceCollector, classify_operation
 from splitbrain.checkers.evidence.requirement import (
     BASELINE_MAX,
     NothingDeclared,
@@ -14,10 +16,12 @@ from splitbrain.checkers.evidence.requirement import (
     Requirement,
 )
 from splitbrain.harness import generator as gen
+from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds import FaultRecord
 from splitbrain.harness.faults.timeline import is_fault_start
 from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.run.client_restarts import HEALTHY_CODES
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.test import Test
 
@@ -48,6 +52,14 @@ def keep_completion(driver: PhaseDriver, completion: Op, *, is_before_faults: bo
     if completion.f == "read" and isinstance(completion.value, list):  # it may hold all of the data
         completion = msgspec.structs.replace(completion, value=completion.value[:_ELEMENTS_MAX])
     driver.latest.append(completion)
+
+
+def may_be_unserved(completions: Sequence[Op]) -> bool:
+    """Return whether an operation got an error, or one kind got only conflicts, as from a stale lock."""
+    if any(op.type != "ok" and op.code not in HEALTHY_CODES for op in completions):
+        return True
+    declined = {classify_operation(op) for op in completions if op.code == ErrorCode.CONFLICT}
+    return bool(declined - {classify_operation(op) for op in completions if op.type == "ok"})
 
 
 class EvidenceCollection:

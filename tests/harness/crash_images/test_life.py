@@ -7,16 +7,21 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from splitbrain import Operation, Refused
 from splitbrain.harness import assembly
+from splitbrain.harness import generator as gen
 from splitbrain.harness.crash_images import thorough
 from splitbrain.harness.crash_images.draws import DrawLog, restore_generator
 from splitbrain.harness.crash_images.history import checks_timeouts, cut_history, explain_unjudged_reads
 from splitbrain.harness.crash_images.image import Header
 from splitbrain.harness.crash_images.life import choose_life
 from splitbrain.harness.history.op import encode
+from splitbrain.harness.run import continuation
 from splitbrain.harness.runner import Run, run_and_check
 from splitbrain.harness.store.spec import Spec
+from splitbrain.workloads.set import Set
 from tests.workloads.controls.rows import ROWS
+from tests.workloads.controls.store import Store
 from tests.workloads.controls.system import Broken, VirtualTime
 
 DAILY = ("register", "mutex", "invariant", "lifecycle")
@@ -132,3 +137,36 @@ def test_an_image_of_an_earlier_release_tries_its_writes(recover, column, outcom
     image, writes = crash_workload("set"), [("add", value, None) for value in (900, 901, 902)]
     image.header = Header(record=image.header.record, symptom="Did not recover", writes=writes)
     assert recover(image, column).results.outcome == outcome
+
+
+@pytest.mark.parametrize(("conflicts", "outcome"), [(25, "valid"), (10**6, "no liveness")])
+def test_a_lock_that_outlives_the_crash_must_expire(recover, monkeypatch, conflicts, outcome):
+    image, begin_write, left = crash_workload("set"), Store.begin_write, iter(range(conflicts))
+
+    async def refuse(self, node):
+        if next(left, None) is not None:
+            raise Refused("locked", code="conflict")
+        return await begin_write(self, node)
+
+    monkeypatch.setattr(Store, "begin_write", refuse)
+    assert recover(image).results.outcome == outcome
+
+
+@pytest.mark.parametrize(("column", "outcome"), [("correct", "valid"), ("drop", "invalid")])
+def test_any_thread_may_have_the_final_read(recover, monkeypatch, column, outcome):
+    read = gen.on_threads({5}.__contains__, Operation("read"))
+    monkeypatch.setattr(Set, "final_generator", lambda self, test: read)
+    assert recover(crash_workload("set"), column).results.outcome == outcome
+
+
+@pytest.mark.parametrize(("is_file", "outcome"), [(False, "invalid"), (True, "unknown")])
+def test_a_system_files_interrupted_steps_may_explain_a_loss(recover, monkeypatch, is_file, outcome):
+    image = crash_workload("set")
+    life = msgspec.structs.replace(image.header.life, maintenance=[("reload", ("n1",), True)])
+    image.header = Header(record=image.header.record, life=life, unjudged="it was interrupted")
+    monkeypatch.setattr(
+        continuation.ContinuationPhase, "_perform_maintenance", lambda *_: asyncio.sleep(0, True)
+    )
+    if is_file:
+        monkeypatch.setattr(continuation, "DescribedSystem", Broken)
+    assert recover(image, "drop").results.outcome == outcome
