@@ -10,7 +10,7 @@ import pytest
 from splitbrain.harness.worlds.docker import images
 from splitbrain.harness.worlds.docker.engine import Engine
 from tests.harness.worlds.docker import stand_ins
-from tests.support.commands import get_only_run, replace_in, run_test
+from tests.support.commands import PYTEST, SPLITBRAIN, get_only_run, replace_in, run, run_test
 from tests.support.shop import copy_shop, read_requested_and_hit
 
 pytestmark = pytest.mark.nightly
@@ -67,6 +67,16 @@ def test_the_tutorial_finds_unshipped_orders(engine, shop):
     found = run_shop(engine, shop, "invalid", "--nemesis=kill:redis")
     assert "shipped" in found["summary"]
     assert read_requested_and_hit(found) == ({"api-1", "api-2"}, {("redis",)})
+
+
+def test_a_kept_failure_is_expected_in_a_moved_project(engine, shop, tmp_path_factory):
+    found = run_shop(engine, shop, "invalid", "--nemesis=kill:redis")
+    keep = [*SPLITBRAIN, "keep", found["path"], "--trust", "--reason=Redis saves nothing.", "--runs=2"]
+    kept = run(engine.inside([*keep, "--jobs=2"]), shop)
+    assert "needs:   kill@redis" in kept.stdout, kept.stdout + kept.stderr
+    moved = shop.rename(tmp_path_factory.mktemp("elsewhere") / "shop")
+    tested = run(engine.inside([*PYTEST, "kept-failures"]), moved)
+    assert "1 xfailed" in tested.stdout, tested.stdout + tested.stderr
 
 
 TIERS = """
