@@ -4,9 +4,12 @@ By day, each is built and drawn, and a few are also run. At night, all are run: 
 be, and every kind of fault on real processes too. `test_registration.py` repeats this for new built-in ones.
 """
 
+from pathlib import Path
+
 import pytest
 from msgspec.structs import replace
 
+import splitbrain
 from splitbrain.harness import store
 from splitbrain.harness.assembly import build_test, find_workload, list_workload_names
 from splitbrain.harness.faults.kinds import KINDS
@@ -28,7 +31,7 @@ from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.worlds import CAPABILITIES
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.nemesis import NemesisError
-from tests.support.commands import get_only_run, require_programs, run_test
+from tests.support.commands import ROOT, get_only_run, require_programs, run_test
 from tests.support.privileges import require_real_processes
 from tests.workloads.controls.rows import ROWS, Row
 from tests.workloads.controls.system import Broken, VirtualTime
@@ -190,9 +193,10 @@ def test_a_kind_is_injected_into_real_processes_and_a_script_repeats_it(kind, tm
         require_programs("etcd")
         words.append("--system=etcd")
     require_fault(kind, words)
-    directory = (
-        tmp_path / get_only_run(run_test(tmp_path, *words, "--seed=1", f"--nemesis={plan(kind)}"))["path"]
-    )
+    package = Path(splitbrain.__file__).parents[1]  # `test_registration.py` has a copy of it
+    prefix = ["env", f"PYTHONPATH={package}:{ROOT}"]
+    document = run_test(tmp_path, *words, "--seed=1", f"--nemesis={plan(kind)}", prefix=prefix)
+    directory = tmp_path / get_only_run(document)["path"]
     history = check_report(directory)
     if not list_fault_spans(history, ()):
         pytest.skip("the fault was injected and reported, but it missed, so no script can repeat it")
