@@ -32,6 +32,8 @@ def identify_fault_set(scenario: Scenario) -> FaultSet:
     fields = msgspec.to_builtins(as_read)
     del fields["key"], fields["optional"]  # the records of earlier releases have the digest without them
     fields.pop("origin", None)
+    if not scenario.own_kinds:
+        del fields["own_kinds"]
     return FaultSet(
         size=len(kinds),
         kinds=tuple(dict.fromkeys(kinds)),
