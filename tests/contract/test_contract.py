@@ -210,7 +210,7 @@ def test_a_kind_is_injected_into_real_processes_and_a_script_repeats_it(kind, tm
 
 def test_crash_images_are_built_and_drawn():
     """They inject nothing, and have a replay of their own (tests/harness/crash_images)."""
-    words = list_kind_options("crash-images", "sim")
+    words = list_kind_options("crash-images", f"{__name__}:AbleWorld")
     for nemesis in ("crash-images", "crash-images[duration=2]"):
         assert DISK_JOURNAL in build_run(words, nemesis).test.nemesis.capabilities
     assert parse_plan(

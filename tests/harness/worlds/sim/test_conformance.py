@@ -33,6 +33,7 @@ def test_it_can_do_everything_but_what_needs_a_real_machine() -> None:
         "commands",
         "clients",
         "users",
+        "disk journal",
         "stalled disk",
     }  # a stall stops only some threads
     assert CAPABILITIES.keys() - Sim.capabilities == of_processes | of_kernels | SYSCALL_CAPABILITIES
