@@ -23,7 +23,7 @@ def find_lasting_fall(readings: Sequence[Reading], first_fault_ns: int) -> tuple
 
     A replica may be behind after its restart. It has caught up if its last reading has regained half of the
     fall, besides the usual growth for each operation since. A count that also falls before any fault, such
-    as one of unexpired rows, shows no loss.
+    as one of unexpired rows, shows no loss. Of several falls, the one that took the largest share counts.
     """
     nodes = dict.fromkeys(one.node for one in readings)
     series = {node: [one for one in readings if one.node == node] for node in nodes}
@@ -31,6 +31,7 @@ def find_lasting_fall(readings: Sequence[Reading], first_fault_ns: int) -> tuple
     falls = [(high, low) for high, low in steps if low.value < high.value]
     if any(low.time_ns < first_fault_ns for _, low in falls):
         return None
+    falls.sort(key=lambda fall: (fall[1].value - fall[0].value) / (abs(fall[0].value) or 1))
     growths = [
         (after.value - before.value) / (after.acknowledged - before.acknowledged)
         for before, after in steps

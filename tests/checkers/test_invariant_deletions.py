@@ -161,3 +161,11 @@ def test_a_listing_that_may_be_cut_off_is_told_from_a_loss():
     for steps, is_suspect in ((orders, True), ([*orders[:51], KILL[0], *orders[51:], KILL[1]], False)):
         verdict = FinalChecks().check(build_history([*steps, *polls(range(51))]))
         assert (verdict.valid, "just the first 51 rows" in verdict.summary) == ("invalid", is_suspect)
+
+
+@pytest.mark.parametrize(("last", "status"), [(99, "untested"), (0, "missing")])
+def test_a_fall_that_deletions_explain_does_not_hide_a_later_loss(last, status):
+    query = {"phase": "early", "expect": "growth", "operations": [], "gone": []}
+    first, *later = (polls({"ids": [], "count": count}, **query)[0] for count in (100, 99, last))
+    findings = EffectsAreSeen().check(ObservedRun(build_history([first, *KILL, *later]), 1))
+    assert [found.status for found in findings] == [status]
