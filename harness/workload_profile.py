@@ -72,8 +72,10 @@ def get_profile(workload: object) -> WorkloadProfile:
 
     A workload that is older than profiles may use the attribute for something else, which is ignored.
     """
-    profile, name = getattr(workload, "profile", None), getattr(workload, "name", None)
+    name = getattr(workload, "name", None)
     classes = (workload if isinstance(workload, type) else type(workload)).__mro__
+    candidates = (getattr(holder, "profile", None) for holder in (workload, *classes))
+    profile = next((found for found in candidates if isinstance(found, WorkloadProfile)), None)
     owner = next((base for base in classes if vars(base).get("profile") is profile), workload)
     if isinstance(profile, WorkloadProfile) and getattr(owner, "name", name) == name:
         return profile

@@ -16,7 +16,7 @@ def test_a_profile_is_inherited_only_with_the_name():
 
 
 def test_other_data_under_the_name_is_ignored():
-    assert get_profile(type("Old", (Register,), {"profile": "staging"})()) == WorkloadProfile()
+    assert get_profile(type("Old", (Register,), {"profile": "staging"})()) is find_profile("register")
 
 
 def test_a_name_imports_no_class():
