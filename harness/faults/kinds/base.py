@@ -113,6 +113,8 @@ class FaultKind:
     """Only one fault of the kind can be active at a time."""
     needs_files: bool = False
     """It has no effect on a node that writes nothing to its data directory."""
+    needs_steady_cluster: bool = False
+    """No other fault may start during its operation. An operator's action that replaces nodes implies it."""
     is_graceful: bool = False
     """Its nodes get time to finish their work before they are down. A pod is then replaced by a new one."""
     drawn: Literal["always", "for applications", "on request"] = "always"
@@ -123,9 +125,8 @@ class FaultKind:
     """The variant of a plan's fault that names its victims, if the other variants choose further nodes."""
     variant_aliases: tuple[tuple[str, str], ...] = ()
     """Words that a plan may use, each with the variant that it stands for."""
-    aim_at_links: Callable[[Any, LinkEnds], Any] | None = None
-    """For a kind whose nemesis takes links, and not nodes. Returns the value of a start with the links that
-    a fault plan has chosen. Only such a kind accepts `between`, `from` and `to`."""
+    has_adapter_variants: bool = False
+    """The adapter names its variants, so such a word is no service. A need for "operations" implies it."""
     inject: NodeAction | None = None
     """For a simple kind, starts the fault on its nodes. `nemesis.simple` does the rest. With `cuts`, it only
     returns the links, as in `{"cut": [("n1", "n2")]}`."""
@@ -141,6 +142,9 @@ class FaultKind:
     """The colour of a simple kind in charts."""
     stop_text: str = ""
     """What a script calls the stop, if the kind's name is not a plain word."""
+    aim_at_links: Callable[[Any, LinkEnds], Any] | None = None
+    """For a kind whose nemesis takes links, and not nodes. Returns the value of a start with the links that
+    a fault plan has chosen. Only such a kind accepts `between`, `from` and `to`."""
 
     def __post_init__(self) -> None:
         if isinstance(self.needs, str):
@@ -148,6 +152,10 @@ class FaultKind:
         object.__setattr__(self, "needs", frozenset(self.needs))
         if self.inject and self.kills and self.stop_starts == "none":  # `nemesis.simple` restarts the nodes
             object.__setattr__(self, "stop_starts", "all")
+        if self.operator_action and self.replaces_nodes:
+            object.__setattr__(self, "needs_steady_cluster", True)
+        if "operations" in self.needs:
+            object.__setattr__(self, "has_adapter_variants", True)
 
     def refine(self, record: FaultRecord) -> FaultKind:
         """Return the variant of this kind that a start with this record has injected."""
@@ -199,13 +207,3 @@ class FaultKind:
     def affects_only_links(self) -> bool:
         affects_nodes = self.kills or self.pauses or self.restarts != "never"
         return (self.cuts or self.degrades_links) and not affects_nodes
-
-    @property
-    def needs_steady_cluster(self) -> bool:
-        """Whether no other fault may start during its operation, which may be wiping a disk."""
-        return self.operator_action and self.replaces_nodes
-
-    @property
-    def has_adapter_variants(self) -> bool:
-        """Whether its variants are the adapter's operations. A service may have the same name as one."""
-        return "operations" in self.needs
