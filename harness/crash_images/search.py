@@ -89,6 +89,8 @@ class ImageSearch:
         self._turns = deque(self.points.list_in_turns(earlier.thorough))
         self._second = SecondCrashes(recording, earlier.thorough, is_hunt=failures_max > 1)
         self._has_tried_posix = False
+        self.waited_seconds = 0.0
+        """See `ImageStatistics.waited_seconds`."""
         self._started: set[Point] = set()
         self._checks: dict[Path, Check] = {}
         """The running checks of the cluster, by their jobs' directories."""
@@ -113,6 +115,7 @@ class ImageSearch:
                 if cutoff.has_passed():
                     abandoned = sum(check.role == "first" for check in self._checks.values())
                     self.tally.undecided += ["the hunt's budget ran out"] * max(1, abandoned)
+                    self.waited_seconds = self._measure_wait(group.running.values())
                     return
                 self._is_triage_waiting = self._are_only_bounds_awaited(group.running.values())
                 if self._is_paused() or time.monotonic() >= self._deadline:
@@ -136,6 +139,17 @@ class ImageSearch:
                     printed = time.monotonic()
                     triage.known.update(self._read_known())
                     print_line(self._describe_progress())
+
+    def _measure_wait(self, running: Collection[JobResult[ImageJob]]) -> float:
+        """Return by how much the oldest check of a new image has outlasted the control."""
+        new = {
+            directory
+            for directory, check in self._checks.items()
+            if check.failure is None and not check.point.is_posix
+        }
+        began = min((result.began for result in running if result.job.directory in new), default=math.inf)
+        usual = self._control_seconds if math.isfinite(self._control_seconds) else _FAST_CONTROL_SECONDS
+        return max(0.0, time.monotonic() - began - usual)
 
     def _describe_progress(self) -> str:
         counts = f"{self.tally.quick.total():,} quick, {self.tally.outcomes.total():,} thorough"

@@ -105,6 +105,7 @@ def check_images(
     results, wish = checked.results, checked.run.record.plan.images
     assert wish is not None
     read_known, on_further = supervisor.read_known_failures, supervisor.on_further_failure
+    waited_seconds = 0.0
     try:
         if supervisor.list_standings:
             results.standings = supervisor.list_standings(checked.run.record, checked.history, results, None)
@@ -132,7 +133,7 @@ def check_images(
             failures, unconfirmed = search.triage.confirmed, list[Failure]()
             try:
                 search.run(pool, seconds, say, is_thrifty=is_thrifty)
-                unconfirmed = search.triage.list_overdue()
+                unconfirmed, waited_seconds = search.triage.list_overdue(), search.waited_seconds
             except (NoImages, OSError, KeyboardInterrupt) as error:
                 if not failures:
                     _keep_unconfirmed_image(
@@ -160,7 +161,8 @@ def check_images(
                 table.add(search)
                 checked = replace(checked, results=_add_summary(checked.results, search, table.earlier))
     except (NoImages, OSError, journal.BrokenJournal) as error:
-        return replace(checked, results=_add_obstacle(checked.results, error, is_optional=wish.is_optional))
+        results = _add_obstacle(checked.results, error, waited_seconds, is_optional=wish.is_optional)
+        return replace(checked, results=results)
     except KeyboardInterrupt:
         return replace(checked, results=_add_interrupt(checked.results))
     finally:
@@ -176,10 +178,10 @@ def _list_standings(recorded: CheckedRun, supervisor: TerminalSupervisor, failur
     return supervisor.list_standings(recorded.run.record, history, failure.results, origin)
 
 
-def _add_obstacle(results: Results, error: Exception, *, is_optional: bool) -> Results:
+def _add_obstacle(results: Results, error: Exception, waited_seconds: float, *, is_optional: bool) -> Results:
     message = f"The crash images have no verdict: {error}."
     results.untested.append(message)
-    verdict = _make_verdict(message, ImageStatistics(obstacle=str(error)))
+    verdict = _make_verdict(message, ImageStatistics(obstacle=str(error), waited_seconds=waited_seconds))
     if is_optional or results.outcome in store.FAILED:
         return amend_results(results, [verdict])
     problem = ProblemRecord(kind="harness", message=message, code="no-crash-images")
@@ -239,6 +241,7 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> Resul
         quick=tally.quick.total(),
         thorough=tally.outcomes.total(),
         places=len(counts),
+        waited_seconds=search.waited_seconds,
         novelty=new / 2 / len(counts),
     )
     results = amend_results(results, [_make_verdict(summary, statistics)])

@@ -48,6 +48,9 @@ _LATE_CHECKS = "Checks whose work was late, not lost (set `within`)"
 _MISSED = "Drawn, but never took effect"
 _NAMES_SHOWN = 4
 """How many untried promises, and how many untried faults, a headline names."""
+_HANG_SHARE, _HANG_SECONDS_MIN = 0.25, 15.0
+"""A wait for this part of the budget may be a hang that the hunt is too short to prove. A shorter one began
+so late that it says little more than a trial that was never started."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +87,8 @@ class HuntSummary:
     run_directories: Sequence[str] = ()
     unconfirmed: Sequence[str] = ()
     """The runs with a crash image that failed too late to be confirmed."""
+    hang_seconds: float = 0.0
+    """The longest wait for the system that the cut-off has ended, if it is too long for a pass."""
 
     @property
     def red_failures(self) -> list[FailureGroup]:
@@ -128,7 +133,7 @@ class HuntSummary:
         if red := self.red_failures:
             outcomes = (trial.trial_runs[0].outcome for group in red for trial in group.all_trials)
             return pick_most_severe_outcome(FAILED.intersection(outcomes))
-        if self.unconfirmed:
+        if self.unconfirmed or self.hang_seconds:
             return "unknown"
         return "valid" if 2 * self.conclusive_trial_count > self.outcomes.total() else "unknown"
 
@@ -151,6 +156,11 @@ class HuntSummary:
         counts = f"{pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
         if any(cause.fails_without_faults for cause in self.red_failures):
             counts += " A run without faults failed too."
+        if self.hang_seconds and not self.red_failures:
+            waited = format_duration(self.hang_seconds)
+            counts += (
+                f" The budget ended a wait of {waited} for the system, which may hang: raise the budget."
+            )
         if self.log_findings:
             counts += f" {pluralize(len(self.log_findings), 'error')} in the logs."
         untried = self.describe_untried(with_names=True)
@@ -277,12 +287,22 @@ def summarize(record: NightRecord) -> HuntSummary:
         needed_share=find_needed_share(record),
         kept=tally_kept_failures([record]),
         run_directories=sorted(record.list_runs()),
+        hang_seconds=_find_hang_seconds(record),
         unconfirmed=[
             str(run.folder)
             for run in record.list_first_runs()
             if run.trial and UNCONFIRMED in run.trial.problems
         ],
     )
+
+
+def _find_hang_seconds(record: NightRecord) -> float:
+    cut_off = (entry for entry in record.entries if not entry.trial_runs)
+    waits = [run.waited_seconds for entry in cut_off for run in entry.runs]
+    trials = (run.trial for run in record.list_first_runs())
+    waits += (trial.images.waited_seconds for trial in trials if trial and trial.images)
+    least = max(_HANG_SECONDS_MIN, _HANG_SHARE * record.budget_seconds)
+    return max((seconds for seconds in waits if seconds >= least), default=0.0)
 
 
 def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) -> Iterator[str]:

@@ -207,6 +207,8 @@ class EntryRuns:
             self.is_stopped = True  # the run has absorbed the Ctrl-C, and no rerun may follow
         if (why := _find_aborting_problem(results)) is not None:
             if why.code == CUT_OFF:
+                if results.operations and not self.is_simulated:
+                    done.waited_seconds = _measure_wait(record, History.read(directory / "history.jsonl"))
                 self.mark_interrupted(_describe_cutoff(why, results), night.OUT_OF_TIME)
             else:
                 self.mark_interrupted(why.message, night.STOPPED if why.kind == "interrupted" else "")
@@ -301,6 +303,13 @@ def _copy_without_faults(options: RunOptions, entry: EntryRecord) -> RunOptions:
         fault_duration=None,
         upgrade_to=(),
     )
+
+
+def _measure_wait(record: TestRecord, history: History) -> float:
+    """Return for how many real seconds a run has gone on after its faults and its planned load."""
+    healed = max([record.time_limit, *(begun.time / 1e9 for begun, _ in history.nemesis)])
+    planned = healed + assembly.build_test(record).seconds_after_heal
+    return max(0.0, int(history.time[-1]) / 1e9 - planned) / record.speed
 
 
 def _describe_cutoff(problem: ProblemRecord, results: Results) -> str:

@@ -111,6 +111,8 @@ class ImageStatistics(msgspec.Struct, kw_only=True):
     reruns: int = 0
     repeats: int = 0
     """How many of that image's `reruns` had the symptom."""
+    waited_seconds: float = 0.0
+    """By how much a check had outlasted the control when the hunt cut it off."""
 
 
 class TrialRecord(msgspec.Struct, kw_only=True):
@@ -198,6 +200,8 @@ class RunRecord(msgspec.Struct, kw_only=True):
     """The run's `Results.standings`."""
     withstood: list[str] = []
     """If the run has passed, the names of the kept failures whose workload and faults it had."""
+    waited_seconds: float = 0.0
+    """For how long the run had waited for the system after its faults when the hunt cut it off."""
 
     @property
     def is_open(self) -> bool:

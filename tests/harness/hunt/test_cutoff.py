@@ -9,14 +9,17 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import assembly, store
+from splitbrain.harness.crash_images import search
 from splitbrain.harness.crash_images.triage import Triage
 from splitbrain.harness.history import History
+from splitbrain.harness.index import hunt
 from splitbrain.harness.index.hunt import format_summary, summarize
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.run.progress import PhaseRecorder
+from splitbrain.harness.run.recovery import RecoveryPhase
 from splitbrain.harness.runner import Run, run_and_check
 from splitbrain.harness.store import night
 from splitbrain.harness.store.records import CUT_OFF
@@ -144,3 +147,39 @@ def test_an_image_that_fails_too_late_is_kept_and_prevents_a_pass(tmp_path, monk
     assert f"splitbrain replay --trust {image}" in "\n".join(format_summary(summary, tmp_path))
     summary.outcomes["valid"] = 9
     assert (summary.outcome, replace(summary, unconfirmed=()).outcome) == ("unknown", "valid")
+
+
+@pytest.mark.parametrize(("least", "outcome"), [(0, "unknown"), (1000, "valid")])
+def test_quick_trials_do_not_outvote_one_that_has_hung_for_long(tmp_path, monkeypatch, least, outcome):
+    def never_recover(self):
+        due_ns = self._healed_ns + (self.test.seconds_after_heal + 0.6) * 1e9
+        monkeypatch.setattr(cutoff, "has_passed", lambda: self.driver.now() > due_ns)
+        return False
+
+    monkeypatch.setattr(RecoveryPhase, "_has_recovered", never_recover)
+    monkeypatch.setattr(hunt, "_HANG_SECONDS_MIN", least)
+    summary, entry = run_trial(tmp_path, [*MEMORY, "--nemesis=none"])
+    summary.outcomes["valid"] = 9
+    assert (entry.reason_code, summary.outcome) == (night.OUT_OF_TIME, outcome)
+    assert ("may hang" in summary.headline) == (outcome == "unknown")
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+def test_an_image_that_has_hung_for_long_prevents_a_pass(tmp_path, monkeypatch):
+    require_fuse()
+    for file in Path(__file__).parents[1].glob("crash_images/server.*"):
+        shutil.copy(file, tmp_path)
+    start_jobs = search.ImageSearch._start_jobs
+
+    def start_long_ago(self, group, pool):
+        start_jobs(self, group, pool)
+        for result in group.running.values():
+            result.began -= 100
+        monkeypatch.setattr(cutoff, "has_passed", lambda: True)
+
+    monkeypatch.setattr(search.ImageSearch, "_start_jobs", start_long_ago)
+    words = [f"--system={tmp_path}/server.toml", "--world=netns", "--time-limit=2"]
+    summary, entry = run_trial(tmp_path, [*words, "--nemesis=crash-images:kill[optional=true]"])
+    assert (entry.outcome, summary.outcome) == ("valid", "unknown")
+    assert not [*tmp_path.rglob("images-*"), *tmp_path.rglob("disk.journal")]
