@@ -155,6 +155,6 @@ def test_a_sweep_draws_from_the_search_space(monkeypatch):
 
 
 def test_the_manual_lists_the_named_plans():
-    section = (ROOT / "docs/reference/hunt.md").read_text().split("## Named plans")[1].split("\n## ")[0]
+    section = (ROOT / "docs/reference/hunt.md").read_text().split("## Named fault plans")[1].split("\n## ")[0]
     rows = re.findall(r"^\| `([\w-]+)` \| (.*?) ?\|", section, re.MULTILINE)
     assert rows == [(name, row.suits or "") for name, row in NAMED_PLANS.items()]
