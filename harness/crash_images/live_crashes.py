@@ -18,7 +18,12 @@ from splitbrain.harness.store import TestRecord
 from splitbrain.harness.worlds.disk.journal import Kind
 from splitbrain.harness.worlds.file_calls import classify_file
 
-_CALLS = {Kind.WRITE: "write", Kind.SYNC: "sync", Kind.RENAME: "rename", Kind.REMOVE: "unlink"}
+_CALLS: dict[int, str] = {
+    Kind.WRITE: "write",
+    Kind.SYNC: "sync",
+    Kind.RENAME: "rename",
+    Kind.REMOVE: "unlink",
+}
 """The system call at which a fault can wait for each kind of change."""
 _TIMES = 6
 _PERIOD_SECONDS = 2.0

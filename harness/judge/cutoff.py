@@ -32,7 +32,8 @@ def doubt_if_cut_off(verdict: Verdict, problems: Sequence[ProblemRecord], histor
         has_final_reads = any(begun.f == COMPARE for begun, _ in history.nemesis)
         if has_final_reads or is_sound_on_prefix(verdict):
             return verdict
-        kinds = {found.kind for found in verdict.evidence if _is_wrong_response(verdict.checker, found.kind)}
+        seen = (found.kind for found in verdict.evidence if found.kind)
+        kinds = {kind for kind in seen if _is_wrong_response(verdict.checker, kind)}
         if definite := causes.keep_evidence(verdict, kinds | causes.UNTIMED_KINDS):
             return definite
     return causes.doubt(verdict, CUT_OFF, "This proves nothing, because the budget ended the run early.")
