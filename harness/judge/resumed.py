@@ -47,7 +47,13 @@ def find_image_crash(history: History) -> FaultOperation | None:
 def has_read_earlier_data(history: History, count: int) -> bool:
     """Return whether an operation after the first `count` events got a value for a key that those have."""
     keys = {event.key for event in history.ops[:count] if event.type == "invoke"}
-    return any(op.type == "ok" and op.key in keys and op.value is not None for op in history.ops[count:])
+    sent = {}
+    for op in history.ops[count:]:
+        if op.type == "invoke":
+            sent[op.process] = op.value
+        elif op.type == "ok" and op.key in keys and op.value not in (None, sent.get(op.process)):
+            return True  # a write only returns what it has sent
+    return False
 
 
 def apply_image_rules(history: History, crash: FaultOperation, found: RunFacts) -> RunFacts:

@@ -44,3 +44,10 @@ def test_the_outcome(names, value, outcome):
     verdicts = [item for item in found if isinstance(item, Verdict)]
     results = judge_run(history, verdicts, [item for item in found if isinstance(item, ProblemRecord)])
     assert results.outcome == judge_run(history, verdicts, results.problems).outcome == outcome
+
+
+def test_a_write_after_the_crash_does_not_count_as_a_read():
+    events = cut_history(History([Op(0, 0, "invoke", 0, "write", value=1)]), 1, {"nodes": ["n1"]})
+    history = History([*events, Op(4, 2, "invoke", 1, "write", value=2), Op(5, 3, "ok", 1, "write", value=2)])
+    verdicts = [Verdict(checker="other", valid="valid", summary=""), FOUND["rare"]]
+    assert judge_run(history, verdicts, []).outcome == "unknown"
