@@ -21,7 +21,12 @@ from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.workload_profile import WorkloadProfile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import build_common_checkers
-from splitbrain.workloads.services import ServicesClient, get_discovery_bound_seconds
+from splitbrain.workloads.services import (
+    RENEWAL_NS,
+    ServicesClient,
+    get_discovery_bound_seconds,
+    may_lose_instances_late,
+)
 
 SERVICE = "shop"
 JUDGED_SECONDS = 10.0
@@ -56,6 +61,9 @@ class FailoverWorkload(Workload):
             )
             for datacenter, owner in owners.items()
         ]
+        if may_lose_instances_late(test):
+            renewals = partial(_build_registration, lost, back_ns + RENEWAL_NS)
+            changes.append(gen.on_threads(partial(eq, owners[lost]), gen.delay(RENEWAL_NS / 1e9, renewals)))
         return gen.any_of(*changes, gen.repeat(Operation("nearest", None, SERVICE)))
 
     def long_fault_seconds(self, system: System, options: Options) -> float:
@@ -124,12 +132,12 @@ def _register_service_until_ok(datacenter: str, at_ns: int = 0) -> Generator:
     Each attempt uses a new instance name, because an earlier attempt with an unknown outcome may have taken
     effect.
     """
+    return gen.until_ok(partial(_build_registration, datacenter, at_ns))
 
-    def build_service_registration(context: Context) -> Operation:
-        time = max(context.time, at_ns)
-        return Operation("register", f"{datacenter}-{time}", SERVICE, time=time)
 
-    return gen.until_ok(build_service_registration)
+def _build_registration(datacenter: str, at_ns: int, context: Context) -> Operation:
+    time = max(context.time, at_ns)
+    return Operation("register", f"{datacenter}-{time}", SERVICE, time=time)
 
 
 def _schedule_service_outage(datacenter: str, back_ns: int) -> Source:

@@ -21,6 +21,7 @@ from splitbrain.checkers.evidence.visibility import Access, WritesAreSeen
 from splitbrain.checkers.membership.discovery import Discovery
 from splitbrain.checkers.membership.indexes import LookupIndexes
 from splitbrain.checkers.unpromised import Hoped
+from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, reserve
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
@@ -42,6 +43,8 @@ CHANGING = 0.6
 by itself, because no later change triggers one."""
 LAST_NS = 1_000_000_000
 """How long after the last heal one more instance is registered, which no fault can have removed."""
+RENEWAL_NS = 3_000_000_000
+"""How often that client registers a further instance, if faults may go on after the time limit."""
 INSTANCES_MAX = 2
 """The most instances that one client has of one service at a time."""
 
@@ -58,8 +61,9 @@ class Services(Workload):
     def generator(self, test: Test) -> Source:
         changing_ns, last_ns = round(CHANGING * test.time_limit * 1e9), round(test.time_limit * 1e9) + LAST_NS
         looking = test.concurrency - test.concurrency // 2
+        renews = may_lose_instances_late(test)
         return reserve(
-            (looking, ServiceGenerator(changing_ns, last_ns)),
+            (looking, ServiceGenerator(changing_ns, last_ns, renews=renews)),
             default=BlockingQueryGenerator((0,) * test.concurrency),
         )
 
@@ -154,6 +158,9 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
     """An instance to deregister after the last heal, because faults defeated every earlier deregistration."""
     has_retried: bool = False
     """Whether that has been tried. It is tried once, so that the run ends with a registered instance."""
+    renews: bool = False
+    renewal: tuple[int, int] | None = None
+    """The thread and the time of the next further instance. Other agents must still sync unprompted."""
 
     def op(self, context: Context) -> Step:
         process = context.choose_free_process()
@@ -164,7 +171,8 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
         if (due := self.to_deregister) is not None and due.thread == thread:
             again = msgspec.structs.replace(self, to_deregister=None, last_due=True)
             return Operation("deregister", due.name, due.service, process, time), again
-        last = self.last_due and time >= self.last_ns
+        is_renewal = self.renewal is not None and thread == self.renewal[0] and time >= self.renewal[1]
+        last = is_renewal or (self.last_due and time >= self.last_ns)
         if self.count and not last and (time >= self.changing_ns or chance.random() >= CHANGES):
             return Operation("discover", None, chance.choice(SERVICES), process, time), self
         service = chance.choice(SERVICES[:-1] if thread or last else SERVICES)
@@ -177,7 +185,9 @@ class ServiceGenerator(msgspec.Struct, frozen=True):
             return Operation("deregister", one.name, service, process, time), fewer
         register = Operation("register", f"i{self.count}", service, process, time)
         last_due = self.last_due and not last
-        return register, msgspec.structs.replace(self, count=self.count + 1, last_due=last_due)
+        renewal = (thread, time + RENEWAL_NS) if last and self.renews else None
+        later = msgspec.structs.replace(self, count=self.count + 1, last_due=last_due, renewal=renewal)
+        return register, later
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.f == "discover" or event.type == "invoke" or not isinstance(event.process, int):
@@ -220,6 +230,15 @@ class BlockingQueryGenerator(msgspec.Struct, frozen=True):
 
 def _get_watched_service(thread: int) -> str:
     return SERVICES[thread % len(SERVICES)]
+
+
+def may_lose_instances_late(test: Test) -> bool:
+    """Return whether a fault after the time limit may keep the checkers from judging all earlier instances.
+
+    A run then repeats the kinds of fault that have missed, and those with unknown victims may replace nodes.
+    """
+    nemesis = test.nemesis
+    return bool(nemesis.spare) and not all(get_fault_kind(kind).victims_known for kind in nemesis.kinds)
 
 
 def get_discovery_bound_seconds(test: Test) -> float:
