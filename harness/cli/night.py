@@ -242,14 +242,15 @@ def _run_night_and_print_outcomes(
     from splitbrain.harness.run.checking import pick_most_severe_outcome
 
     entries = scheduler.record.entries
-    print_line(
-        f"{len(entries)} runs planned, {scheduler.compute_remaining_seconds() / 60:.0f} min: {writer.folder}"
-    )
+    planned = f"{len(entries)} runs planned" if entries else "Only hunts planned"
+    print_line(f"{planned}, {scheduler.compute_remaining_seconds() / 60:.0f} min: {writer.folder}")
     _print_fallback_notices([scheduler.record])
     try:
         of_hunts = run_hunts()
         for entry in scheduler.run_entries():
-            print_line(format_entry_outcome(entry))
+            # The summary counts these, which may be hundreds.
+            if (entry.state, entry.reason_code) != ("skipped", record.OUT_OF_TIME):
+                print_line(format_entry_outcome(entry))
     except KeyboardInterrupt:
         _print_summary(root, writer.folder)
         print_error(f"stopped by Ctrl-C: {_format_night_resume_hint(writer, root)}")
