@@ -9,11 +9,12 @@ from splitbrain import ROOT
 from tests.support import imports, tiers
 
 USED_WITHOUT_IMPORT = {
+    "checkers/_invariant": "checkers/test_invariant.py",
     "harness/scripted": "harness/scripted/test_cluster.py",
     "impl/simulation/shell": "impl/simulation/test_shell_invariants.py",
     "impl/watches": "impl/commands/test_watches.py",
 }
-"""The packages that their tests reach through a fixture or an agent."""
+"""The packages that their tests reach through a fixture, an agent or a public module."""
 
 
 def test_each_package_is_used_by_a_file_of_the_quick_tier():
