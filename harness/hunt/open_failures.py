@@ -24,6 +24,7 @@ from splitbrain.harness import assembly
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.hunt.space import TrialSpace
+from splitbrain.harness.kept.needs import split_label
 from splitbrain.harness.night.fault_removal import may_meet_need, remove_faults
 from splitbrain.harness.night.plan import PlanError, Trial, build_trial
 from splitbrain.harness.options import WrongOption, resolve
@@ -111,14 +112,30 @@ class OpenFailureShare:
         seconds = max(main_seconds, fmean(lengths)) if lengths else main_seconds + _OVERHEAD_SECONDS
         if record.entries and record.budget_seconds - record.spent_seconds < 2 * seconds:
             return False
-        probes = [entry for entry in record.entries if entry.probes]
-        if not any(kept.name in entry.probes for entry in probes):
+        probes = [entry for entry in record.entries if any(_is_probe(entry, other) for other in self._open)]
+        if not any(_is_probe(entry, kept) for entry in probes):
             return True
         at_risk = seconds * (1 + sum(entry.state in ("planned", "running") for entry in probes))
         has_time = sum_open_seconds(record) + at_risk <= TIME_SHARE * (sum_run_seconds(record) + at_risk)
         # Probes that pass have cost nothing, and may yet show what else their faults do.
         is_free = not sum_open_seconds(record) and at_risk == seconds
         return (has_time or is_free) and _TRIALS_PER_PROBE * len(probes) <= len(record.entries)
+
+
+def _is_probe(entry: EntryRecord, kept: KeptRecord) -> bool:
+    """Return whether a trial has had the failure's faults, or is likely to get them.
+
+    Many trials only may get them. For example, a kill of a request's caller never hits a database.
+    """
+    if kept.name not in entry.probes:
+        return False
+    if runs := [run for run in entry.trial_runs if run.outcome]:
+        return any(kept.name in (*run.withstood, *(seen.name for seen in run.standings)) for run in runs)
+    plan = read_plan(entry)
+    return bool(plan.mixture) or any(
+        all(effect in plan.kinds or not service for effect, _, service in map(split_label, needs))
+        for needs in kept.needs
+    )
 
 
 def _copy_without(trial: Trial, record: TestRecord, needs: set[str]) -> Trial | None:

@@ -46,3 +46,15 @@ def test_an_open_failure_is_tried_again_within_a_tenth_of_the_time(needs, worklo
 def test_a_hunt_that_can_draw_nothing_else_goes_on(needs):
     record = hunt(needs, "--world=sim", "--workload=set", "--nemesis=kill", count=3)
     assert [entry.probes for entry in record.entries] == [["lost"]] * 3
+
+
+def test_a_trial_whose_faults_missed_does_not_use_up_the_first_probe():
+    space = build_trial_space(["--world=sim", "--workload=set", "--nemesis=kill,pause"], is_local=False)
+    record = session.create_hunt_record(space, 3600, 1, 3)
+    record.kept = [KeptRecord(name="lost", system="", status="open", keys=("k",), needs=(("kill",),))]
+    for (entry, _), withstood in zip(trials.generate_trials(space, record), ([], ["lost"], []), strict=True):
+        trial = TrialRecord(symptoms=[], faults={}, aimed=0, events=[])
+        entry.runs = [RunRecord(outcome="valid", seconds=30, trial=trial, withstood=withstood)]
+        entry.state = "done"
+        record.entries.append(entry)
+    assert [entry.probes for entry in record.entries] == [["lost"], ["lost"], []]
