@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._invariant.run import Poll, Run, Submission, format_count
 from splitbrain.checkers._invariant.violations import Kind, Violation, count_rows
 from splitbrain.harness.faults.timeline import list_cluster_fault_states
@@ -40,7 +41,11 @@ def build_evidence(run: Run, violation: Violation) -> Evidence:
         summary += f" {details[ADVICE]}"
     operations = sorted({event.index for event in events})
     return Evidence(
-        kind=kind, summary=summary, operations=operations, accused=events[0].index, details=details
+        kind=describe.slugify(kind),
+        summary=summary,
+        operations=operations,
+        accused=events[0].index,
+        details=details,
     )
 
 
