@@ -113,10 +113,7 @@ def describe_plan_progress(view: NightView) -> Iterator[str]:
         if not view.is_running and _has_unfinished_entries(view.planned):
             how = "The plan was not finished"
         yield f"{how}: {', '.join(parts)}."
-        reasons = Counter(entry.reason for entry in view.planned.entries if entry.state == "skipped")
-        yield from (
-            f"{number} skipped: {reason}." for reason, number in reasons.most_common(_REASONS) if reason
-        )
+        yield from _describe_skipped_runs(view.planned)
     for record in view.planned_hunts:
         assert record.hunt is not None
         skipped = next((f" {one.reason}" for one in record.entries[:1] if one.state == "skipped"), "")
@@ -128,6 +125,16 @@ def describe_plan_progress(view: NightView) -> Iterator[str]:
     under_way = sum(one.state == "in progress" for one in view.unjudged)
     if under_way:
         yield f"{pluralize(under_way, 'run')} {'is' if under_way == 1 else 'are'} in progress."
+
+
+def _describe_skipped_runs(night: NightRecord) -> Iterator[str]:
+    """Yield a sentence for each reason. Among many, name only those of the budget and the machine."""
+    skipped = [entry for entry in night.entries if entry.state == "skipped" and entry.reason]
+    are_few = len({entry.reason for entry in skipped}) <= _REASONS
+    named = Counter(entry.reason for entry in skipped if are_few or entry.reason_code)
+    yield from (f"{number} skipped: {reason}." for reason, number in named.most_common())
+    if others := len(skipped) - named.total():
+        yield f"{others} skipped for various reasons, which the page's table of runs gives."
 
 
 _REASONS = 3

@@ -314,3 +314,10 @@ def test_the_summary_has_no_row_for_an_entry_whose_run_filled_in_its_options(nig
     assert rows == ["| set --nodes=3 | ❌ invalid |", "| register --nodes=3 | interrupted |"]
     assert "**Acknowledged writes were lost** (new)" in summary
     assert "In 1 run of memory 1.0, with Forgets." in summary
+
+
+def test_many_reasons_for_skipped_runs_are_counted_together(nights: Nights) -> None:
+    unpromised = [entry(name, state="skipped", reason=f"no {name}") for name in ("wr", "bank", "lock")]
+    plan(nights, entry("set", state="skipped", reason="no time", reason_code=record.OUT_OF_TIME), *unpromised)
+    _, late, others = words.describe_plan_progress(build_night_view(look(nights)))
+    assert late == "1 skipped: no time." and others.startswith("3 skipped for")
