@@ -58,10 +58,12 @@ class _ScriptHeader(msgspec.Struct):
 
 
 def _read_workload(entry: KeptFailure) -> str:
+    """Return the workload of the entry's scripts, or "" unless they all have the same one."""
+    workloads = set[str]()
     for file in (route.file for route in entry.routes if route.file and route.file.suffix == ".json"):
         with suppress(OSError, ValueError, msgspec.MsgspecError, RecursionError):  # its own test reports that
-            return msgspec.json.decode(file.read_bytes(), type=_ScriptHeader).workload
-    return ""
+            workloads.add(msgspec.json.decode(file.read_bytes(), type=_ScriptHeader).workload)
+    return workloads.pop() if len(workloads) == 1 else ""
 
 
 @dataclass(frozen=True)

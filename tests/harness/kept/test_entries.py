@@ -2,6 +2,7 @@ import pytest
 
 from splitbrain.harness.kept.entries import InvalidEntry, find_directory, load_entries, read_entry
 from splitbrain.harness.kept.matching import match_entries
+from splitbrain.harness.night.gate import read_kept_records
 
 FORMAT_1 = """\
 format = 1
@@ -72,3 +73,11 @@ def test_a_route_that_only_adds_faults_to_another_does_not_make_them_known(tmp_p
     entry = read_entry(write(tmp_path, FORMAT_1.replace('"pause"', '"partition"')))
     match = match_entries([entry], "lost-write", {"kill@db", "partition"})
     assert (match.standing, match.unexplained) == ("open", {"kill@db"})
+
+
+@pytest.mark.parametrize(("second", "workload"), [("set", "set"), ("counter", "")])
+def test_an_entry_with_routes_in_two_workloads_is_tied_to_neither(tmp_path, second, workload):
+    directory = write(tmp_path)
+    (directory / "script.json").write_text('{"workload": "set"}')
+    (directory / "script-2.json").write_text(f'{{"workload": "{second}"}}')
+    assert [kept.workload for kept in read_kept_records([str(tmp_path / "app.toml")])] == [workload]
