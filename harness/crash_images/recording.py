@@ -59,6 +59,10 @@ class NoImages(Exception):
     """An error for a run that can have no images. The message says why, as a clause."""
 
 
+class UnsoundImages(NoImages):
+    """An error for images that fail without any loss, in a way in which a real restart does not."""
+
+
 @dataclass
 class Recording:
     """All that is needed to build a run's images. Times are those of the machine's monotonic clock."""
@@ -87,6 +91,7 @@ class Recording:
     unjudged: str = ""
     life: Life | None = None
     """For a recovery, what it has from the header of its image."""
+    continues_workload: bool = True
 
     def list_victims(self, crash: str) -> list[str]:
         return [node for node in self.record.nodes if node not in self.protected.get(crash, ())]

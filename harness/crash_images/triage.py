@@ -38,7 +38,7 @@ from splitbrain.harness.confirmation import Repetition, RerunResult, judge_rerun
 from splitbrain.harness.crash_images import thorough
 from splitbrain.harness.crash_images.mapped_pages import GUESSES, Guess
 from splitbrain.harness.crash_images.points import NodeLoss, Point
-from splitbrain.harness.crash_images.recording import NoImages, Recording
+from splitbrain.harness.crash_images.recording import NoImages, Recording, UnsoundImages
 from splitbrain.harness.crash_images.reduction import Reduction
 from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.faults.kinds import KILL
@@ -491,7 +491,7 @@ class Triage:
                 f"A real restart {why}"
             )
             if not (self._are_images_sound and (self.examined[1:] or failure.symptom in self.known)):
-                raise NoImages(reason)
+                raise UnsoundImages(reason)
             self._drop(failure, reason)  # the other failures have their own evidence
             return
         failure.is_genuine = True

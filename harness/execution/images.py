@@ -21,7 +21,7 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.crash_images import image
 from splitbrain.harness.crash_images.preloading import prepare_workers
-from splitbrain.harness.crash_images.recording import NoImages, RunRecorder
+from splitbrain.harness.crash_images.recording import NoImages, RunRecorder, UnsoundImages
 from splitbrain.harness.crash_images.search import ImageSearch
 from splitbrain.harness.crash_images.second_crashes import AGAIN
 from splitbrain.harness.crash_images.triage import Failure, Tally
@@ -95,7 +95,12 @@ def create_image_pool(*, has_fixed_jobs: bool = False) -> LocalPool:
 
 
 def check_images(
-    recorder: RunRecorder, checked: CheckedRun, directory: Path, supervisor: TerminalSupervisor
+    recorder: RunRecorder,
+    checked: CheckedRun,
+    directory: Path,
+    supervisor: TerminalSupervisor,
+    *,
+    continues_workload: bool = True,
 ) -> CheckedRun:
     """Return the run with the result of its images, or else the run of an image that has failed."""
 
@@ -117,6 +122,7 @@ def check_images(
             return checked
         with TemporaryDirectory(prefix=IMAGE_SCRATCH, dir=directory, ignore_cleanup_errors=True) as scratch:
             recording = recorder.build_recording(checked, directory)
+            recording.continues_workload = continues_workload
             table = PlaceMemory(directory.parents[1], recording.record, say)
             search = ImageSearch(
                 recording, Path(scratch), table.earlier, read_known, _FAILURES_MAX if on_further else 1
@@ -161,6 +167,14 @@ def check_images(
                 table.add(search)
                 checked = replace(checked, results=_add_summary(checked.results, search, table.earlier))
     except (NoImages, OSError, journal.BrokenJournal) as error:
+        # A user's workload may keep state in its clients, which 0.4.0 permitted without a declaration.
+        if isinstance(error, UnsoundImages) and continues_workload and ":" in checked.run.record.workload:
+            say("trying again without operations after the crash")
+            results.untested.append(
+                f"Operations after a crash image, because with them {error}. If the workload's clients keep "
+                "state, give it `continues_after_crash = False`."
+            )
+            return check_images(recorder, checked, directory, supervisor, continues_workload=False)
         results = _add_obstacle(checked.results, error, waited_seconds, is_optional=wish.is_optional)
         return replace(checked, results=results)
     except KeyboardInterrupt:

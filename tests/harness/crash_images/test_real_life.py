@@ -48,6 +48,23 @@ from splitbrain.workloads.set import Set
 class RandomSet(Set):
     def generator(self, test):
         return lambda: Operation("add", random.getrandbits(40))
+
+class NumberedSet(Set):
+    count = 0
+
+    async def open(self, test, cluster, node):
+        client = await super().open(test, cluster, node)
+        invoke = client.invoke
+
+        async def invoke_with_own_number(operation):
+            if operation.f != "add":
+                return await invoke(operation)
+            self.count += 1
+            await invoke(Operation("add", self.count - 1))
+            return operation.value
+
+        client.invoke = invoke_with_own_number
+        return client
 """
 COMPACTION = "maintenance[start=0.5 every=0.5 duration=0.1],"
 
@@ -125,3 +142,9 @@ def test_a_protected_service_is_spared(tmp_path, protection, mode, receiver, ima
         }
         again = run([*SPLITBRAIN, "replay", "--trust", stored / "crash.image"], tmp_path)
         assert "the failure returned" in again.stdout, again.stderr
+
+
+def test_a_workload_whose_clients_share_a_counter_still_gets_its_images(tmp_path):
+    _, results = run_system(tmp_path, STORE, "correct", "own:NumberedSet", "crash-images[duration=5]")
+    assert results.outcome == "valid", results.summary
+    assert "continues_after_crash" in " ".join(results.untested)
