@@ -9,14 +9,14 @@ from itertools import product
 from pathlib import Path
 
 from splitbrain.harness import store
-from splitbrain.harness.faults.kinds import FaultRecord
+from splitbrain.harness.faults.kinds import FaultRecord, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.timeline import SCRIPT, list_injected_faults
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.index.problems import find_problem, list_problems
 from splitbrain.harness.keeping.pool import Labels, Observation
 from splitbrain.harness.kept.entries import KeptFailure
-from splitbrain.harness.kept.needs import are_needs_met, drop_wider_needs, label_step
+from splitbrain.harness.kept.needs import are_needs_met, drop_wider_needs, label_step, name_effect
 from splitbrain.harness.night import causes
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.shrinking.repeat_records import RepeatedFailure, is_in_store
@@ -59,6 +59,8 @@ class Problem:
     """All failures of the run that the user has named, each with the faults before it."""
     image_need: Labels | None = None
     """All that it needs, if its crash image tells that without a rerun."""
+    passed_alone: frozenset[str] = frozenset()
+    """The effects, such as "pause", with which alone earlier reruns have only passed."""
 
     @property
     def key(self) -> str:
@@ -190,6 +192,9 @@ def _find_key(text: str, keys: Sequence[str], path: Path) -> str:
 
 def _add_reruns(problem: Problem, repeated: RepeatedFailure) -> None:
     problem.without_faults = repeated.record.without_faults
+    alone = [faults for faults in repeated.record.sets if len(faults.kinds) == 1]
+    passed = {faults.kinds[0] for faults in alone} - {faults.kinds[0] for faults in alone if faults.failures}
+    problem.passed_alone = frozenset(name_effect(get_fault_kind(kind)) for kind in passed)
     if repeated.smallest not in (None, problem.directory) and (seen := _read_observation(repeated.smallest)):
         labels = seen.labels.get(problem.key)
         if seen.directory is not None and labels is not None:

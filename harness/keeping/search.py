@@ -3,7 +3,8 @@
 Rules
 -----
 1. *Trials* choose the script, in the first half of the budget: no fault, each kind of fault alone, all of
-   them, and all but one. `harness.confirmation` gives them their turns, and chooses the winner.
+   them, and all but one. `harness.confirmation` gives them their turns, and chooses the winner. Kinds that
+   a hunt has already tried alone come after the others.
 2. The rate comes only from *measurements*: further runs of the winner, which have no say in its choice. The
    run that made a script win has failed by definition, so it would make every script look more reliable.
 3. The measurements do not stop because of their results, and each one that starts is awaited. A failure may
@@ -30,7 +31,7 @@ from splitbrain.harness.keeping.experiments import Experiment
 from splitbrain.harness.keeping.images import ImageExperiment
 from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Labels, Observation, has_untried_images
 from splitbrain.harness.keeping.problem import Problem
-from splitbrain.harness.kept.needs import format_needs
+from splitbrain.harness.kept.needs import format_needs, split_label
 from splitbrain.harness.workers.cutoff import compute_overtime_seconds
 
 _TRIAL_SHARE = 0.5
@@ -178,7 +179,9 @@ class RouteSearch:
         return next(map(_Run, self._narrowing.iter_due(running)), None)
 
     def _iter_smaller(self, failed: _Candidate) -> Iterator[_Candidate]:
-        alone = [frozenset([label]) for label in self._candidates.suspects if label in failed.faults]
+        passed = self._problem.passed_alone
+        suspects = sorted(self._candidates.suspects, key=lambda label: split_label(label)[0] in passed)
+        alone = [frozenset([label]) for label in suspects if label in failed.faults]
         for labels in dict.fromkeys([Labels(), *alone, *(failed.faults - left for left in reversed(alone))]):
             is_known = labels == failed.faults or (not labels and self._problem.without_faults == "passed")
             if not is_known and (experiment := self._candidates.build(labels)) is not None:

@@ -113,6 +113,7 @@ class RepeatedFailure:
 
         A run keeps the record of another symptom.
         """
+        written = []
         for directory in dict.fromkeys([self.smallest or self.original, self.original, *others]):
             if (former := repeats.read(directory)) is not None and former.symptom != self.record.symptom:
                 continue
@@ -120,6 +121,8 @@ class RepeatedFailure:
             if self.smallest is None and former is not None:  # that run was deleted, and is not this one
                 run = former.run
             repeats.write(directory, replace(self.record, run=run, original=original))
+            written.append(directory)
+        for directory in written:  # reports are slow, and the end of a hunt's budget may kill this process
             try:
                 report.write(directory)
             except Exception as error:  # no error may hide the verdict

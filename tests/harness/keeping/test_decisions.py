@@ -237,3 +237,11 @@ def test_abandoned_images_do_not_raise_the_rate(monkeypatch):
     found = RouteSearch(Problem(Path(), None, ["lost-write"], frozenset()), candidates, print)
     found.run(PlannedPool(lambda _: fail("lost-write")), 0, 3)
     assert found.repeats == (0, 3)
+
+
+def test_the_search_begins_with_the_kinds_that_were_not_tried_alone():
+    suspects = ["processor", "pause@db", "clock"]
+    problem = Problem(Path(), None, ["lost-write"], frozenset(suspects), passed_alone={"processor", "pause"})
+    pool = PlannedPool(lambda labels: fail("lost-write", labels=labels) if "clock" in labels else PASSED)
+    RouteSearch(problem, Candidates([problem.labels], False, suspects, frozenset), print).run(pool, 0, 6)
+    assert problem.list_needs() == (("clock",),)

@@ -13,8 +13,10 @@ from splitbrain.harness.keeping.problem import Problem, find_image_need, read_pr
 from splitbrain.harness.kept.entries import parse_entry
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.scenarios import scenario
+from splitbrain.harness.shrinking.repeat_records import RepeatedFailure
 from splitbrain.harness.store import ProblemRecord, Results
 from splitbrain.harness.store.records import LoggedError
+from splitbrain.harness.store.repeats import FaultSet, Repeats
 from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.systems.options import Roles
 
@@ -105,3 +107,13 @@ def test_a_rerun_with_a_new_route_to_another_entry_stays(record, tmp_path, monke
     assert main(["keep", str(directory), "--reason=x", "--trust", "--jobs=1", "--runs=2"]) == 0
     [saved] = Path("store/kept").glob("*/*/*")
     assert f"splitbrain keep {saved} --trust --key=crash:x --into=old" in capsys.readouterr().out
+
+
+def test_the_kinds_that_passed_alone_are_known_even_if_no_report_was_written(record, tmp_path, monkeypatch):
+    original = write_run(tmp_path, record)
+    smallest = store.create_run_directory(tmp_path, "set-scenario")
+    sets = FaultSet(size=3, kinds=("pause",), runs=1), FaultSet(size=6, kinds=("clock", "pause"), runs=1)
+    monkeypatch.setattr("splitbrain.harness.report.write", lambda directory: 1 / 0)
+    with pytest.raises(store.StoreError):
+        RepeatedFailure(Repeats(symptom="crash:abort", fault_count=6, sets=sets), original, smallest).write()
+    assert read_problem(original).passed_alone == {"pause"}
