@@ -264,7 +264,7 @@ def _run_night_and_print_outcomes(
     _print_fallback_notices(records)
     missing = record.find_missing_world(records)
     if not of_hunts and all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
-        print_line("Nothing was tested: every run was skipped, interrupted or could not be set up.")
+        print_line(f"Nothing was tested: {_explain_untested_night(records)}")
     elif missing is not None:
         print_line(f"No real process was tested: every run in the {missing.world} world was skipped.")
     outcomes = [*of_hunts, *(outcome for entry in entries for outcome in entry.failures)]
@@ -346,3 +346,10 @@ def _format_scheduling_reason(entry: EntryRecord) -> str:
     if entry.state == "skipped":
         return f"(skipped: {entry.reason})"
     return f"({entry.because})" if entry.because else ""
+
+
+def _explain_untested_night(records: Iterable[NightRecord]) -> str:
+    entries = (entry for night in records for entry in night.entries)
+    if all(entry.reason_code == record.OUT_OF_TIME for entry in entries):
+        return "no run fitted into its budget. Raise `budget` in the night file."
+    return "every run was skipped, interrupted or could not be set up."

@@ -89,6 +89,7 @@ class HuntSummary:
     """The runs with a crash image that failed too late to be confirmed."""
     hang_seconds: float = 0.0
     """The longest wait for the system that the cut-off has ended, if it is too long for a pass."""
+    is_finished: bool = False
 
     @property
     def red_failures(self) -> list[FailureGroup]:
@@ -143,6 +144,11 @@ class HuntSummary:
 
     def _list_headline_sentences(self) -> list[str]:
         total = self.outcomes.total()
+        if not total and self.is_finished:
+            return [
+                "No trial fitted into the budget, so nothing was tested.",
+                "Raise the budget to a few minutes, or shorten the trials with --time-limit.",
+            ]
         if not total:
             return ["No trial has ended, so nothing was tested."]
         failed = sum(self.outcomes[outcome] for outcome in FAILED)
@@ -288,6 +294,7 @@ def summarize(record: NightRecord) -> HuntSummary:
         kept=tally_kept_failures([record]),
         run_directories=sorted(record.list_runs()),
         hang_seconds=_find_hang_seconds(record),
+        is_finished=record.finished is not None,
         unconfirmed=[
             str(run.folder)
             for run in record.list_first_runs()

@@ -14,6 +14,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -39,6 +40,7 @@ from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.runner import Run
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.second_try import SecondTry, adopt_share
+from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.shrinking import script_runs
 from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.store import ProblemRecord, Results, TestRecord, night
@@ -46,15 +48,19 @@ from splitbrain.harness.store.needed_share import NEEDED_SHARE, SHARING_IN_VAIN
 from splitbrain.harness.store.night import EntryRecord, Role, RunRecord
 from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.store.repeats import FaultSet
+from splitbrain.harness.store.secret_index import load_secrets
 from splitbrain.harness.store.signatures import (
     shows_known_result,
 )
+from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers import cutoff
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _CROSS_CHECK_SHARE = 0.5
 """How much of a cross-check's main phase must fit into the budget. A hidden failure is worse than a delay."""
+_REPEATS_MIN = 3
+_ERROR_LENGTH_MAX = 200
 
 
 @dataclasses.dataclass(frozen=True)
@@ -207,9 +213,14 @@ class EntryRuns:
             self.is_stopped = True  # the run has absorbed the Ctrl-C, and no rerun may follow
         if (why := _find_aborting_problem(results)) is not None:
             if why.code == CUT_OFF:
+                reason = _describe_cutoff(why, results)
                 if results.operations and not self.is_simulated:
-                    done.waited_seconds = _measure_wait(record, History.read(directory / "history.jsonl"))
-                self.mark_interrupted(_describe_cutoff(why, results), night.OUT_OF_TIME)
+                    history = History.read(directory / "history.jsonl")
+                    done.waited_seconds = _measure_wait(record, history)
+                    seconds = done.waited_seconds * record.speed
+                    if error := _find_repeating_error(history, seconds, load_secrets(directory)):
+                        reason += f", while this error kept repeating: {error}"
+                self.mark_interrupted(reason, night.OUT_OF_TIME)
             else:
                 self.mark_interrupted(why.message, night.STOPPED if why.kind == "interrupted" else "")
             return
@@ -310,6 +321,23 @@ def _measure_wait(record: TestRecord, history: History) -> float:
     healed = max([record.time_limit, *(begun.time / 1e9 for begun, _ in history.nemesis)])
     planned = healed + assembly.build_test(record).seconds_after_heal
     return max(0.0, int(history.time[-1]) / 1e9 - planned) / record.speed
+
+
+def _find_repeating_error(history: History, seconds: float, secrets: Secrets) -> str:
+    """Return the most frequent error of the last `seconds` among operations that still fail, or ""."""
+    since_ns = int(history.time[-1]) - seconds * 1e9
+    errors: Counter[str] = Counter()
+    succeeded = set()
+    for event in reversed(history.ops):
+        if event.time <= since_ns:
+            break
+        operation = event.f, str(event.key)
+        if event.type == "ok":
+            succeeded.add(operation)
+        elif event.error and operation not in succeeded:
+            errors[event.error] += 1
+    error = next((error for error, count in errors.most_common(1) if count >= _REPEATS_MIN), "")
+    return make_printable(" ".join(secrets.hide_output(error).split())[:_ERROR_LENGTH_MAX])
 
 
 def _describe_cutoff(problem: ProblemRecord, results: Results) -> str:

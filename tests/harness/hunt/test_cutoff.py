@@ -9,18 +9,21 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import assembly, store
+from splitbrain.harness.cli.night import _explain_untested_night
 from splitbrain.harness.crash_images import search
 from splitbrain.harness.crash_images.triage import Triage
-from splitbrain.harness.history import History
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.index import hunt
 from splitbrain.harness.index.hunt import format_summary, summarize
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.night import plan
+from splitbrain.harness.night.runs import _find_repeating_error
 from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.run.recovery import RecoveryPhase
 from splitbrain.harness.runner import Run, run_and_check
+from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import night
 from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -183,3 +186,30 @@ def test_an_image_that_has_hung_for_long_prevents_a_pass(tmp_path, monkeypatch):
     summary, entry = run_trial(tmp_path, [*words, "--nemesis=crash-images:kill[optional=true]"])
     assert (entry.outcome, summary.outcome) == ("valid", "unknown")
     assert not [*tmp_path.rglob("images-*"), *tmp_path.rglob("disk.journal")]
+
+
+@pytest.mark.parametrize(
+    ("succeeding", "seconds", "error"), [("other", 9, "no (hidden)"), ("stored", 9, ""), ("other", 3, "")]
+)
+def test_an_error_is_quoted_if_it_repeats_until_the_cutoff(succeeding, seconds, error):
+    events = [("invoke", "stored", None), ("fail", "stored", "no\ns3cr3t-s3cr3t")] * 3
+    events += [("invoke", succeeding, None), ("ok", succeeding, None)]
+    ops = [
+        Op(at, at * 10**9, kind, 0, "check", key=key, error=why) for at, (kind, key, why) in enumerate(events)
+    ]
+    assert _find_repeating_error(History(ops), seconds, Secrets(["s3cr3t-s3cr3t"])) == error
+
+
+def test_a_budget_that_fits_no_trial_is_named_as_the_reason():
+    record = night.NightRecord(
+        started="",
+        plan=night.PlanRecord(path=None, text=""),
+        budget_seconds=30,
+        versions={},
+        entries=[],
+        hunt=night.HuntRecord(options=[], seed=1),
+    )
+    assert "budget" not in summarize(record).headline
+    record.finished = store.format_current_time()
+    assert "Raise the budget" in summarize(record).headline
+    assert "Raise `budget`" in _explain_untested_night([record])
