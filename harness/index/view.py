@@ -23,6 +23,7 @@ from splitbrain.harness.index.listing import (
     list_portability_findings,
 )
 from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedRun
+from splitbrain.harness.report.trust_advice import TRUST_ADVICE, advise_on_trust, may_need_trust_flag
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.commands import format_short_command
@@ -30,15 +31,12 @@ from splitbrain.harness.store.commands import shorten_path as shorten_path
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
 from splitbrain.harness.store.night import TEST, NightRecord
-from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 SCENARIO = "scenario.json"
 """The name of the scenario file in the directory of a simulated run."""
-_TRUST_ADVICE = " (if you made this run or trust its commands and settings, add --trust)"
-"""The store may be a stranger's, so the command that is copied does not have the option."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,7 +216,7 @@ def suggest_commands(root: Path, failure: ListedFailure) -> list[SuggestedComman
     """Return the commands that repeat a failure and that keep it, as far as its runs still exist."""
     commands = [*filter(None, [_suggest_rerun(root, failure.runs, failure.group)])]
     if keep := failure.format_keep_command(root):
-        advice = _TRUST_ADVICE if _may_need_trust_flag(root / failure.main.run) else ""
+        advice = TRUST_ADVICE if may_need_trust_flag(root / failure.main.run) else ""
         commands.append(SuggestedCommand(f"Keep it, so that it is no longer red{advice}", keep))
     return commands
 
@@ -232,7 +230,7 @@ def _suggest_rerun(
     if group and get_world_traits(group.example.world).is_simulated:  # its operations can be shrunk too
         there, replay = [root / str(group.smallest_run_directory), *there] if replay else there, None
     if group and replay and not any((folder / TEST).exists() for folder in there):
-        advice = _TRUST_ADVICE * _may_need_trust_flag(root / str(group.example_run_directory))
+        advice = TRUST_ADVICE * may_need_trust_flag(root / str(group.example_run_directory))
         how = "" if is_system_file(group.example.system) else " with --agent=PROGRAM"
         return SuggestedCommand(f"Repeat it, or check a fix{how}{advice}", replay)
     for name, title, words in (
@@ -243,29 +241,13 @@ def _suggest_rerun(
             continue
         for folder in there:
             if (folder / name).exists():
-                if name == SCENARIO and _may_need_trust_flag(folder):
-                    title += _TRUST_ADVICE
+                if name == SCENARIO and may_need_trust_flag(folder):
+                    title += TRUST_ADVICE
                 return SuggestedCommand(title, shlex.join([*words, shorten_path(folder / name)]))
     for folder in there:
         try:
-            return SuggestedCommand(
-                "Run it again", format_short_command(store.read_test_record(folder).command, folder)
-            )
+            command = format_short_command(store.read_test_record(folder).command, folder)
+            return SuggestedCommand(f"Run it again{advise_on_trust(command, folder)}", command)
         except (StoreError, FileNotFoundError):
             continue
     return None
-
-
-def _may_need_trust_flag(folder: Path) -> bool:
-    """Return whether commands on this stored run may need `--trust`, because it has a custom program or
-    settings.
-
-    This is a guess: an exact answer would require importing the run's adapter.
-    """
-    if (folder / CRASH_IMAGE).exists():
-        return True
-    try:
-        test = store.read_test_record(folder)
-    except (StoreError, FileNotFoundError):
-        return False
-    return bool(test.agent or test.upgrade_to or test.extra or test.client or is_system_file(test.system))

@@ -43,9 +43,8 @@ class FaultNarrator:
                 f"{victims[0]}, the leader, was killed (SIGKILL) and restarted at once, to cause an election"
             )
         seconds = max(0, fault.end_ns - fault.begin_ns) / 1e9 if fault.stop else None
-        narration = Narration(
-            self._nodes, _find_leader(fault, victims), seconds, _list_revived(fault), self._failed_nodes
-        )
+        leader = None if len(self._nodes) == 1 else _find_leader(fault, victims)
+        narration = Narration(self._nodes, leader, seconds, _list_revived(fault), self._failed_nodes)
         trigger = self._describe_trigger(fault.record, fault.start)
         return trigger + fault.kind_definition.narrate(fault.record, narration)
 

@@ -35,6 +35,7 @@ from splitbrain.harness.store.former_names import list_matching_keys
 from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
 from splitbrain.harness.store.software_versions import CHECKOUT
 from splitbrain.harness.store.variants import read_variants, write_variants
+from splitbrain.harness.verdict import ADVICE
 from splitbrain.harness.worlds.capabilities import FIXED_HOMES_PATH
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -128,7 +129,7 @@ def render_issue(analysis: Analysis, variants: Sequence[str] = ()) -> str | None
     text.add_heading("What was expected")
     text.add_paragraph(story.expected)
     text.add_heading("What happened")
-    _add_proof(text, story)
+    _add_proof(text, story, run.results)
     _add_nearest_operations(text, run, story)
     _add_other_exits(text, run.results, story)
     _add_variants(text, story, variants)
@@ -245,9 +246,20 @@ def _add_nearest_operations(text: Document, run: StoredRun, story: Story) -> Non
         _add_operations(text, rows)
 
 
-def _add_proof(text: Document, story: Story) -> None:
-    text.add_paragraph(story.proof[0])
-    text.add_paragraph(*story.proof[1:])
+def _remove_advice(sentence: str, results: Results) -> str:
+    """Leave out the checkers' advice, which is for the author of the system file."""
+    found = (evidence for verdict in results.verdicts for evidence in verdict.evidence)
+    for advice in sorted(
+        {str(evidence.details.get(ADVICE, "")) for evidence in found}, key=len, reverse=True
+    ):
+        sentence = sentence.replace(advice, "")
+    return sentence.strip()
+
+
+def _add_proof(text: Document, story: Story, results: Results) -> None:
+    first, *rest = dict.fromkeys(_remove_advice(sentence, results) for sentence in story.proof)
+    text.add_paragraph(first)
+    text.add_paragraph(*rest)
     if main := story.explanation:
         _add_operations(text, main.operations)
         if main.operations:

@@ -17,6 +17,7 @@ from splitbrain.harness.report.run_files import (
     read_isolation_notes,
     read_source_and_config_files,
 )
+from splitbrain.harness.report.trust_advice import advise_on_trust
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.coverage import list_untested
@@ -71,6 +72,7 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
     scripts = {
         name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "logs", "protocol")
     }
+    command = format_short_command(run.test.command, run.directory) if run.test is not None else ""
     return pages.render(
         _HERE / "page.html",
         {**scripts, "bokeh": bokeh},
@@ -93,7 +95,8 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
         isolation=read_isolation_notes(run),
         faults=formatting.get_fault_statistics(run.results),
         models=list(formatting.describe_consistency_models(run.results)),
-        command=format_short_command(run.test.command, run.directory) if run.test is not None else "",
+        command=command,
+        trust_advice=advise_on_trust(command, run.directory),
         complete_command=shlex.join(run.test.command) if run.test is not None else "",
         bokeh=_compress_to_base64(bokeh.encode()),
         data=_compress_to_base64(_encode_json(data)),

@@ -72,6 +72,8 @@ class Story:
     other_symptoms: Sequence[str]
     settings: str
     """Those that the user gave or a hunt drew. One of them may be the whole cause."""
+    kinds: Sequence[str] = ()
+    """The kinds of the faults in `steps` and `other_steps`."""
 
     def format_lines(self, lines_max: int = TERMINAL_LINES_MAX) -> list[str]:
         """Return the promise, the faults and the proof for a terminal. Faults make room for the proof."""
@@ -81,7 +83,10 @@ class Story:
         shown = [one for one in self.steps if one.rank < room]
         faults = [f"Fault: {one}" for one in shown] or [self.basis]
         if shown and (rest := len(self.steps) + len(self.other_steps) - len(shown)):
-            faults[-1] = f"{_shorten(faults[-1])} (The report has {pluralize(rest, 'other fault')}.)"
+            others = pluralize(rest, "other fault")
+            if kinds := sorted({*self.kinds} - {step.span.kind for step in shown if step.span}):
+                others += f", including {join_words(kinds)}"
+            faults[-1] = f"{_shorten(faults[-1])} (The report has {others}.)"
         rows = self.explanation.operations if self.explanation else ()
         operations = [
             f"  {format_seconds(row.sent)}  {row.text} via {row.node}"
@@ -188,6 +193,7 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
         run.repeats.describe() if run.repeats else (),
         [choose_title(one, "") for one in list_keys(run.results) if one not in own],
         ", ".join(f"{name}={value}" for name, value in run.test.extra.items()) if run.test else "",
+        sorted({span.kind for span in spans if span.kind}),
     )
 
 

@@ -31,10 +31,10 @@ JARGON = re.compile(
 )
 
 
-def list_spans(*operations, with_missed=True):
+def list_spans(*operations, with_missed=True, nodes=NODES):
     events = [(at, f, one) for at, f, value in operations for one in (None, value)]
     ops = [Op(i, round(at * 1e9), "info", NEMESIS, f, value=value) for i, (at, f, value) in enumerate(events)]
-    return list_fault_spans(History(ops), NODES, with_missed=with_missed)
+    return list_fault_spans(History(ops), nodes, with_missed=with_missed)
 
 
 def build_span(kind, start, stop):
@@ -196,3 +196,9 @@ def test_a_record_with_missing_or_foreign_fields_has_a_sentence(data):
         for value in data.draw(st.sampled_from(VARIANTS[name]))
     )
     assert build_span(KINDS[name].name, start, stop).sentence
+
+
+@pytest.mark.parametrize(("nodes", "subject"), [(["n2"], "n2 was"), (NODES, "n2, the leader, was")])
+def test_a_lone_node_is_no_leader(nodes, subject):
+    [span] = list_spans((1, "start-kill", {**N2, "target": "leader"}), (3, "stop-kill", N2), nodes=nodes)
+    assert span.sentence.startswith(subject)

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
 from splitbrain.checkers.catalogue import build_checker_by_name
+from splitbrain.checkers.invariant import FinalChecks
 from splitbrain.harness import report, store
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.log_errors.record import LoggedError
@@ -289,3 +290,30 @@ def test_a_rebuilt_issue_keeps_its_variants(lost):
     stored.write_text("{")
     report.write(lost.directory)
     assert LOST in issue.read_text()
+
+
+def test_the_terminal_names_the_kinds_that_it_does_not_show(lost):
+    assert check(lost).story.format_lines(3)[1].endswith("11 other faults, including partition and pause.)")
+
+
+def test_the_issue_has_no_advice_on_the_system_file(synthetic, tmp_path):
+    story = Story(synthetic(10, 3, members=False), tmp_path)
+    query = {"expect": "exactly once", "operations": ["order"], "within": 1, "checks": ["shipped"]}
+    story.call(1, "n1", "submit", 7, key="order")
+    for at in (5, 7):
+        story.call(at, "n1", "check", query, {"ids": []}, key="shipped")
+    story.explain(FinalChecks())
+    analysis = analyze(run_files.load(tmp_path))
+    assert "raise `within`" in " ".join(analysis.story.format_lines())
+    text = render_issue(analysis)
+    assert "lacks 1 acknowledged ID" in text and "`within`" not in text
+
+
+@pytest.mark.parametrize(("settings", "is_advised"), [({"AOF": "no"}, True), ({}, False)])
+def test_the_page_says_when_its_command_needs_trust(lost, settings, is_advised):
+    command = ["splitbrain", "test", "--workload=set", *["--nemesis=kill"] * 30]
+    lost.run.test = msgspec.structs.replace(lost.run.test, extra=settings, agent=None, command=command)
+    check(lost)
+    text = text_of(report.write(lost.directory))
+    assert "--again=" in text
+    assert text.count("--trust") == text.count("add --trust)") == is_advised
