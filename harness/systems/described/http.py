@@ -241,7 +241,7 @@ class TableClient:
             if _has_lines(reply):
                 return split_rows(reply.response.text())
             self._context.doubts.check_success(reply)
-            value = reply.extract_value()
+            value = reply.extract_rows()
             if value and isinstance(value, dict):
                 raise reply.doubt(f"{reply.describe_value(value)} is no list; set `value`")
             return [] if value in (MISSING, None, {}) else split_rows(value)

@@ -6,7 +6,7 @@ import base64
 import html
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import msgspec
@@ -136,6 +136,22 @@ class Reply:
             return _decode(value, self.action.decode)
         except (ValueError, msgspec.DecodeError):
             raise self.doubt(f"cannot decode {self.describe_value(value)}") from None
+
+    def extract_rows(self) -> Any:
+        """Like `extract_value`, but a path that begins with "*." also takes the objects of JSON lines."""
+        path = self.action.value or ""
+        try:
+            return self.extract_value()
+        except UnexpectedResponse:
+            lines = [line.strip() for line in self.response.body.splitlines() if line.strip()]
+            if not path.startswith("*.") or (not lines and isinstance(self.action, Command)):
+                raise
+            if not lines and not path.endswith("?"):
+                raise self.doubt(f'the response is empty; if that means no rows, write "{path}?"') from None
+            listed = replace(self.response, body=b"[%s]" % b",".join(lines))
+            if listed.parse_json_or_none() is None or not all(line.startswith(b"{") for line in lines):
+                raise
+        return replace(self, response=listed).extract_value()
 
     def extract_saved_value(self, name: str) -> Any:
         """Return the value that the action saves under a name. Raises UnexpectedResponse."""

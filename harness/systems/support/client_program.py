@@ -27,6 +27,7 @@ import subprocess
 import tempfile
 import time
 import typing
+import warnings
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
@@ -83,17 +84,25 @@ def _parse_greeting(line: bytes) -> list[str]:
 
 
 def _check_functions(offered: Sequence[str], called: Sequence[str]) -> None:
-    """Raise ValueError, with the end of a sentence, if a function is never called or is not offered."""
+    """Raise ValueError, with the end of a sentence, if a function is not offered or must be misnamed.
+
+    A program whose functions a system file calls by name may have spare ones, which get only a warning.
+    """
+    unused = []
     for name in offered:
         if name not in list_functions() and name not in called:
-            raise ValueError(
-                f"offers the function {name!r}, which no workload calls (docs/reference/workloads.md)"
-            )
+            if not called:
+                raise ValueError(
+                    f"offers the function {name!r}, which no workload calls (docs/reference/workloads.md)"
+                )
+            unused.append(name)
     for name in called:
         if name not in offered:
             raise ValueError(
                 f"does not offer the function {name!r}, which the system file calls; add it to `functions`"
             )
+    for name in unused:
+        warnings.warn(f"the client program offers the function {name!r}, which nothing calls", stacklevel=1)
 
 
 def _check_content(content: Any, depth: int = 0) -> None:

@@ -192,3 +192,9 @@ def test_the_go_example_replaces_the_client_of_a_built_in_adapter(tmp_path):
     found = get_only_run(run_test(tmp_path, *options))
     assert found["outcome"] == "valid"
     assert found["counts"]["write"]["ok"] > 0
+
+
+def test_a_function_that_the_system_file_does_not_call_gets_a_warning():
+    command = "echo", '{"functions": ["put_job", "finish"]}'
+    with pytest.warns(UserWarning, match="'finish', which nothing calls"):
+        assert client_program.find_program_problem(command, ("put_job",)) is None

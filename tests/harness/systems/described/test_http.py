@@ -432,3 +432,26 @@ def test_the_set_up_hides_a_header_that_is_echoed_as_a_value(load, servers):
     servers.respond = lambda *request: (200, "unknown key hunter2")
     with pytest.raises(SetupError, match=r"unknown key \(hidden\)"):
         asyncio.run(round_trip.verify_client(system, servers, OPTIONS, 30.0, system.description.credentials))
+
+
+def extract_rows(body, path):
+    return Reply(Request("row", "GET", "/", value=path), "a", Response(200, body), None).extract_rows()
+
+
+@pytest.mark.parametrize(
+    ("body", "rows"),
+    [
+        (b'{"m": 1}\r\n\n{"m": 2}\n', [1, 2]),
+        (b'{"id": "x", "m": 1}', [1]),
+        (b'{"m": {"m": 1}}', [1]),
+        (b"", []),
+    ],
+)
+def test_json_lines_are_rows(body, rows):
+    assert extract_rows(body, "*.m?") == rows
+
+
+@pytest.mark.parametrize("body", [b'{"m": 1}\n{"m": 2', b'{"m": 1}\n{"error": 2}', b"busy", b""])
+def test_broken_json_lines_are_doubted(body):
+    with pytest.raises(Indeterminate):
+        extract_rows(body, "*.m")
