@@ -65,7 +65,7 @@ def write_project(directory, mode, tables=TABLES):
 def test_the_operations_of_a_group_start_together(tmp_path):
     write_project(tmp_path, "racy", TABLES.replace("[checks]", 'other.request = "POST /{id}"\n[checks]'))
     workload = InvariantWorkload()
-    test = SimpleNamespace(system=create_system_from_file(str(tmp_path / "app.toml")))
+    test = SimpleNamespace(system=create_system_from_file(str(tmp_path / "app.toml")), resumption=None)
     source = stagger_bursts(0.05, workload.get_burst_size(test), gen.limit(40, workload.generator(test)))
     sent = filter_invocations(simulate_successes(source, concurrency=10))
     bursts = [{(op.key, op.value // 10) for op in ops} for _, ops in groupby(sent, lambda op: op.time)]
