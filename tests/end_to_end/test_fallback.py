@@ -99,6 +99,7 @@ def test_a_run_that_names_the_simulator_has_no_notice(run_in_container, tmp_path
 @pytest.mark.parametrize(
     "command", [("night", "night.toml"), ("test", "--nightly", "--plan=night.toml")], ids=["night", "pytest"]
 )
+@pytest.mark.nightly(keep=1)
 def test_a_night_says_why_it_was_simulated(run_in_container, tmp_path, command):
     (tmp_path / "night.toml").write_text(RUNS)
     done = run_in_container(*command)
@@ -110,6 +111,7 @@ def test_a_night_says_why_it_was_simulated(run_in_container, tmp_path, command):
 @pytest.mark.parametrize(
     "command", [("hunt", *SMALL, "--trials=1"), ("night", "night.toml")], ids=["alone", "night"]
 )
+@pytest.mark.nightly(keep=1)
 def test_a_hunt_says_why_it_was_simulated(run_in_container, tmp_path, command):
     (tmp_path / "night.toml").write_text(RUNS.replace("runs", "hunts") + "trials = 1\n")
     done = run_in_container(*command, "--seed=1")
@@ -132,6 +134,7 @@ def test_a_hunt_says_why_it_was_simulated(run_in_container, tmp_path, command):
     ],
     ids=" ".join,
 )
+@pytest.mark.nightly(keep=3)
 def test_a_program_that_cannot_be_simulated_gets_one_refusal(run_in_container, tmp_path, arguments):
     done = run_in_container(*arguments)
     assert done.returncode == (pytest.ExitCode.USAGE_ERROR if arguments[0] == "test" else 64), done.stdout
@@ -155,6 +158,7 @@ def test_a_fault_that_the_simulator_lacks_is_refused_with_the_cause(run_in_conta
         (("test", "--nightly", "--plan=night.toml"), 1),
     ],
 )
+@pytest.mark.nightly(keep=1)
 def test_a_night_that_asks_for_real_processes_does_not_pass_on_simulated_ones(
     run_in_container, tmp_path, command, code
 ):
