@@ -124,8 +124,7 @@ def _declare(text: str, *, default: object = None, **details: Any) -> Any:
     """
     kind = "flag" if default is False else "repeated" if default == () else "value"
     if "world" in details:
-        group = "containers" if details["world"] in ("docker", "kubernetes") else "world"
-        details |= {"commands": _IN_ANY_WORLD, "group": group}
+        details = {"group": "world", **details, "commands": _IN_ANY_WORLD}
     return field(default=default, metadata={"help": text, "kind": kind, "default": default, **details})
 
 
@@ -155,55 +154,67 @@ class RunOptions:
         "the nodes' image in the docker world: an image name or the path of a Dockerfile (default: an "
         "image with this project's agent, built from local files)",
         world="docker",
+        group="containers",
     )
     containers: str | None = _declare(
         "use these running containers (comma-separated names) as n1, n2, ...; test the system already "
         "running in them, and restore them afterwards",
         world="docker",
+        group="containers",
     )
     compose: str | None = _declare(
         "start this Compose project for each run, test it, and remove it: a file, several (comma-separated), "
         "or their directory",
         metavar="FILE",
         world="docker",
+        group="containers",
     )
     manifests: str | None = _declare(
         "start these Kubernetes manifests in a new namespace for each run, test them, and remove it: files "
         "and directories, or a Helm chart and its values files (comma-separated)",
         metavar="FILES",
         world="kubernetes",
+        group="containers",
     )
     pods: str | None = _declare(
         "use the running pods with these labels as n1, n2, ..., and test the system in them",
         metavar="SELECTOR",
         world="kubernetes",
+        group="containers",
     )
     kube_context: str | None = _declare(
         "the kubeconfig's context for --manifests or --pods; the current context is never used",
         metavar="NAME",
         world="kubernetes",
+        group="containers",
     )
-    kube_namespace: str | None = _declare("the namespace of --pods", metavar="NAME", world="kubernetes")
+    kube_namespace: str | None = _declare(
+        "the namespace of --pods", metavar="NAME", world="kubernetes", group="containers"
+    )
     helper_image: str | None = _declare(
         "the BusyBox image from which faults are injected into a pod (default: busybox:1.37)",
         metavar="IMAGE",
         world="kubernetes",
+        group="containers",
     )
     services: str | None = _declare(
         "the Compose services, StatefulSets or Deployments that are nodes (comma-separated, or * for all "
         "that keep running); the others run without faults (default: all, if they have the same image)",
         world="docker",
+        group="containers",
     )
     ports: str | None = _declare(
         "the ports of your containers or pods that differ from the system's usual ones: 2379:12379,...",
         metavar="USUAL:ACTUAL",
         world="docker",
+        group="containers",
     )
     tls: str | None = _declare(
         "connect to your containers or pods with TLS, without verifying the servers; name a client "
         "certificate and its key if they require one",
         metavar="on|CERTIFICATE,KEY",
         world="docker",
+        group="containers",
     )
     hosts: str | None = _declare(
         "the nodes of the ssh world: comma-separated ssh host names, or a file with an inventory or "
