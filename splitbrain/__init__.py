@@ -50,6 +50,7 @@ __all__ = (
     "Events",
     "Evidence",
     "Exemption",
+    "FaultKind",
     "GroupStreaming",
     "History",
     "HttpClient",
@@ -125,6 +126,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.state_machine.responses import ANY
     from splitbrain.harness import generator
     from splitbrain.harness.errors import ErrorCode
+    from splitbrain.harness.faults.kinds.base import FaultKind
     from splitbrain.harness.generator import Operation, Source
     from splitbrain.harness.history import History, Op, Versioned, VersionedValue
     from splitbrain.harness.scripted.cluster import ScriptedCluster
@@ -228,6 +230,7 @@ else:
         "harness.test": ("Checker", "Client", "Test", "Workload"),
         "harness.verdict": ("Evidence", "Verdict"),
         "harness.workload_profile": ("WorkloadProfile",),
+        "harness.faults.kinds.base": ("FaultKind",),
         "harness.worlds": ("Cluster", "SetupError"),
         "nemesis.custom": ("Nemesis",),
         "workloads.model": ("ModelWorkload",),
