@@ -22,7 +22,7 @@ import base64, html, json, os, sys, textwrap, urllib.parse
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-data, env, orders = Path(sys.argv[1]), os.environ, []
+data, env = Path(sys.argv[1]), os.environ
 login, odd, token, cookie = env["LOGIN"], env["ODD"], "ZZ" + "token4711", "ZZ" + "cookie4711"
 url_passwords = [urllib.parse.urlsplit(one).password for one in (env["DATABASE_URL"], sys.argv[4])]
 print("INFO began", sys.argv[2], sys.argv[3].split("=")[1], *url_passwords, env["CI_JOB_TOKEN"], login)
@@ -32,17 +32,18 @@ print(textwrap.fill(env["LONG"], 12), flush=True)
 if (data / "state").exists() and not (env["CRASH"] == "empty" and (data / "state").read_text()):
     sys.exit(f"fatal: cannot open {env['DATABASE_URL']} as {login} for {token} with {url_passwords[1]}")
 (data / "state").write_text("1")
+orders = (data / "orders").open("a", buffering=1)
 
 
 class Handler(BaseHTTPRequestHandler):
     def respond(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
-        value = orders
+        value = (data / "orders").read_text().split()
         if self.path == "/login":
             value = {"access_token": token}
             print("INFO a login with", json.loads(body)["word"])
         elif self.command == "POST":
-            orders.append(self.path.split("/")[2])
+            print(self.path.split("/")[2], file=orders)
             (data / "state").write_text("1")
             value = {"echo": [*url_passwords, login]}
         print("INFO served the user", login, token, cookie, self.headers["X-Key"], flush=True)
@@ -208,6 +209,7 @@ def test_the_traceback_of_a_scripted_test_has_no_secret(project):
 def test_a_crash_image_repeats_with_another_secret(project):
     faults = "--nemesis=crash-images:kill[duration=20s]"
     first = call(project, "test", *OPTIONS, "--setting=CRASH=empty", "--time-limit=1", faults)
+    assert first.returncode == 1, first.stdout + first.stderr
     image = shutil.copy(project / "store/latest/crash.image", project)
     replay = call(project, "replay", "--trust", image, variables=VARIABLES | {"LOGIN": "marzipan"})
     title = CRASH.replace("An agent", "A node")
