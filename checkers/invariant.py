@@ -127,6 +127,7 @@ def _list_doubts(run: Run) -> Iterator[Evidence]:
             why = "results kept changing. If workers fall behind, lower --rate"
             if name == get_check_name(name):
                 why += ". If they differ between nodes, `every_replica = true` makes that a failure"
+                why += ". If the program is a single server, set `nodes = 1`"
             yield Evidence(kind="not-settled", summary=f"The check “{name}” is undecided: {why}.")
 
 

@@ -184,8 +184,15 @@ class Replica:
         return False
 
     async def _connect(self) -> None:
-        if self._port:
+        if not self._port:
+            return
+        try:
             (await open_stream(self._cluster, self.host, self._port))[1].close()
+        except Refused as error:
+            if not isinstance(error.__cause__, ConnectionRefusedError):
+                raise
+            advice = "check `port`, and that the program listens on {address} or 0.0.0.0, not on localhost"
+            raise Refused(f"{error}; {advice}", code=error.code) from error
 
     # --- After each start
 

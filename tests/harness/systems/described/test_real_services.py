@@ -253,6 +253,7 @@ def test_a_failing_start_shows_its_progress_and_the_exits_before_the_last_start(
     script = "echo FATAL no home; sleep 1; exit 1"
     found = run_file(tmp_path, f"{IDS}nodes = 1\nrestart = 'always'\ncommand = 'sh -c \"{script}\"'")
     assert "still setting up: n1 is not ready: " in found["text"]
+    assert "listens on {address} or 0.0.0.0, not on localhost" in found["text"]
     assert re.search(r"n1 exited \d+ times and was restarted: exit status 1; .*: no home", found["text"])
 
 
