@@ -25,6 +25,13 @@ def test_the_rows_are_new_and_each_needs_a_log_line():
     assert not wrong
 
 
+def test_the_history_of_an_image_can_stand_in_for_the_log(tmp_path):
+    row = replace(ROW, crashed="half-written")
+    for history, is_reached in (("whole", False), ("half-written", True)):
+        (tmp_path / "history.jsonl").write_text(history)
+        assert (row.is_logged_in(tmp_path), ROW.is_logged_in(tmp_path)) == (is_reached, False)
+
+
 def test_a_pass_has_one_executable_and_is_reported_only_when_finished(tmp_path):
     with pytest.raises(HuntError, match="not an executable"):
         command.run_pass([], tmp_path, str(tmp_path))

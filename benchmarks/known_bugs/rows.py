@@ -30,8 +30,14 @@ class Row:
     """Like `symptom`, for a sign that another bug has caused the symptom."""
     logged: str = ""
     """A regular expression for what the bug's code path logs, if other bugs have the same symptom."""
+    crashed: str = ""
+    """A regular expression for a crash image's history. It stands in for a `logged` with lines from before
+    the crash, because an image's logs begin after it."""
 
     def is_logged_in(self, run: Path) -> bool:
+        history = run / "history.jsonl"
+        if self.crashed and history.exists() and re.search(self.crashed.encode(), history.read_bytes()):
+            return True
         return not self.logged or any(
             re.search(self.logged.encode(), log.read_bytes()) for log in run.glob("nodes/*/log")
         )

@@ -5,7 +5,7 @@ A model chose them from issues and commits, and compared each fix with the sourc
 left out bugs whose fault the system does not promise to survive, and preferred releases with several bugs.
 
 The patterns of rows 3 to 6 were compared with the logs of these releases on disk states built by hand.
-Rows 1 and 2 were not reproduced.
+That of row 2 was compared with a crash image. Row 1 was not reproduced.
 """
 
 from __future__ import annotations
@@ -46,6 +46,10 @@ _DEFRAGMENTED_AFTER_INTERRUPTION = (
     r'"defragmenting".*\n(?:(?!.*"(?:defragmented|starting an etcd server)").*\n)*'
     r'.*"starting an etcd server"[\s\S]*"defragmented"'
 )
+_DEFRAGMENTED_AFTER_IMAGE = (
+    r'"start-crash-images".*"last":\{"call":"(?:write|sync)","path":"member/snap/db\.tmp"'
+    r'[\s\S]*"condition":"defragmentation"'
+)
 
 # fmt: off
 ROWS = (
@@ -55,7 +59,7 @@ ROWS = (
     # backend.defrag reuses an old db.tmp. Deleted leases, users and roles return from it.
     build_row(2, "An interrupted defragmentation restores deleted records", f"{_ETCD}/pull/11613",
               "etcd 3.4.3 3.4.4", "lifecycle/resurrected:|permissions/unauthorized-access:",
-              logged=_DEFRAGMENTED_AFTER_INTERRUPTION),
+              logged=_DEFRAGMENTED_AFTER_INTERRUPTION, crashed=_DEFRAGMENTED_AFTER_IMAGE),
     # termAndIndexFromSnapFile accepts the suffix .tmp. Finished snapshots are synced before their rename.
     build_row(3, "An unfinished snapshot is taken for the latest one", f"{_NATS}/commit/7dca50c943c5",
               "nats 2.14.0-RC.1 2.14.1", _ANY_FAILURE, logged="Snapshot corrupt, "),
