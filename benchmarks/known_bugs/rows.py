@@ -35,8 +35,8 @@ class Row:
     the crash, because an image's logs begin after it."""
 
     def is_logged_in(self, run: Path) -> bool:
-        history = run / "history.jsonl"
-        if self.crashed and history.exists() and re.search(self.crashed.encode(), history.read_bytes()):
+        histories = run.glob("history.jsonl") if self.crashed else ()
+        if any(re.search(self.crashed.encode(), history.read_bytes()) for history in histories):
             return True
         return not self.logged or any(
             re.search(self.logged.encode(), log.read_bytes()) for log in run.glob("nodes/*/log")
