@@ -14,6 +14,7 @@ Source: https://docs.nats.io/running-a-nats-service/configuration/clustering/jet
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -38,6 +39,9 @@ _MOVE_SECONDS = 4.0
 """How long an operation waits for each change of a stream's replicas."""
 _REMOVAL_SECONDS = 30.0
 _HAND_OVER_SECONDS = 3.0
+_RELOAD_SECONDS = 3.0
+_RELOAD_REQUEST_VERSION = 2, 10
+"""Earlier servers reload only at a signal."""
 _NAME_FILE = "server_name"
 _GENERATION = "~"
 """Separates the node's name from the number of its replacements in a server's name."""
@@ -165,8 +169,24 @@ class NatsAdmin:
                 case "backup":
                     await client.download_snapshot(stream)
                 case "reload":
-                    server = (await fetch_monitoring_data(self.cluster, node, "/varz"))["server_id"]
-                    await client.request(f"$SYS.REQ.SERVER.{server}.RELOAD")
+                    server = await fetch_monitoring_data(self.cluster, node, "/varz")
+                    if tuple(map(int, server["version"].split(".")[:2])) >= _RELOAD_REQUEST_VERSION:
+                        await client.request(f"$SYS.REQ.SERVER.{server['server_id']}.RELOAD")
+                    else:
+                        await self._reload_by_signal(node, server["config_load_time"])
+
+    async def _reload_by_signal(self, node: str, load_time: str) -> None:
+        async def has_reloaded() -> bool:
+            server = await fetch_monitoring_data(self.cluster, node, "/varz")
+            return bool(server["config_load_time"] != load_time)
+
+        # A PID file would change at each start, and no crash image can be built around such a change.
+        script = 'exec pkill -HUP --newest --ns $$ --nslist net --full "$0"'
+        pattern = re.escape(f"{self.cluster.get_home_directory(node)}/nats.conf") + "$"
+        result = await self.cluster.run(node, ["sh", "-c", script, pattern])
+        if result.returncode:
+            raise Refused(result.stderr.decode(errors="replace").strip() or "the server is not running")
+        await _retry_until_true(has_reloaded, _RELOAD_SECONDS)
 
     async def transfer_leadership_to(self, node: str) -> bool:
         """Try to make the node the leader of the workload's stream, and return whether that succeeded.

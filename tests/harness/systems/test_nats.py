@@ -18,6 +18,7 @@ from splitbrain.harness.systems.nats import settings as nats_settings
 from splitbrain.harness.systems.nats.adapter import Nats
 from splitbrain.harness.systems.nats.client import BUCKET, STREAM, NatsClient, translate_errors
 from splitbrain.harness.systems.nats.log import LOG
+from tests.support.commands import run_test
 
 NODES = ("n1", "n2", "n3")
 
@@ -210,6 +211,15 @@ def test_a_real_stream_is_read_back_from_every_server(tmp_path):
     ]
     subprocess.run(command, check=True, capture_output=True)
     assert "on n1, n2, n3 missed none" in (tmp_path / "latest" / "verdicts.json").read_text()
+
+
+@needs_nats
+@pytest.mark.nightly
+def test_a_reload_reaches_only_its_own_server(tmp_path):
+    options = "--system=nats --workload=stream --nodes=3 --time-limit=3"
+    run_test(tmp_path, *options.split(), "--nemesis=maintenance:reload:n2[start=1 duration=0.5]")
+    logs = {node: (tmp_path / "store/latest/nodes" / node / "log").read_text() for node in NODES}
+    assert [node for node in NODES if "Reloaded server configuration" in logs[node]] == ["n2"]
 
 
 @pytest.mark.parametrize(("stream", "is_conflict"), [("log", True), ("bucket-0", False), ("stream-1", False)])
