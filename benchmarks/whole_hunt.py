@@ -82,7 +82,7 @@ def count_places(tables: Iterable[places.PlaceTable]) -> dict[str, int]:
         "places hit by a fault": len(faults),
         "places with a quick check": len(quick),
         "places with a thorough check": len(thorough),
-        "places of a second crash": sum(label.startswith(AGAIN) for label in thorough),
+        "places of a second crash": sum(label.startswith(AGAIN) for label in quick | thorough),
     }
 
 

@@ -11,7 +11,8 @@ Rules
 4. No check begins after the budget, except for a sign of an exit that has had none, and for the triage.
    A hunt's cut-off ends those too.
 5. Quick checks get half of the pool's fixed slots. In a thrifty search, they get one once each place has had
-   a quick check, in this run or an earlier one. Such a search also ends with its hunt's budget.
+   a quick check, in this run or an earlier one. Such a search also ends with its hunt's budget. The places
+   of second crashes get their quick checks after the recording's own places, and before any repetition.
 6. Some of the power cuts in turn also undo what only ext4 and XFS would keep, until one of them fails. Unless
    that failure would be red, it waits for the end of the budget.
 """
@@ -25,6 +26,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import closing
+from itertools import chain
 from pathlib import Path
 from random import Random
 
@@ -87,7 +89,7 @@ class ImageSearch:
         self._earlier: Mapping[str, int] = earlier.thorough
         self._quick = self.points.list_in_turns(earlier.quick)
         self._turns = deque(self.points.list_in_turns(earlier.thorough))
-        self._second = SecondCrashes(recording, earlier.thorough, is_hunt=failures_max > 1)
+        self._second = SecondCrashes(recording, earlier, is_hunt=failures_max > 1)
         self._has_tried_posix = False
         self.waited_seconds = 0.0
         """See `ImageStatistics.waited_seconds`."""
@@ -135,6 +137,7 @@ class ImageSearch:
                     self._learn(ended)
                 for one in group.running.values():
                     self._learn_quick_updates(one)
+                self._remove_unneeded_directories(one.job for one in group.running.values())
                 if time.monotonic() - printed > _PROGRESS_SECONDS:
                     printed = time.monotonic()
                     triage.known.update(self._read_known())
@@ -192,8 +195,14 @@ class ImageSearch:
             return 0
         return 1 if self._is_thrifty and not self._untried else self._slots_min // 2
 
+    def _is_second_batch_due(self) -> bool:
+        return bool(self._second.quick_batches) and not self._untried
+
     def _stop_spare_quick_jobs(self, running: Collection[ImageJob]) -> None:
-        for job in [one for one in running if isinstance(one, QuickJob)][self._count_quick_slots() :]:
+        jobs, slots = [one for one in running if isinstance(one, QuickJob)], self._count_quick_slots()
+        if self._is_second_batch_due() and all(job.recording_file == self._file for job in jobs):
+            slots = max(0, slots - 1)
+        for job in jobs[slots:]:
             job.stop()
 
     def _choose_job(self, running: Collection[ImageJob]) -> ImageJob | None:
@@ -207,8 +216,10 @@ class ImageSearch:
         if time.monotonic() >= self._deadline and self._started:
             return None
         free = self._count_quick_slots() - sum(isinstance(one, QuickJob) for one in running)
+        if self._is_second_batch_due() and free > 0:
+            return self._make_quick_job(self._second.quick_batches.popleft())
         if self._quick and free > 0:
-            return self._make_quick_job(free)
+            return self._make_quick_job(self._take_quick_points(free))
         if self._second.waiting:
             return self._make_job(Check("first", self._second.waiting.popleft()))
         if signs and len(self._started) % 3:
@@ -240,6 +251,7 @@ class ImageSearch:
         suspects = self._signs.suspects
         point = next(one for one in suspects[sign] if one not in self._started)
         self.tally.thorough.update(name for name, points in suspects.items() if point in points)
+        self._started.add(point)
         return self._make_job(Check("first", point))
 
     def _make_job(self, check: Check) -> ImageJob:
@@ -261,13 +273,16 @@ class ImageSearch:
             is_patient=check.role in ("control", "earlier") or (check.role == "repeat" and is_slow),
         )
 
-    def _make_quick_job(self, free_slots: int) -> QuickJob:
+    def _take_quick_points(self, free_slots: int) -> list[Point]:
         """Deal out the next points, so that the jobs of all free slots begin with the most urgent ones."""
         share = slice(0, free_slots * QUICK_POINTS_MAX, free_slots)
         points = self._quick[share]
         del self._quick[share]
+        return points
+
+    def _make_quick_job(self, points: list[Point]) -> QuickJob:
         return QuickJob(
-            recording_file=self._file,
+            recording_file=points[0].recording_file or self._file,
             directory=self._make_directory(),
             points=points,
             deadline=self._deadline,
@@ -286,10 +301,12 @@ class ImageSearch:
             left = [point for point in job.points if point not in self._signs.by_point]
             if error:
                 self.tally.undecided.append(f"a node could not be started alone: {error}")
-                if len(left) == len(job.points):
+                if len(left) == len(job.points) and job.recording_file == self._file:
                     self._quick.clear()
-            else:
+            elif job.recording_file == self._file:
                 self._quick[:0] = left
+            elif left:
+                self._second.quick_batches.appendleft(left)
         else:
             check, seen = self._checks.pop(job.directory), Observation(job.directory, *updates[:2])
             seen = seen._replace(
@@ -302,17 +319,22 @@ class ImageSearch:
             if check.role != "real restart" and not any(loss.is_posix_only for _, loss in seen.losses):
                 self._keep_logged_errors(check.point, seen)
             self.triage.learn(check, seen._replace(error=str(error)))
-        triage = self.triage
-        for finding in triage.portability_findings[:1]:
+        for finding in self.triage.portability_findings[:1]:
             self.tally.thorough[_FINDING + finding.symptom] = 1
+        self._kept_directories.add(job.directory)
+
+    def _remove_unneeded_directories(self, running: Iterable[ImageJob]) -> None:
+        """Keep those of failures, and the recorded recoveries from which an image may still be built."""
+        triage = self.triage
         failures = *triage.list_unconfirmed(), *triage.confirmed, *triage.open, *triage.portability_findings
-        needed = {failure.directory for failure in failures}
-        points = [*self._second.waiting, *(check.point for check in self._checks.values())]
+        needed = {failure.directory for failure in failures} | {job.recording_file.parent for job in running}
+        points = [*self._second.waiting, *(batch[0] for batch in self._second.quick_batches)]
+        points += {*chain.from_iterable(self._signs.suspects.values())} - self._started
         points += (failure.point for failure in failures)
         needed |= {point.recording_file.parent for point in points if point.recording_file}
-        for directory in {*self._kept_directories, job.directory} - needed:
+        for directory in self._kept_directories - needed:
             shutil.rmtree(directory, ignore_errors=True)
-        self._kept_directories = needed
+        self._kept_directories &= needed
 
     def _learn_quick_updates(self, progress: JobResult[ImageJob]) -> None:
         while progress.updates and isinstance(progress.updates[0], tuple):

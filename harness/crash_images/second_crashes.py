@@ -6,20 +6,22 @@ Rules
    of an interrupted maintenance operation, because such a recovery has something to repair.
 2. Each recording is crashed at its end, which shows whether the writes after the recovery last. It also
    gets a few of its places that no second crash has had. Those of the start-up go first.
-3. The image of a kill may lack pages of mapped files, and no later check could tell whether that mattered.
+3. A recovery has far more places than that. Each gets a quick check, unless an earlier run has given it one.
+4. The image of a kill may lack pages of mapped files, and no later check could tell whether that mattered.
    Its recovery is not recorded.
 """
 
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from pathlib import Path
 from random import Random
 
 from splitbrain.harness.crash_images.history import list_interrupted_maintenance
 from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.triage import Tally
 from splitbrain.harness.faults.kinds import POWER
 from splitbrain.harness.history import History
 
@@ -44,12 +46,16 @@ def list_second_points(recovery: Recording, file: Path) -> list[Point]:
 class SecondCrashes:
     """The second crashes of one search."""
 
-    def __init__(self, recording: Recording, earlier: Mapping[str, int], *, is_hunt: bool) -> None:
+    def __init__(self, recording: Recording, earlier: Tally, *, is_hunt: bool) -> None:
         self.waiting: deque[Point] = deque()
+        """The points that wait for a thorough check."""
+        self.quick_batches: deque[list[Point]] = deque()
+        """The points that wait for a quick check. Those of a batch have one recording."""
+        self._quick_places = {place for place, count in earlier.quick.items() if count}
         self._recording, self._share = recording, _HUNT_SHARE if is_hunt else _SHARE
         self._history = History.read(recording.directory / "history.jsonl")
         self._random = Random(f"{recording.record.seed}/second crashes")
-        self._earlier, self._tries = earlier, Counter[str]()
+        self._earlier, self._tries = earlier.thorough, Counter[str]()
         self._reasons: set[str] = set()
 
     def take_turn(self, point: Point, unusual_signs: Iterable[str]) -> bool:
@@ -74,3 +80,6 @@ class SecondCrashes:
             chosen = others[:1]
         self._tries.update(point.place for point in chosen)
         self.waiting += end, *chosen
+        if batch := [point for point in others[len(chosen) :] if point.place not in self._quick_places]:
+            self._quick_places.update(point.place for point in batch)
+            self.quick_batches.append(batch)

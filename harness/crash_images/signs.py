@@ -65,6 +65,7 @@ class Signs:
             one
             for one, signs in self.by_point.items()
             if (one.node, one.is_power_cut) == (point.node, point.is_power_cut)
+            and one.recording_file == point.recording_file
             and one.time_ns != point.time_ns
             and one not in tried
             and unwanted.isdisjoint(signs)

@@ -323,7 +323,7 @@ class Triage:
 
     def _name(self, failure: Failure) -> None:
         sign = self._signs.choose_cause(failure.logged, self._list_names(self.examined))
-        if failure.is_posix_only or failure.point.recording_file:  # no quick check has seen such an image
+        if failure.is_posix_only or failure.point.recording_file:  # quick checks see too few such images
             sign = ""
         failure.neighbor, tried = None, failure.tried_neighbors
         if sign and failure.results.outcome != "crashed" and len(tried) < _NEIGHBORS_MAX:  # exits have names

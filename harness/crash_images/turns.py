@@ -29,9 +29,10 @@ class PlaceMemory:
     def add(self, search: ImageSearch) -> None:
         search.points.note_calls()
         tally, suspicious = search.tally, search.list_suspicious_places()
+        labels = search.points.counts + tally.quick + tally.thorough
         try:
             with places.edit_table(self._path) as table:
-                for label in filter(re.compile(places.LABEL).match, search.points.counts + tally.thorough):
+                for label in filter(re.compile(places.LABEL).match, labels):
                     place = table.places[label] = table.places.pop(label, places.PlaceRecord())
                     place.reached += 1
                     for check, counts in (("quick", tally.quick), ("thorough", tally.thorough)):

@@ -242,12 +242,13 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> Resul
         raise NoImages(next(iter(tally.doubts.values())))
     if failure is None and len(tally.undecided) > tally.outcomes.total():
         raise NoImages(f"most checks had none, the first because {tally.undecided[0]}")
-    tried = counts.keys() & (tally.quick + tally.thorough)
+    checks = tally.quick + tally.thorough
+    tried = counts.keys() & checks
     summary = (
         f"Of {counts.total():,} crash images, a node was started alone on {tally.quick.total():,} and the "
         f"cluster on {tally.outcomes.total():,}, at {len(tried):,} of {len(counts):,} places."
     )
-    if again := sum(count for place, count in tally.thorough.items() if place.startswith(AGAIN)):
+    if again := sum(count for place, count in checks.items() if place.startswith(AGAIN)):
         summary += f" In {again:,} of those starts, a recovery had been crashed again."
     new = sum(not earlier.quick[one] for one in counts) + sum(not earlier.thorough[one] for one in counts)
     statistics = msgspec.structs.replace(
@@ -262,7 +263,7 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> Resul
     results.tested.append(summary)
     if results.outcome in store.FAILED:
         return results
-    if not again:
+    if not any(place.startswith(AGAIN) for place in tally.thorough):
         results.untested.append("A second crash, during or after the recovery from an image.")
     if unread := len(counts.keys() - tally.thorough.keys()):
         results.untested.append(

@@ -8,6 +8,7 @@ drops      acknowledges writes without storing them, once it has seen a torn row
 buries     leaves a torn row in the log, so that the next recovery stops there
 rewrites   cuts it off by writing the whole log again, in place
 leftover   lets a compaction append to the file of an interrupted one
+stamps     ends a long start-up by writing a file in place, and cannot start on an empty one
 volatile   stores nothing
 
 With an address, it also forwards each row to that server, and then marks it in the file `sent`.
@@ -33,6 +34,15 @@ LOG, LOCK = Path(DIRECTORY, "log"), threading.Lock()
 def sync(path):
     os.fsync(descriptor := os.open(path, os.O_RDONLY))
     os.close(descriptor)
+
+
+def stamp():
+    version = LOG.with_name("version")
+    if version.exists() and not version.read_text():
+        sys.exit("the version is missing")
+    for name in "abcdefghijkl":
+        LOG.with_name(name).write_text("started")
+    version.write_text("1")
 
 
 class Rows:
@@ -115,6 +125,8 @@ class Handler(BaseHTTPRequestHandler):
 
 if __name__ == "__main__":
     ROWS = Rows()
+    if MODE == "stamps":
+        stamp()
     if RECEIVERS:
         threading.Thread(target=forward).start()
     ThreadingHTTPServer(("", int(PORT)), Handler).serve_forever()
