@@ -6,7 +6,8 @@
 
 It needs an idle machine. Bytecode and kernels are compiled beforehand. The memory is the highest sum of the
 proportional set sizes of all the hunt's processes. A place counts if a fault took effect there, or if one of
-its images had a check. Random names are masked as in this source tree, whichever one has hunted.
+its images had a check. Random names are masked as in this source tree, whichever one has hunted. A torn
+write is no further place.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from pathlib import Path
 from benchmarks.targets.comparison import CHECKOUT, MeasurementFailed, run_python
 from benchmarks.trial_cost import WARM_UP
 from splitbrain import workloads
+from splitbrain.harness.crash_images.points import TORN
 from splitbrain.harness.crash_images.quick import SIGNS
 from splitbrain.harness.crash_images.second_crashes import AGAIN
 from splitbrain.harness.faults.kinds import MAINTENANCE
@@ -72,7 +74,7 @@ def count_places(tables: Iterable[places.PlaceTable]) -> dict[str, int]:
         (mask_place(label), place)
         for table in tables
         for label, place in table.places.items()
-        if label.partition(":")[0] not in _NO_PLACES
+        if label.partition(":")[0] not in _NO_PLACES and TORN not in label
     ]
     faults = {label for label, place in rows if place.hits}
     quick = {label for label, place in rows if place.tries.get("quick")}

@@ -5,6 +5,7 @@ A *point* is the last instant before a node's next change, when its clients have
 Most points share a few places, and most bugs are at the others. A point also has a place of its own if
 a response to a client has overtaken the syncs of most nodes. After an unsynced write that does not continue
 the file's previous one, such as a commit record, a second point has the disk persist them out of order.
+After a write across the border of a page, another one tears it.
 """
 
 from __future__ import annotations
@@ -38,6 +39,8 @@ from splitbrain.harness.worlds.file_calls import classify_file
 
 POINTS_PER_PLACE = 400
 """The size of the random sample that is kept of each place's points."""
+TORN = ", torn"
+"""The end of a torn write's place."""
 _POINTS_MAX = 50_000
 """Beyond this many, only a place without a point gets one."""
 _PAGE_BYTES, _REQUEST_BYTES = 4096, 1 << 17
@@ -46,6 +49,7 @@ _STARTUP_NS = 1_500_000_000
 _POINTS_EXAMINED = 8
 """A place belongs to maintenance if so many of its points, or all, interrupt an operation."""
 _THEN = ", then "
+_AFTER_RESPONSE = ", after a response"
 _SYNCS = Kind.SYNC, Kind.SYNCFS
 _CALLS = {int(kind): kind.name.lower() for kind in Kind}
 _LIVE_CALLS = {"write": "write", "sync": "sync", "rename": "rename", "replace": "rename", "remove": "unlink"}
@@ -79,7 +83,8 @@ class Point(NamedTuple):
     place: str = ""
     last: DiskChange | None = None
     following: DiskChange | None = None
-    is_reordered: bool = False
+    forced_keep: Keep | None = None
+    """What the power cut leaves, if the place says so."""
     is_posix: bool = False
     """`PowerCut.is_posix`."""
     losses: tuple[NodeLoss, ...] | None = None
@@ -96,8 +101,8 @@ class Point(NamedTuple):
 
     @property
     def keep(self) -> Keep:
-        if self.is_reordered:
-            return Keep.NEWEST
+        if self.forced_keep is not None:
+            return self.forced_keep
         return Keep.SOME if Random(self.time_ns).random() < 0.5 else Keep.NOTHING
 
     def choose_power_cut(self, node: str) -> PowerCut:
@@ -119,7 +124,7 @@ class _Syncs:
 
     def refine_place(self, point: Point) -> Point:
         responses = bisect_right(self._responses, point.time_ns)
-        if point.is_reordered or not (
+        if point.forced_keep or not (
             responses and point.following and point.following.call in ("sync", "syncfs")
         ):
             return point
@@ -129,7 +134,7 @@ class _Syncs:
             for begins, ends in self._spans.values()
         )
         is_majority = 2 * count > len(self._spans)
-        return point._replace(place=f"{point.place}, after a response") if is_majority else point
+        return point._replace(place=point.place + _AFTER_RESPONSE) if is_majority else point
 
 
 class Points:
@@ -193,33 +198,41 @@ class Points:
         """Return the points in rounds of one for each place. The least tried places go first in a round.
 
         Among those, the places of maintenance go first, because other recordings lack them. Then each last
-        change gets a turn before any gets a second, because it shapes the state.
+        change gets a turn before any gets a second, because it shapes the state. A late sync and a torn write
+        skip that queue, since their damage seldom gives a sign.
         """
         random, siblings, ranked = self._random, Counter[str](), []
         for place in sorted(self._samples, key=lambda one: (-tries.get(one, 0), random.random())):
             siblings[last_change := place.partition(_THEN)[0]] += 1
             sample, is_usual = self._samples[place], place not in self._of_maintenance
             is_power_cut = place.startswith("power:")
-            rank = tries.get(place, 0), is_usual, siblings[last_change], is_power_cut, random.random()
+            order = 0 if _is_silent(sample[0]) else siblings[last_change]
+            rank = tries.get(place, 0), is_usual, order, is_power_cut, random.random()
             ranked += [((turn, rank), point) for turn, point in enumerate(random.sample(sample, len(sample)))]
         return [point for _, point in sorted(ranked, key=lambda one: one[0])]
+
+
+def _is_silent(point: Point) -> bool:
+    return point.keep is Keep.TORN or _AFTER_RESPONSE in point.place
 
 
 def iter_points(node: str, records: Iterable[Record], is_power_cut: bool) -> Iterator[Point]:
     """Yield the point after each change but the last. A sync is a change only for a power cut."""
     jumps = _Jumps()
-    waiting: dict[str, tuple[int, bool, DiskChange, DiskChange]] = {}
-    """For each directory, its latest point, whether that follows a jump, its change, and the next one."""
+    waiting: dict[str, tuple[int, set[Keep], DiskChange, DiskChange]] = {}
+    """For each directory, its latest point, that point's special power cuts, its change, and the next one."""
 
     def make_points(
-        time_ns: int, has_jumped: bool, last: DiskChange, following: DiskChange
+        time_ns: int, keeps: set[Keep], last: DiskChange, following: DiskChange
     ) -> Iterator[Point]:
         place = f"{'power' if is_power_cut else 'kill'}:{_generalize(last)}{_THEN}{_generalize(following)}"
         yield Point(node, time_ns, is_power_cut, place, last, following)
-        if is_power_cut and has_jumped:
-            yield Point(node, time_ns, True, f"{place}, out of order", last, following, is_reordered=True)
+        if is_power_cut and Keep.NEWEST in keeps:
+            yield Point(node, time_ns, True, f"{place}, out of order", last, following, Keep.NEWEST)
+        if is_power_cut and Keep.TORN in keeps:
+            yield Point(node, time_ns, True, f"power:{_generalize(last)}{TORN}", last, following, Keep.TORN)
 
-    previous, is_in_snapshot, has_jumped = None, False, False
+    previous, is_in_snapshot, keeps = None, False, set[Keep]()
     for record in records:
         if record.kind in (Kind.RESET, Kind.DURABLE):
             yield from chain.from_iterable(starmap(make_points, waiting.values()))
@@ -227,12 +240,16 @@ def iter_points(node: str, records: Iterable[Record], is_power_cut: bool) -> Ite
         elif not is_in_snapshot and (is_power_cut or record.kind not in _SYNCS):
             change = _to_change(record)
             if previous is not None:
-                waiting[_get_directory(previous)] = record.time_ns - 1, has_jumped, previous, change
-            if (point := waiting.pop(_get_directory(change), None)) and not _is_one_call(point[2], change):
+                waiting[_get_directory(previous)] = record.time_ns - 1, keeps, previous, change
+            point = waiting.pop(_get_directory(change), None)
+            is_continued = point is not None and _is_one_call(point[2], change)
+            if point and not is_continued:
                 yield from make_points(*point[:3], change)
             if len(waiting) > PLACES_MAX:
                 yield from make_points(*waiting.pop(next(iter(waiting))))
-            previous, has_jumped = change, jumps.follow(record)
+            previous, keeps = change, {Keep.NEWEST} if jumps.follow(record) else set()
+            if is_continued or _crosses_page(change):
+                keeps.add(Keep.TORN)
     yield from chain.from_iterable(starmap(make_points, waiting.values()))
 
 
@@ -281,6 +298,10 @@ def _is_one_call(first: DiskChange, second: DiskChange) -> bool:
     may_be_part = first.offset % _PAGE_BYTES != 0 or first.size == _REQUEST_BYTES
     is_split = is_adjacent and may_be_part and second.offset % _PAGE_BYTES == 0
     return first.call == second.call == "write" and is_split
+
+
+def _crosses_page(change: DiskChange) -> bool:
+    return change.call == "write" and change.offset % _PAGE_BYTES + change.size > _PAGE_BYTES
 
 
 def _generalize(change: DiskChange) -> str:

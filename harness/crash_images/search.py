@@ -78,6 +78,11 @@ class ImageSearch:
         """`earlier` has the checks of earlier runs, and `read_known` returns the latest `Triage.known`."""
         self.points = Points(recording, Random(f"{recording.record.seed}/images"))
         if not self.points.counts:
+            if recording.has_mapped_writes and not recording.gaps[1:]:
+                raise NoImages(
+                    f"the nodes wrote only through mmap ({', '.join(recording.mapped_files)}), and flushed "
+                    "nothing; a power cut loses such writes unless the program calls msync"
+                )
             if recording.gaps[1:]:
                 raise NoImages("the files beside `data` kept changing; keep the system's data in it")
             raise NoImages("no node changed a file in its directory `data`; keep the system's data there")
@@ -220,19 +225,20 @@ class ImageSearch:
             return self._make_quick_job(self._second.quick_batches.popleft())
         if self._quick and free > 0:
             return self._make_quick_job(self._take_quick_points(free))
-        if self._second.waiting:
-            return self._make_job(Check("first", self._second.waiting.popleft()))
+        if second := self._second.take_point(len(self._started)):
+            return self._make_job(Check("first", second))
         if signs and len(self._started) % 3:
             return self._check_suspect(signs[0])
         while self._turns:
             if (point := self._turns.popleft()) not in self._started:
                 return self._make_job(Check("first", self._choose_file_system(point)))
-        return None
+        second = self._second.take_point(math.inf)
+        return self._make_job(Check("first", second)) if second else None
 
     def _choose_file_system(self, point: Point) -> Point:
         triage = self.triage
         has_finding = triage.portability_findings or not all(map(triage.would_be_red, triage.waiting))
-        if has_finding or point.is_reordered or not point.is_power_cut:
+        if has_finding or point.forced_keep or not point.is_power_cut:
             return point
         is_first, self._has_tried_posix = not self._has_tried_posix, True
         return point._replace(is_posix=is_first or Random(f"{point.time_ns}/posix").random() < _POSIX_SHARE)

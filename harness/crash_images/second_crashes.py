@@ -3,12 +3,13 @@
 Rules
 -----
 1. A share of the checks is recorded. So is the first one with each unusual sign, and the first at each place
-   of an interrupted maintenance operation, because such a recovery has something to repair.
+   of a torn write or an interrupted maintenance operation, because such a recovery has something to repair.
 2. Each recording is crashed at its end, which shows whether the writes after the recovery last. It also
    gets a few of its places that no second crash has had. Those of the start-up go first.
 3. A recovery has far more places than that. Each gets a quick check, unless an earlier run has given it one.
 4. The image of a kill may lack pages of mapped files, and no later check could tell whether that mattered.
    Its recovery is not recorded.
+5. Second crashes get at most half of the thorough checks.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.triage import Tally
 from splitbrain.harness.faults.kinds import POWER
 from splitbrain.harness.history import History
+from splitbrain.harness.worlds.disk.writeback import Keep
 
 AGAIN = "again:"
 """The beginning of a second crash's place."""
@@ -57,6 +59,7 @@ class SecondCrashes:
         self._random = Random(f"{recording.record.seed}/second crashes")
         self._earlier, self._tries = earlier.thorough, Counter[str]()
         self._reasons: set[str] = set()
+        self._taken = 0
 
     def take_turn(self, point: Point, unusual_signs: Iterable[str]) -> bool:
         """Return whether the recovery from this point's image is to be recorded."""
@@ -65,11 +68,19 @@ class SecondCrashes:
         if self._recording.has_mapped_writes and not point.is_power_cut:
             return False
         reasons = {"first", *unusual_signs}
-        if list_interrupted_maintenance(self._history, point.time_ns - self._recording.zero_ns):
+        interrupted = list_interrupted_maintenance(self._history, point.time_ns - self._recording.zero_ns)
+        if interrupted or point.keep is Keep.TORN:
             reasons.add(point.place)
         is_new = not reasons <= self._reasons
         self._reasons |= reasons
-        return is_new or self._random.random() < self._share
+        return is_new or (not self.waiting and self._random.random() < self._share)
+
+    def take_point(self, first_crashes: float) -> Point | None:
+        """Return the next point for a thorough check, unless second crashes have had their half."""
+        if not self.waiting or self._taken >= first_crashes:
+            return None
+        self._taken += 1
+        return self.waiting.popleft()
 
     def add(self, points: list[Point]) -> None:
         """Choose among the result of `list_second_points`."""
@@ -79,7 +90,8 @@ class SecondCrashes:
         if not chosen and self._random.random() < self._share:
             chosen = others[:1]
         self._tries.update(point.place for point in chosen)
-        self.waiting += end, *chosen
+        self.waiting.appendleft(end)
+        self.waiting += chosen
         if batch := [point for point in others[len(chosen) :] if point.place not in self._quick_places]:
             self._quick_places.update(point.place for point in batch)
             self.quick_batches.append(batch)

@@ -51,6 +51,8 @@ class Keep(Enum):
     SOME = auto()
     NEWEST = auto()
     """Each file's last write, but not all before it. A missing barrier shows in this state."""
+    TORN = auto()
+    """Everything but the last page of each file's last write."""
     ALL = auto()
 
 
@@ -168,6 +170,9 @@ def _choose_versions(writers: dict[int, list[int]], count: int, random: Random, 
     """Return the position of each unit's first lost change, given those of its writes. `count` loses none."""
     if keep in (Keep.NOTHING, Keep.ALL) or not writers:
         return dict.fromkeys(writers, count if keep is Keep.ALL else 0)
+    if keep is Keep.TORN:
+        newest, last_unit = max((own[-1], unit) for unit, own in writers.items())
+        return dict.fromkeys(writers, count) | {last_unit: newest}
     if keep is Keep.NEWEST:
         newest, share = max(own[-1] for own in writers.values()), random.choice((0.5, 1.0))
         return {

@@ -89,6 +89,24 @@ def test_a_write_without_a_barrier_has_its_own_place(barrier, count):
     assert places.count("power:write log, then sync log, out of order") == count
 
 
+@pytest.mark.parametrize(
+    ("writes", "sizes"),
+    [
+        ([write("log", 3, b"n" * (PAGE_BYTES - 3))], []),
+        ([write("log", 3, b"n" * 2 * PAGE_BYTES)], [2 * PAGE_BYTES]),
+        ([write("log", 3, b"n" * (PAGE_BYTES - 3)), write("log", PAGE_BYTES, b"n")], [PAGE_BYTES]),
+    ],
+    ids=["within a page", "across pages", "split by the kernel"],
+)
+def test_only_a_write_across_pages_has_a_point_that_tears_it(writes, sizes):
+    points = iter_points("n1", build_journal([*writes, sync("log")], b"old"), True)
+    cuts = [point.choose_power_cut("n1") for point in points if point.place == "power:write log, torn"]
+    assert [files["log"] for files, _ in cut_power(writes, cuts)] == [
+        b"old".ljust(size, b"n") for size in sizes
+    ]
+    assert not any(losses for _, losses in cut_power([*writes, sync("log")], cuts))
+
+
 @pytest.mark.parametrize("synced_bytes", [10, PAGE_BYTES - 100, PAGE_BYTES - 90])
 def test_proconsul_recovers_from_holes_in_its_last_batch(synced_bytes):
     header = log_format.SegmentHeader(1, 1, 1)

@@ -1,6 +1,7 @@
 """What the search of a recording checks first, with how many jobs, and what an image gets of the set-up."""
 
 import json
+from collections import Counter
 from random import Random
 from types import SimpleNamespace
 
@@ -12,8 +13,11 @@ from splitbrain.harness.crash_images.history import (
     consists_of_probes,
     list_reads_of_earlier_keys,
 )
-from splitbrain.harness.crash_images.points import Points
-from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.points import Point, Points
+from splitbrain.harness.crash_images.recording import NoImages, Recording
+from splitbrain.harness.crash_images.search import ImageSearch
+from splitbrain.harness.crash_images.second_crashes import SecondCrashes
+from splitbrain.harness.crash_images.triage import Tally
 from splitbrain.harness.execution import images
 from splitbrain.harness.faults.places import read_notes
 from splitbrain.harness.history import Op
@@ -41,6 +45,39 @@ def test_each_last_change_gets_a_turn_before_any_gets_a_second(tmp_path, monkeyp
     assert note.reached == [f"call:running write {name}" for name in "abcde"]
     monkeypatch.setattr(f"{Points.__module__}.list_interrupted_maintenance", lambda _, time_ns: time_ns == 7)
     assert {Points(recording, Random(seed)).list_in_turns({})[0].last.path for seed in range(5)} == {"d"}
+
+
+def record_writes(directory, writes, **fields):
+    (directory / "history.jsonl").touch()
+    (directory / "nodes/n1").mkdir(parents=True)
+    records = (journal.encode(journal.Kind.WRITE, at, 2, 0, *write) for at, write in enumerate(writes, 1))
+    (directory / "nodes/n1" / journal.FILE).write_bytes(b"".join(records))
+    record = SimpleNamespace(nodes=["n1"], roles=Roles(), seed=1)
+    return Recording(directory, record, 0, 99, crashes=("kill", "power"), **fields)
+
+
+def test_a_torn_write_goes_first_and_its_recovery_is_recorded(tmp_path):
+    recording = record_writes(tmp_path, [("a", b"x"), ("log", bytes(5000)), ("b", b"x"), ("c", b"x")])
+    for seed in range(10):
+        recording.record.seed = seed
+        torn, other, *_ = Points(recording, Random(seed)).list_in_turns({})
+        assert torn.place == "power:write log, torn"
+        second = SecondCrashes(recording, Tally(), is_hunt=True)
+        assert second.take_turn(other, ()) and second.take_turn(torn, ())
+
+
+def test_second_crashes_get_half_of_the_thorough_checks_and_each_new_place_gets_some_check(tmp_path):
+    second = SecondCrashes(record_writes(tmp_path, []), Tally(quick=Counter("d")), is_hunt=False)
+    second.add([Point("n1", 1, place=place) for place in ("end", *"abcde")])
+    taken = [second.take_point(first_crashes) for first_crashes in (1, 1, 3, 3, 9)]
+    assert [point and point.place for point in taken] == ["end", None, "a", "b", None]
+    assert [[point.place for point in batch] for batch in second.quick_batches] == [["c", "e"]]
+
+
+def test_a_recording_with_only_unflushed_mapped_writes_says_so(tmp_path):
+    recording = record_writes(tmp_path, [], has_mapped_writes=True, mapped_files=["map"])
+    with pytest.raises(NoImages, match=r"only through mmap \(map\)"):
+        ImageSearch(recording, tmp_path, Tally())
 
 
 @pytest.mark.parametrize(

@@ -102,7 +102,7 @@ def compare_engine(scratch, *engine):
         for point in sorted(points, key=lambda point: point.time_ns):
             disk.advance(point.time_ns)
             cut = point.choose_power_cut("n1")
-            keeps = [cut.keep] if point.is_reordered else [Keep.NOTHING, Keep.SOME]
+            keeps = [cut.keep] if point.forced_keep else [Keep.NOTHING, Keep.SOME]
             for keep in keeps:
                 numbers = examine_power_cut(disk, cut._replace(keep=keep), scratch, read)
                 counts["ours"][judge(marks, point.time_ns, numbers)] += 1
