@@ -9,7 +9,8 @@ Rules
    those checks only wait for a time bound. A search for several failures examines them together after its
    budget, so that it waits for their bounds only once.
 4. No check begins after the budget, except for a sign of an exit that has had none, and for the triage.
-   A hunt's cut-off ends those too.
+   A hunt's cut-off ends those too. While a thrifty search waits for its last thorough checks, which can take
+   minutes, its quick checks go on with the untried places.
 5. Quick checks get half of the pool's fixed slots. In a thrifty search, they get one once each place has had
    a quick check, in this run or an earlier one. Such a search also ends with its hunt's budget. The places
    of second crashes get their quick checks after the recording's own places, and before any repetition.
@@ -103,7 +104,7 @@ class ImageSearch:
         """The running checks of the cluster, by their jobs' directories."""
         self._kept_directories: set[Path] = set()
         self._untried = {place for place in self.points.counts if not earlier.quick[place]}
-        self._deadline = self._control_seconds = math.inf
+        self._deadline = self._quick_deadline = self._control_seconds = math.inf
         self._slots_min, self._is_thrifty, self._is_triage_waiting = 0, False, False
 
     def run(
@@ -112,8 +113,9 @@ class ImageSearch:
         """Fill `triage.confirmed`, and close the pool. Raises NoImages."""
         triage, printed = self.triage, time.monotonic()
         self._deadline, self._slots_min, self._is_thrifty = printed + seconds, pool.least, is_thrifty
+        self._quick_deadline = triage.deadline - _TRIAGE_SECONDS if is_thrifty else self._deadline
         if is_thrifty:
-            self._deadline = min(self._deadline, triage.deadline - _TRIAGE_SECONDS)
+            self._deadline = min(self._deadline, self._quick_deadline)
             triage.known_findings = {
                 label.removeprefix(_FINDING) for label in self._earlier if label.startswith(_FINDING)
             }
@@ -194,9 +196,13 @@ class ImageSearch:
         is_fast = self._control_seconds <= _FAST_CONTROL_SECONDS
         return is_fast and max(starts, default=math.inf) < time.monotonic() - 2 * self._control_seconds
 
+    def _may_use_wait(self) -> bool:
+        has_time = time.monotonic() < self._quick_deadline
+        return has_time and bool(self._untried) and bool(self._checks)
+
     def _count_quick_slots(self) -> int:
         is_over = time.monotonic() >= self._deadline and self._signs.by_point
-        if self._is_paused() or is_over:
+        if self._is_paused() or (is_over and not self._may_use_wait()):
             return 0
         return 1 if self._is_thrifty and not self._untried else self._slots_min // 2
 
@@ -218,13 +224,16 @@ class ImageSearch:
         signs = self._list_due_signs()
         if signs and signs[0].startswith(quick.EXIT) and not self.tally.thorough[signs[0]]:
             return self._check_suspect(signs[0])
-        if time.monotonic() >= self._deadline and self._started:
+        is_over = time.monotonic() >= self._deadline and self._started
+        if is_over and not self._may_use_wait():
             return None
         free = self._count_quick_slots() - sum(isinstance(one, QuickJob) for one in running)
         if self._is_second_batch_due() and free > 0:
             return self._make_quick_job(self._second.quick_batches.popleft())
         if self._quick and free > 0:
             return self._make_quick_job(self._take_quick_points(free))
+        if is_over:
+            return None
         if second := self._second.take_point(len(self._started)):
             return self._make_job(Check("first", second))
         if signs and len(self._started) % 3:
@@ -291,7 +300,7 @@ class ImageSearch:
             recording_file=points[0].recording_file or self._file,
             directory=self._make_directory(),
             points=points,
-            deadline=self._deadline,
+            deadline=self._quick_deadline,
         )
 
     def _make_directory(self) -> Path:

@@ -54,7 +54,7 @@ class Pace(NamedTuple):
 
 _REQUESTS = Pace(0, 1)
 _BASIC_FAULT = Pace(0.5, 10, faults_per_trial=2)
-_IMAGES = Pace(1.5, 5)
+_IMAGES = Pace(1.5, 3.5)
 _POWER_CUT = Pace(2.5, 30)
 _NAMED_PLANS = Pace(3, 1.8)
 """The pace of all named plans together. Each gets a part by its weight."""
