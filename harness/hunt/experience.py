@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from random import Random
 
 from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.faults.plan_text import format_plan, parse_plan
 from splitbrain.harness.hunt.speed import count_speed_factor_halvings, is_awaiting_first_result
@@ -51,7 +52,9 @@ def count_tries(entry: EntryRecord) -> dict[str, float]:
         tries = dict.fromkeys(tries, _MISSED_TRY)
         if run.trial and run.outcome in KEPT | FAILED:
             tries |= {name: 1.0 for label in run.trial.faults for name in (label, label.partition(":")[0])}
-    return tries | {next(iter(entry.plan_names), ""): 1.0}
+    plan_name = next(iter(entry.plan_names), "")
+    lacks_images = any(run.trial and not run.trial.images for run in entry.trial_runs[:1])
+    return tries | {plan_name: _MISSED_TRY if plan_name == CRASH_IMAGES.name and lacks_images else 1.0}
 
 
 def _find_unserved_seconds(entry: EntryRecord) -> float:
@@ -77,6 +80,8 @@ class TrialStatistics:
         self.trials_by_plan = Counter(name for entry in entries for name in entry.plan_names[:1])
         self.tries: defaultdict[str, float] = defaultdict(float)
         """The sums of `count_tries`."""
+        self.fully_tried: set[str] = set()
+        """The keys of `tries` that some trial has not missed."""
         self.workloads = {entry.workload for entry in entries}
         self.interruptions: Counter[str] = Counter()
         """For each maintenance operation, the number of trials that had it together with a trigger."""
@@ -117,6 +122,8 @@ class TrialStatistics:
             self.interruptions.update(plan.list_words("maintenance") if plan.places else ())
             for name, tries in count_tries(entry).items():
                 self.tries[name] += tries
+                if tries == 1:
+                    self.fully_tried.add(name)
             for name in labels:
                 self._drawn_options[entry.workload, name].update(entry.options)
             for run in entry.trial_runs[:1]:

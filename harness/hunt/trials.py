@@ -60,8 +60,11 @@ _NAMED_PLANS = Pace(3, 1.8)
 """The pace of all named plans together. Each gets a part by its weight."""
 _PLACES = Pace(5, 3.5)
 _OPERATION = Pace(6, 50, faults_per_trial=3)
+_MISSED_OPERATION = Pace(6, 4)
+"""A system may refuse an operation under one workload, or beside other operations."""
 _OTHER_FAULT = Pace(8, 50, faults_per_trial=3)
 
+_MISSED_TRIES_MAX = 1.5
 _STALE_SLOWDOWN = 8
 _PLAN_PHASES = (0.0, 0.6)
 """A named plan is first due within this part of its period, so that short hunts differ from each other."""
@@ -140,6 +143,9 @@ def _list_fault_goals(space: TrialSpace, experience: TrialStatistics, hunt_seed:
         goals.append(Goal(name, Pace(first, every), partial(_draw_named_plan, name, tickets)))
     paces = {label: _choose_pace(space, label) for nodes in space.nodes for label in space.list_faults(nodes)}
     tries = experience.tries
+    for label in paces.keys() - experience.fully_tried:
+        if paces[label] == _OPERATION and 0 < tries[label] < _MISSED_TRIES_MAX:
+            paces[label] = _MISSED_OPERATION
     queue = sorted(paces, key=lambda label: (tries[label], Random(f"{hunt_seed}/{label}").random()))
     for label in queue:
         alike = (other for other in queue if paces[other] == paces[label] and tries[other] < tries[label] + 1)

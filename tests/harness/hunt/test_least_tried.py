@@ -5,7 +5,7 @@ from itertools import islice
 
 import pytest
 
-from splitbrain.harness.hunt.experience import list_fault_labels
+from splitbrain.harness.hunt.experience import count_tries, list_fault_labels
 from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.places import PlaceSearch
 from splitbrain.harness.hunt.session import create_hunt_record
@@ -70,6 +70,19 @@ def test_no_fault_stays_untried_and_no_operation_unrecorded(tmp_path):
     assert list_faults(entries) >= {*hunt.space.choices_by_category["faults"]}
     recorded = list_faults(select(entries, "crash-images")[:2])
     assert recorded >= {f"maintenance:{name}" for name in hunt.space.operations}
+
+
+def test_a_refused_operation_soon_gets_a_trial_of_its_own_but_not_many(tmp_path):
+    entries = Hunt(tmp_path, "--system=nats").run(30, missing="maintenance:scaling")
+    own = [read_plan(entry).list_words("maintenance") for entry in select(entries, "operations")]
+    assert 1 <= sum([*words] == ["scaling"] for words in own) <= 2
+
+
+def test_a_recording_without_images_is_less_than_a_try(tmp_path):
+    [recording] = select(Hunt(tmp_path, "--system=etcd").run(3), "crash-images")
+    assert count_tries(recording)["crash-images"] == 1
+    recording.runs[0].trial.images = None
+    assert 0 < count_tries(recording)["crash-images"] < 1
 
 
 @pytest.mark.nightly
