@@ -6,6 +6,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import store
+from splitbrain.harness.cli import main
+from splitbrain.harness.crash_images.second_crashes import SecondCrashes
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from tests.support.commands import SPLITBRAIN, run
@@ -148,3 +150,17 @@ def test_a_workload_whose_clients_share_a_counter_still_gets_its_images(tmp_path
     _, results = run_system(tmp_path, STORE, "correct", "own:NumberedSet", "crash-images[duration=5]")
     assert results.outcome == "valid", results.summary
     assert "continues_after_crash" in " ".join(results.untested)
+
+
+def test_one_recorded_recovery_shows_an_exit_at_its_last_place(tmp_path, monkeypatch):
+    require_fuse()
+    monkeypatch.chdir(tmp_path)
+    shutil.copy(Path(__file__).with_name("log_server.py"), tmp_path)
+    Path("log.toml").write_text(STORE)
+    turns = iter([True])
+    monkeypatch.setattr(SecondCrashes, "take_turn", lambda *_: next(turns, False))
+    words = ["--setting=MODE=stamps", "--time-limit=2", "--nemesis=crash-images:kill[duration=120]"]
+    main(["test", "--system=log.toml", "--workload=set", *words])
+    results = store.read_results(stored := tmp_path / "store/latest")
+    assert results.outcome == "crashed" and "the version is missing" in results.summary
+    assert len(list_crashes(stored)) == 2
