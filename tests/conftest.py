@@ -17,7 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase, settings
 
 from splitbrain.harness.kernels import dispatch
 from splitbrain.harness.workers import capacity
@@ -81,6 +81,8 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
     # By day a change answers for itself alone: the examples are always the same. The night looks further.
     derandomize=NIGHTLY not in os.environ,
+    # The tracer of the phase `explain` reads files, and the simulator's refusal would hide the failure.
+    phases=set(Phase) - {Phase.explain},
 )
 settings.load_profile("splitbrain")
 

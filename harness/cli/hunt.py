@@ -64,14 +64,16 @@ def add_hunt_command(commands: Any) -> None:
 def _run_hunt_command(options: argparse.Namespace) -> int:
     began = time.monotonic()
     root = Path(read_options(options).store)
-    try:
-        machines = night.create_worker_pool(options)
-        writer, space = _open_hunt_to_resume(root, options) if options.resume else _create_hunt(root, options)
-    except (StoreError, TrustRequired, SetupError) as error:
-        raise CommandError(str(error)) from error
-    signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
-    with closing(writer):
-        code = _run_hunt_and_print_summary(writer, space, root, machines, began)
+    with night.open_worker_pool(options) as machines:
+        try:
+            writer, space = (
+                _open_hunt_to_resume(root, options) if options.resume else _create_hunt(root, options)
+            )
+        except (StoreError, TrustRequired, SetupError) as error:
+            raise CommandError(str(error)) from error
+        signal.signal(signal.SIGTERM, night.interrupt_on_sigterm)
+        with closing(writer):
+            code = _run_hunt_and_print_summary(writer, space, root, machines, began)
     if options.json:
         machine_output.add_night(options.document, writer.record, root)
         night.add_failures(options.document, root, writer.folder)

@@ -10,7 +10,7 @@ import argparse
 import shlex
 import signal
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import AbstractContextManager, ExitStack, closing, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -98,7 +98,18 @@ def create_worker_pool(options: argparse.Namespace) -> WorkerPool:
     return LocalPool(options.jobs) if options.on is None else DaskWorkerPool(options.on)
 
 
+def open_worker_pool(options: argparse.Namespace) -> AbstractContextManager[WorkerPool]:
+    """Provide `create_worker_pool`'s result for a block, and then end any connection to Dask."""
+    pool = create_worker_pool(options)
+    return nullcontext(pool) if options.on is None else closing(pool)
+
+
 def _run_night_command(options: argparse.Namespace) -> int:
+    with ExitStack() as resources:
+        return _list_or_run_night(options, resources)
+
+
+def _list_or_run_night(options: argparse.Namespace, resources: ExitStack) -> int:
     from splitbrain.harness.hunt import nightly
     from splitbrain.harness.night.scheduler import Scheduler
 
@@ -115,7 +126,7 @@ def _run_night_command(options: argparse.Namespace) -> int:
                 )
             _print_fallback_notices([night, *hunts])
             return 0
-        machines = create_worker_pool(options)
+        machines = resources.enter_context(open_worker_pool(options))
         if options.resume:
             writer = _open_night_to_resume(root, options)
         else:

@@ -166,6 +166,11 @@ def test_a_sweep_and_a_hunt_use_both_workers_and_give_a_failure_one_name(
         swept = capsys.readouterr().out
         assert main(["hunt", "--world=sim", "--trials=2", "--budget=1h", "--seed=1", *options]) == 1
         assert count_jobs() == [2, 2]
+        assert main(["night", "--resume", options[0], "--store=missing"]) != 0
+        # A client that stays open would keep reconnecting, and disturb later tests.
+        wait_for(
+            lambda: client.run_on_scheduler(lambda dask_scheduler: len(dask_scheduler.client_comms)) == 1
+        )
     for run in (entry.trial_runs[0] for entry in last(tmp_path).entries):
         assert f"\n{run.outcome}: {run.trial.first_symptom}: 4 of 4" in swept
         assert (tmp_path / "store" / run.folder / "report.html").exists()

@@ -7,7 +7,7 @@ from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from hypothesis import Phase, example, given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from splitbrain.harness.worlds import Shape
@@ -102,8 +102,7 @@ DEPARTURES = st.dictionaries(
 )
 
 
-# The tracer of the phase `explain` reads files, and the sandbox's refusal would hide the failure.
-@settings(deadline=None, max_examples=150, phases=set(Phase) - {Phase.explain})
+@settings(deadline=None, max_examples=150)
 @given(steps=STEPS, departures=DEPARTURES, ending=st.sampled_from(["close", "abort", "kill"]))
 @example(  # the third is written while the first is stuck and the second still under way
     steps=[("write", 1), ("wait", 100_000), ("write", 1), ("cut", "n1>n2"), ("wait", 300_000), ("write", 1)],
