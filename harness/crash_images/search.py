@@ -79,13 +79,13 @@ class ImageSearch:
         """`earlier` has the checks of earlier runs, and `read_known` returns the latest `Triage.known`."""
         self.points = Points(recording, Random(f"{recording.record.seed}/images"))
         if not self.points.counts:
-            if recording.has_mapped_writes and not recording.gaps[1:]:
+            if recording.gaps[1:]:
+                raise NoImages("the files beside `data` kept changing; keep the system's data in it")
+            if recording.has_mapped_writes:
                 raise NoImages(
                     f"the nodes wrote only through mmap ({', '.join(recording.mapped_files)}), and flushed "
                     "nothing; a power cut loses such writes unless the program calls msync"
                 )
-            if recording.gaps[1:]:
-                raise NoImages("the files beside `data` kept changing; keep the system's data in it")
             raise NoImages("no node changed a file in its directory `data`; keep the system's data there")
         self.tally, self._signs = Tally(), Signs()
         self.triage = Triage(recording, self._signs, self.tally, failures_max)

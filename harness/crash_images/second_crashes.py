@@ -9,7 +9,7 @@ Rules
 3. A recovery has far more places than that. Each gets a quick check, unless an earlier run has given it one.
 4. The image of a kill may lack pages of mapped files, and no later check could tell whether that mattered.
    Its recovery is not recorded.
-5. Second crashes get at most half of the thorough checks.
+5. Second crashes without a sign get at most half of the thorough checks, while first ones are left.
 """
 
 from __future__ import annotations
