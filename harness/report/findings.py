@@ -78,6 +78,8 @@ class Finding:
     """What the event at the time `at` is. It is `WRONG_EVENT` only if that event is wrong in itself."""
     event: int | None = None
     """The index of that event, if it belongs to a client's operation."""
+    missing_on: tuple[str, ...] = ()
+    """For a lost write, the nodes whose response lacked it. `nodes` are those that had acknowledged it."""
 
     @property
     def is_exit(self) -> bool:
@@ -324,6 +326,7 @@ def _build_lost_write_finding(
         client_node=write.node or "",
         title=f"{subject} that was later lost",
         event=write.index,
+        missing_on=operations.get_answering_nodes(missed),
     )
 
 

@@ -141,7 +141,8 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
     finding = main.finding if main else _locate_forbidden_line(results, logs)
     spans: list[FaultSpan] = []
     if run.history is not None and len(run.history):
-        spans = list_fault_spans(run.history, run.nodes, failed_nodes=finding.nodes if finding else ())
+        failed_nodes = (finding.missing_on or finding.nodes) if finding else ()
+        spans = list_fault_spans(run.history, run.nodes, failed_nodes=failed_nodes)
     spans = [_place_at_call(one, run.calls) for one in spans]
     carrying = call_diagram.list_carrying_calls(run.calls, main.operations) if main else []
     chosen = choose_key_faults(spans, _add_dependencies(run, finding), carrying, run.repeats)

@@ -64,6 +64,18 @@ def test_many_partitions_do_not_hide_one_power_cut(lost):
     assert "n2 lost power" in read_terminal_lines(lost.directory, 3)[1]
 
 
+@pytest.mark.parametrize("reader", ["n2", "n3"])
+def test_an_image_with_many_losses_tells_those_of_the_node_that_lacks_the_write(synthetic, tmp_path, reader):
+    story, nodes = Story(synthetic(10, 3, members=False), tmp_path), ["n1", "n2", "n3"]
+    needed = [{"node": node, "change": {"call": "create", "path": path}} for node in nodes for path in "abc"]
+    story.call(0.5, "n1", "add", 43)
+    story.inject("crash-images", 1, 2, nodes=nodes, lost="some", needed=needed)
+    story.call(20, reader, "read", None, [])
+    issue = render_issue(check(story))
+    assert "These are 3 of 9 losses" in issue
+    assert [node for node in nodes if f"On {node}, the creation" in issue] == [reader]
+
+
 def test_the_reruns_decide_which_faults_are_told(lost):
     record_reruns(lost, LOST, "power")
     analysis = check(lost)
