@@ -1,6 +1,7 @@
 """What the search of a recording checks first, with how many jobs, and what an image gets of the set-up."""
 
 import json
+import math
 from collections import Counter
 from random import Random
 from types import SimpleNamespace
@@ -13,6 +14,7 @@ from splitbrain.harness.crash_images.history import (
     consists_of_probes,
     list_reads_of_earlier_keys,
 )
+from splitbrain.harness.crash_images.jobs import QuickJob
 from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.search import ImageSearch
@@ -72,6 +74,31 @@ def test_second_crashes_get_half_of_the_thorough_checks_and_each_new_place_gets_
     taken = [second.take_point(first_crashes) for first_crashes in (1, 1, 3, 3, 9)]
     assert [point and point.place for point in taken] == ["end", None, "a", "b", None]
     assert [[point.place for point in batch] for batch in second.quick_batches] == [["c", "e"]]
+
+
+@pytest.mark.parametrize("end", ["hunt's budget", "untried places", "thorough checks"])
+def test_quick_checks_use_the_wait_for_a_hunts_last_thorough_checks(tmp_path, monkeypatch, end):
+    search = ImageSearch(record_writes(tmp_path, [(name, b"x") for name in "abcdef"]), tmp_path, Tally())
+    monkeypatch.setattr(search.triage, "choose_check", lambda running: None)
+    monkeypatch.setattr(f"{ImageSearch.__module__}.QUICK_POINTS_MAX", 1)
+    search._slots_min, search._is_thrifty = 2, True
+    quick = search._choose_job([])
+    thorough = search._choose_job([quick])
+    search._learn_signs(quick.points[0], set())
+
+    search._deadline = -math.inf
+    late = search._choose_job([thorough])
+    assert isinstance(late, QuickJob)
+    assert search._choose_job([thorough, late]) is None
+
+    if end == "hunt's budget":
+        search._quick_deadline = -math.inf
+    elif end == "untried places":
+        for point in search.points.list_in_turns({}):
+            search._learn_signs(point, set())
+    else:
+        del search._checks[thorough.directory]
+    assert search._choose_job([]) is None
 
 
 def test_a_recording_with_only_unflushed_mapped_writes_says_so(tmp_path):
