@@ -24,7 +24,7 @@ import msgspec
 from splitbrain.checkers import Checker
 from splitbrain.harness.history import INFO, History
 from splitbrain.harness.history.absent_results import describe_absent_results
-from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.verdict import Evidence, Verdict
 
 _POLLING = frozenset({"poll", "drain", "txn", "commit"})
 """Plain `kafka` does not use the result of a commit."""
@@ -49,11 +49,17 @@ class AbsentResultWrapper:
         verdict = self.checker.check(history)
         events = history.absent_results
         is_renumbered = self.by_process and (history.type[events] == INFO).any()
-        if not len(events) or (verdict.valid == "invalid" and not is_renumbered):
+        if not len(events):
             return verdict
         absent, details = describe_absent_results(history), {"absent results": len(events)}
         are_polls = {history.fs[f] for f in set(history.f[events].tolist())} <= _POLLING
-        if verdict.valid == "unknown" or (self.tolerates_polls and are_polls):
+        is_tolerated = self.tolerates_polls and are_polls
+        if verdict.valid == "invalid" and not is_renumbered:
+            doubts = (
+                [] if is_tolerated else [Evidence(kind="absent-results", summary=f"Not decided: {absent}.")]
+            )
+            return msgspec.structs.replace(verdict, doubts=[*verdict.doubts, *doubts])
+        if verdict.valid == "unknown" or is_tolerated:
             summary = f"{verdict.summary} Note that {absent}."
             return msgspec.structs.replace(verdict, summary=summary, details=verdict.details | details)
         summary = f"Not decided: {absent}." + " The other operations pass." * (verdict.valid != "invalid")

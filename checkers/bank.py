@@ -38,6 +38,7 @@ from splitbrain.checkers._common.decimals import (
     to_exact_number,
     to_json_number,
 )
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -105,19 +106,23 @@ class Bank:
             for event in [int(operations.complete[row])]
         ]
         count = sum(map(len, errors.values()))
+        doubts: list[Evidence] = []
+        if rounded:
+            row, what = rounded[0]
+            reason = (
+                f"Not decided: {describe.format_process(history, row)} {what}, "
+                f"and {len(rounded)} of {len(reads)} reads "
+                "are off by so little that rounding may explain it. Use whole numbers, such as cents."
+            )
+            doubts.append(Evidence(kind="rounding", summary=reason))
         valid: Validity = "valid"
         summary = f"All {len(reads)} reads sum to {to_json_number(total)}."
         if evidence:
             valid = "invalid"
             summary = f"{count} of {len(reads)} reads are wrong: {evidence[0].summary}"
-        elif rounded:
+        elif doubts:
             valid = "unknown"
-            row, what = rounded[0]
-            summary = (
-                f"Not decided: {describe.format_process(history, row)} {what}, "
-                f"and {len(rounded)} of {len(reads)} reads "
-                "are off by so little that rounding may explain it. Use whole numbers, such as cents."
-            )
+            summary = doubts[0].summary
         elif (unseen := _count_transfers_missing_from_reads(history, reads)) > UNSEEN_MAX:
             valid = "unknown"
             summary = (
@@ -128,7 +133,8 @@ class Bank:
             checker=self.name,
             valid=valid,
             summary=summary,
-            evidence=evidence[:EVIDENCE_MAX],
+            evidence=select_examples(evidence, EVIDENCE_MAX),
+            doubts=doubts,
             details={
                 "reads": len(reads),
                 "total": to_json_number(total),

@@ -177,6 +177,13 @@ class FinalReads:
     ) -> Verdict:
         by_kind = {kind: [one for one in evidence if one.kind == kind] for kind in (LOST, DIVERGED)}
         details: dict[str, Any] = {"keys": keys, **{kind: len(found) for kind, found in by_kind.items()}}
+        doubts: list[Evidence] = []
+        if undecided:
+            why = (
+                f"Key {undecided[0]} had not converged, but not every node was read when its time was up "
+                f"({self._deadline}). A final read is missing."
+            )
+            doubts.append(Evidence(kind="not-read", summary=why))
         if shown := [one for found in by_kind.values() for one in found[:_EVIDENCE_MAX]]:
             more = f" Of {keys:,} keys, {details[LOST]:,} are lost and {details[DIVERGED]:,} differ."
             return Verdict(
@@ -184,15 +191,11 @@ class FinalReads:
                 valid="invalid",
                 summary=shown[0].summary + more * (len(evidence) > 1),
                 evidence=shown,
+                doubts=doubts,
                 details=details | self.build_excuses(evidence),
             )
-        if undecided or not keys:
-            summary = (
-                f"Key {undecided[0]} had not converged, but not every node was read when its time was up "
-                f"({self._deadline}). A final read is missing."
-                if keys
-                else "There is nothing to judge: no write was attempted."
-            )
+        if doubts or not keys:
+            summary = doubts[0].summary if keys else "There is nothing to judge: no write was attempted."
             return Verdict(checker=checker, valid="unknown", summary=summary, details=details)
         summary = f"The nodes converged on {'their key' if keys == 1 else f'all {keys:,} keys'}."
         return Verdict(checker=checker, valid="valid", summary=summary, details=details)

@@ -139,22 +139,27 @@ class Counter:
                     )
                 )
         total = int(reads.sum())
+        doubts: list[Evidence] = []
+        if doubtful:
+            reason = (
+                f"Not decided: {doubtful} of {total} reads are out of bounds by so little that rounding may "
+                "explain it. Use whole numbers."
+            )
+            doubts.append(Evidence(kind="rounding", summary=reason))
         valid: Validity = "valid"
         summary = f"All {total} reads are within the bounds of what was added."
         if wrong:
             valid = "invalid"
             summary = f"{wrong} of {total} reads are out of bounds: {evidence[0].summary}"
-        elif doubtful:
+        elif doubts:
             valid = "unknown"
-            summary = (
-                f"Not decided: {doubtful} of {total} reads are out of bounds by so little that rounding may "
-                "explain it. Use whole numbers."
-            )
+            summary = doubts[0].summary
         return Verdict(
             checker=self.name,
             valid=valid,
             summary=summary,
             evidence=evidence,
+            doubts=doubts,
             details={"reads": total, "adds": int(adds.sum()), "out of bounds": wrong},
         )
 

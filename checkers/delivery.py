@@ -39,6 +39,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.harness.history import FAIL, INFO, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, pick_most_severe_validity
@@ -77,6 +78,14 @@ class Delivery:
         for queue in queues:
             counts.update(queue.summary_counts)
         evidence = [one for queue in queues for one in queue.collect_evidence(self.guarantee)]
+        doubts: list[Evidence] = []
+        if counts["missing"] and self.guarantee != "at-most-once":
+            reason = (
+                f"{counts['missing']} of {counts['acknowledged']} acknowledged elements are missing, and may "
+                f"be lost: {counts['not looked for']} of them were put in after the queue was last found "
+                f"empty (a final drain is missing), and dequeues of unknown outcome may have taken the rest."
+            )
+            doubts.append(Evidence(kind="may-be-lost", summary=reason))
         validities: list[Validity] = ["valid"]
         if evidence:
             validities.append("invalid")
@@ -85,13 +94,9 @@ class Delivery:
             validities.append("unknown")
             missing = "no enqueue was acknowledged" if not counts["acknowledged"] else "nothing was delivered"
             summary = f"There is nothing to judge: {missing}."
-        elif counts["missing"] and self.guarantee != "at-most-once":
+        elif doubts:
             validities.append("unknown")
-            summary = (
-                f"{counts['missing']} of {counts['acknowledged']} acknowledged elements are missing, and may "
-                f"be lost: {counts['not looked for']} of them were put in after the queue was last found "
-                f"empty (a final drain is missing), and dequeues of unknown outcome may have taken the rest."
-            )
+            summary = doubts[0].summary
         else:
             gone = counts["missing"] + counts["lost"]
             summary = (
@@ -103,7 +108,8 @@ class Delivery:
             checker=self.name,
             valid=pick_most_severe_validity(validities),
             summary=summary,
-            evidence=evidence[:EVIDENCE_MAX],
+            evidence=select_examples(evidence, EVIDENCE_MAX),
+            doubts=doubts,
             details={
                 **{what: counts[what] for what in _COUNTS},
                 "seconds to delivery": compute_quantiles(

@@ -73,17 +73,20 @@ class FinalChecks:
             return Verdict(checker=self.name, valid="unknown", summary=f"An operation is malformed: {error}.")
         violations = [build_evidence(run, found) for found in find_violations(run, run.polls)]
         doubts = [*_list_doubts(run)]
-        late = [] if violations or doubts or run.timely is None else list_unfinished_work(run, run.timely)
+        failed = {one.details.get("check") for one in (*violations, *doubts)}
+        unfinished = [] if run.timely is None else list_unfinished_work(run, run.timely)
+        late = [work for work in unfinished if work.poll.name not in failed]
         notes = {work.poll.name: _describe_lateness(run, work.poll) for work in late}
         # The trickle may have repaired a wrong row, as a deposit does with an overdrawn account.
         repaired = [work.poll.name for work in late if work.poll.query.expect == "nothing"]
-        doubts += [Evidence(kind="late", summary=notes[name]) for name in repaired]
+        doubts += [Evidence(kind="late", summary=notes[name], details={"check": name}) for name in repaired]
         if found := violations or doubts:
             return Verdict(
                 checker=self.name,
                 valid="invalid" if violations else "unknown",
                 summary=" ".join(one.summary for one in (*violations, *doubts)),
                 evidence=found,
+                doubts=doubts,
             )
         count = sum(one.effect == "ok" for one in run.submissions)
         sent = [f"{count:,} acknowledged operations"] * bool(run.submissions or not run.load)
@@ -102,6 +105,12 @@ def _describe_lateness(run: Run, poll: Poll) -> str:
     )
 
 
+def _build_doubt(kind: str, key: str, predicate: str) -> Evidence:
+    return Evidence(
+        kind=kind, summary=f"The check “{key}” {predicate}.", details={"check": get_check_name(key)}
+    )
+
+
 def _list_doubts(run: Run) -> Iterator[Evidence]:
     if not run.last_attempts:
         yield Evidence(kind="check-did-not-run", summary="No final check was made.")
@@ -113,22 +122,22 @@ def _list_doubts(run: Run) -> Iterator[Evidence]:
                 len(sent & row) > 1 for row in poll.result.ids
             ):
                 why = "has several IDs in one row, which hides repetitions: return a line or item for each"
-                yield Evidence(kind="ambiguous-row", summary=f"The check “{name}” {why}.")
+                yield _build_doubt("ambiguous-row", name, why)
             if run.may_be_one_page(poll):
                 why = (
                     f"lacks IDs, but its {poll.result.size:,} rows look like a page limit: raise it in "
                     "the request, or set `next`"
                 )
-                yield Evidence(kind="page-limit", summary=f"The check “{name}” {why}.")
+                yield _build_doubt("page-limit", name, why)
         elif last is None or last.type != "ok":
             why = "the run ended first" if last is None else str(last.error)
-            yield Evidence(kind="check-did-not-run", summary=f"The check “{name}” could not run: {why}.")
+            yield _build_doubt("check-did-not-run", name, f"could not run: {why}")
         else:
             why = "results kept changing. If workers fall behind, lower --rate"
             if name == get_check_name(name):
                 why += ". If they differ between nodes, `every_replica = true` makes that a failure"
                 why += ". If the program is a single server, set `nodes = 1`"
-            yield Evidence(kind="not-settled", summary=f"The check “{name}” is undecided: {why}.")
+            yield _build_doubt("not-settled", name, f"is undecided: {why}")
 
 
 @dataclass(frozen=True)

@@ -44,7 +44,7 @@ from splitbrain.checkers._common.time_bounds import build_lateness_excuse_detail
 from splitbrain.harness.faults.operations import find_first_start
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns
 from splitbrain.harness.history import History
-from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.verdict import Evidence, Verdict
 
 _EARLY = "early expiry"
 _OVERDUE = "overdue expiry"
@@ -117,6 +117,10 @@ class Leases:
         evidence = build_evidence_per_anomaly_kind(violations or anomalies)
         renewals = sum(call.ended is not None for lease in leases for call in lease.renewals)
         details = {"leases": len(granted), "renewals": renewals, "reads": len(reads)}
+        doubts: list[Evidence] = []
+        if lingering:
+            why = f"The history ends within the grace of {self.grace:g} s, but {lingering[0].text}."
+            doubts.append(Evidence(kind="not-settled", summary=why))
         if anomalies:
             return Verdict(
                 checker=self.name,
@@ -124,13 +128,14 @@ class Leases:
                 outcome="liveness" if {one.kind for one in violations} == {_OVERDUE} else "safety",
                 summary=evidence[0].summary + ("" if violations else " Clock faults allow that."),
                 evidence=evidence,
+                doubts=doubts if violations else [],
                 details={**details, **build_lateness_excuse_details(evidence, _TIMED_KINDS, ["speed"])},
             )
         if not granted or not any(read.keys for read in reads):
             summary = "There is nothing to check: no read showed the key of a lease."
             return Verdict(checker=self.name, valid="unknown", summary=summary, details=details)
-        if lingering:
-            summary = f"The history ends within the grace of {self.grace:g} s, but {lingering[0].text}."
+        if doubts:
+            summary = doubts[0].summary
             return Verdict(checker=self.name, valid="unknown", summary=summary, details=details)
         summary = f"{len(reads)} reads agree with {len(granted)} leases and their {renewals} renewals."
         return Verdict(checker=self.name, valid="valid", summary=summary, details=details)

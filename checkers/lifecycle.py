@@ -23,7 +23,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers._common.findings import EVIDENCE_MAX
+from splitbrain.checkers._common.findings import EVIDENCE_MAX, select_examples
 from splitbrain.harness.faults.timeline import is_fault_operation
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
@@ -73,9 +73,19 @@ class ObjectLifecycle:
             checker=self.name,
             valid=valid,
             summary=evidence[0].summary if evidence else summary,
-            evidence=evidence[:EVIDENCE_MAX],
+            evidence=_abridge(evidence),
             details={"changes": changes, "reads": reads, "violations": len(evidence)},
         )
+
+
+def _abridge(evidence: Sequence[Evidence]) -> list[Evidence]:
+    """Return a few examples. The last of each kind also names the changes that the omitted ones undo."""
+    examples = select_examples(evidence, EVIDENCE_MAX)
+    last_by_kind = {one.kind: one for one in examples}
+    for one in evidence[EVIDENCE_MAX:]:
+        if "undone" in one.details and one is not last_by_kind[one.kind]:
+            last_by_kind[one.kind].details["undone"] += one.details["undone"]
+    return examples
 
 
 @dataclass(frozen=True, slots=True)

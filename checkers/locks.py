@@ -38,6 +38,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.monotonic import find_monotonicity_violations
 from splitbrain.checkers._common.time_bounds import (
     NEEDS_QUORUM,
@@ -127,7 +128,7 @@ class Locks:
             valid=pick_most_severe_validity(validities),
             outcome="liveness" if stuck else "safety",
             summary=summary,
-            evidence=evidence[:EVIDENCE_MAX],
+            evidence=select_examples(evidence, EVIDENCE_MAX),
             details={
                 "holds": holds,
                 "overlapping holds": overlapping,

@@ -53,20 +53,26 @@ class Offsets:
         counts = Counter(one.kind for one in anomalies)
         evidence = [next(one for one in anomalies if one.kind == kind).to_evidence() for kind in counts]
         sent, unread = sum(len(log.sends) for log in logs), sum(log.count_unread_messages() for log in logs)
+        doubts: list[Evidence] = []
+        if unread:
+            reason = f"{unread} of {sent} messages were not polled, and no client read their log to its end."
+            doubts.append(Evidence(kind="not-read", summary=reason))
         valid: Validity = "unknown"
         if evidence:
             valid, summary = "invalid", evidence[0].summary
         elif not sent:
             summary = "There is nothing to judge: no send was acknowledged."
-        elif unread:
-            summary = f"{unread} of {sent} messages were not polled, and no client read their log to its end."
+        elif doubts:
+            summary = doubts[0].summary
         else:
             valid, summary = (
                 "valid",
                 f"All {sent} messages were polled at their offsets, and none was skipped.",
             )
         details = {"acknowledged": sent, **counts}
-        return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
+        return Verdict(
+            checker=self.name, valid=valid, summary=summary, evidence=evidence, doubts=doubts, details=details
+        )
 
 
 class _SuccessfulOperation(NamedTuple):

@@ -74,6 +74,10 @@ class Replicas:
                     )
                     for key, copies in list(value["differences"].items())[:_EVIDENCE_MAX]
                 ],
+                doubts=[
+                    Evidence(kind="not-read", summary=f"{node} did not return its copy: {why}.")
+                    for node, why in silent.items()
+                ],
                 details={
                     **details,
                     "keys that differ": differing,

@@ -25,6 +25,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.initial_values import expand_initial_option
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import from_hashable, make_hashable
@@ -85,21 +86,25 @@ class Set:
             "not looked for": sum(one.not_looked_for for one in sets),
         }
         evidence = [shown for one in sets for shown in _collect_last_read_evidence(history, one)]
+        doubts: list[Evidence] = []
+        if unread:
+            reason = "There is nothing to judge: no read succeeded" + (
+                "." if len(rows_of) == 1 else f" of {unread} of {len(rows_of)} sets."
+            )
+            doubts.append(Evidence(kind="not-read", summary=reason))
+        if counts["not looked for"]:
+            reason = (
+                f"{counts['not looked for']} of {counts['acknowledged']} acknowledged elements were never "
+                f"looked for: they were acknowledged after the last read had begun. A final read is missing."
+            )
+            doubts.append(Evidence(kind="not-read", summary=reason))
         valid: Validity = "valid"
         if evidence:
             valid = "invalid"
             summary = evidence[0].summary
-        elif unread:
+        elif doubts:
             valid = "unknown"
-            summary = "There is nothing to judge: no read succeeded" + (
-                "." if len(rows_of) == 1 else f" of {unread} of {len(rows_of)} sets."
-            )
-        elif counts["not looked for"]:
-            valid = "unknown"
-            summary = (
-                f"{counts['not looked for']} of {counts['acknowledged']} acknowledged elements were never "
-                f"looked for: they were acknowledged after the last read had begun. A final read is missing."
-            )
+            summary = doubts[0].summary
         else:
             summary = (
                 f"All {counts['acknowledged']} acknowledged elements were read at the end; "
@@ -109,7 +114,8 @@ class Set:
             checker=self.name,
             valid=valid,
             summary=summary,
-            evidence=evidence[:EVIDENCE_MAX],
+            evidence=select_examples(evidence, EVIDENCE_MAX),
+            doubts=doubts,
             details=dict(counts),
         )
 

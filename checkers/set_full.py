@@ -39,6 +39,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.initial_values import expand_initial_option
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
@@ -126,6 +127,19 @@ class SetFull:
             total.update(one.counts)
             latencies += one.stable_latencies
             evidence += one.collect_evidence(self.linearizable)
+        doubts: list[Evidence] = []
+        if total["never read"]:
+            reason = (
+                f"{total['never read']} of {total['acknowledged']} acknowledged elements were never looked "
+                f"for: no read that began after their acknowledgement succeeded. A final read is missing."
+            )
+            doubts.append(Evidence(kind="not-read", summary=reason))
+        if total["lagging"]:
+            reason = (
+                f"{total['lagging']} elements are missing from the last read, but its node was still allowed "
+                "to lag. A final read is missing."
+            )
+            doubts.append(Evidence(kind="may-be-lost", summary=reason))
         validities: list[Validity] = ["valid"]
         excuses: dict[str, list[str]] = {}
         if evidence:
@@ -139,18 +153,9 @@ class SetFull:
             validities.append("unknown")
             missing = "no add was acknowledged" if total["reads"] else "no read succeeded"
             summary = f"There is nothing to judge: {missing}."
-        elif total["never read"]:
+        elif doubts:
             validities.append("unknown")
-            summary = (
-                f"{total['never read']} of {total['acknowledged']} acknowledged elements were never looked "
-                f"for: no read that began after their acknowledgement succeeded. A final read is missing."
-            )
-        elif total["lagging"]:
-            validities.append("unknown")
-            summary = (
-                f"{total['lagging']} elements are missing from the last read, but its node was still allowed "
-                "to lag. A final read is missing."
-            )
+            summary = doubts[0].summary
         elif self.on_every_node and (
             evidence := [one for own in sets.values() for one in own.find_nodes_behind()]
         ):
@@ -170,7 +175,8 @@ class SetFull:
             checker=self.name,
             valid=pick_most_severe_validity(validities),
             summary=summary,
-            evidence=evidence[:EVIDENCE_MAX],
+            evidence=select_examples(evidence, EVIDENCE_MAX),
+            doubts=doubts,
             details={
                 **{what: total[what] for what in (*_COUNTS, *[DIVERGED] * bool(final))},
                 **excuses,

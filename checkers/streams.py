@@ -70,21 +70,28 @@ class StreamContentsChecker:
             del found["duplicated"]
         evidence = [_anomalies_to_evidence(list(some.values())) for some in found.values() if some]
         count, complete = len(stream.acknowledged), [scan for scan in stream.scans if scan.is_complete]
+        doubts: list[Evidence] = []
+        if not complete:
+            reason = f"No client read the stream to its end, so {count:,} messages may be lost or not."
+            doubts.append(Evidence(kind="not-read", summary=reason))
+        if stream.is_in_doubt and any(stream.find_missing_messages()):
+            reason = "Messages are missing, but a read of unknown outcome may have consumed them."
+            doubts.append(Evidence(kind="may-be-lost", summary=reason))
         valid: Validity = "unknown"
         if evidence:
             valid, summary = "invalid", evidence[0].summary
         elif not count:
             summary = "There is nothing to check: no message was acknowledged."
-        elif not complete:
-            summary = f"No client read the stream to its end, so {count:,} messages may be lost or not."
-        elif stream.is_in_doubt and any(stream.find_missing_messages()):
-            summary = "Messages are missing, but a read of unknown outcome may have consumed them."
+        elif doubts:
+            summary = doubts[0].summary
         else:
             nodes = ", ".join(sorted({str(scan.begin.node) for scan in complete}))
             valid = "valid"
             summary = f"{count:,} messages were acknowledged, and reads to the end on {nodes} missed none."
         details = {"acknowledged": count, **{kind: len(some) for kind, some in found.items() if some}}
-        return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
+        return Verdict(
+            checker=self.name, valid=valid, summary=summary, evidence=evidence, doubts=doubts, details=details
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,6 +32,10 @@ TESTED = "tested"
 UNTESTED = "untested"
 """The keys in `Verdict.details` for what the run did and did not test: a sentence, or a list of them."""
 
+FINDINGS = "findings"
+"""The key in `Verdict.details` for what breaks no promise, but deserves a look. It maps a title, which is the
+same in every run, to a sentence."""
+
 SAFETY_ONLY_FROM = "only safety from"
 """The key in `Verdict.details` that maps each node to the time of the first fault on it that no system has to
 survive."""
@@ -143,6 +147,9 @@ class Verdict(msgspec.Struct, kw_only=True, omit_defaults=True):
     verdict."""
     excuse: Excuse | None = None
     """Why the judge did not count what the checker found. A checker leaves it None."""
+    doubts: list[Evidence] = []
+    """The parts of the history that the checker could not decide, even if it found violations in others. If
+    those are excused, a doubt still keeps the run from passing."""
 
 
 class Violation(msgspec.Struct, kw_only=True, frozen=True):

@@ -1,15 +1,26 @@
-"""Builds the verdict of a checker that applies a few rules to single operations."""
+"""Selects a verdict's evidence, and builds the verdict of a checker that applies a few simple rules."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from splitbrain.checkers._common import describe
 from splitbrain.harness.history import Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 EVIDENCE_MAX = 5
+
+
+def select_examples(evidence: Sequence[Evidence], count: int) -> list[Evidence]:
+    """Return the first `count` anomalies, and one of each further kind, so that no kind hides another."""
+    selected = [*evidence[:count]]
+    kinds = {one.kind for one in selected}
+    for one in evidence[count:]:
+        if one.kind not in kinds:
+            kinds.add(one.kind)
+            selected.append(one)
+    return selected
 
 
 class RuleResults:
@@ -35,15 +46,21 @@ class RuleResults:
         """Return the verdict. It is unknown if a rule in `needed` was never applied."""
         valid: Validity = "valid"
         summary = f"All {self._checked.total()} observations are as promised."
+        doubts: list[Evidence] = []
+        if missing := [kind for kind in needed if not self._checked[kind]]:
+            doubts.append(
+                Evidence(kind="not-judged", summary=f"No operation tested for {', '.join(missing)}.")
+            )
         if self._evidence:
             valid, summary = "invalid", self._evidence[0].summary
-        elif missing := [kind for kind in needed if not self._checked[kind]]:
-            valid, summary = "unknown", f"No operation tested for {', '.join(missing)}."
+        elif doubts:
+            valid, summary = "unknown", doubts[0].summary
         details = {"checked": dict(self._checked), "violations": len(self._evidence)}
         return Verdict(
             checker=checker,
             valid=valid,
             summary=summary,
-            evidence=self._evidence[:EVIDENCE_MAX],
+            evidence=select_examples(self._evidence, EVIDENCE_MAX),
+            doubts=doubts,
             details=details,
         )

@@ -14,7 +14,7 @@ from splitbrain.checkers.elle._workloads import find_dependencies
 from splitbrain.checkers.elle.graph import find_graph_level_for_anomalies
 from splitbrain.checkers.elle.transactions import Transactions, Workload, validate_workload
 from splitbrain.harness.history import OK
-from splitbrain.harness.verdict import Validity, Verdict
+from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 if TYPE_CHECKING:
     from splitbrain.checkers.elle import cases
@@ -79,11 +79,15 @@ class Analysis:
         one_of_each = list({case.type: case for case in reversed(shown)}.values())[::-1]
         rest = [case for case in shown if case not in one_of_each]
         ruled_out, also = consistency.find_ruled_out_models(self.cases)
+        undecided = [*self.doubts, *(f"the search for {name} was cut short" for name in self.unsure)]
         return Verdict(
             checker=checker,
             valid=self.valid,
             summary=self._build_summary(ruled_out),
-            evidence=[case.to_evidence() for case in (one_of_each + rest)[:EVIDENCE_MAX]],
+            evidence=[
+                case.to_evidence() for case in (one_of_each + rest)[: max(EVIDENCE_MAX, len(one_of_each))]
+            ],
+            doubts=[Evidence(kind="gave-up", summary=f"Not decided: {reason}.") for reason in undecided],
             details={
                 "workload": self.workload,
                 "consistency models": list(self.options.models),

@@ -79,6 +79,7 @@ class EvidenceForPass:
             outcome="liveness" if lacks[0].needs_recovery else "safety" if self.safety_only else "test",
             summary=lacks[0].sentence + f" {self.lag_advice}." * is_lag,
             evidence=[_build_evidence(finding, history) for finding in lacks],
+            doubts=[_build_evidence(finding, history) for finding in missing if not finding.needs_recovery],
             details=details,
         )
 

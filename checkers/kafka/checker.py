@@ -76,16 +76,17 @@ class KafkaChecker:
             return Verdict(checker=self.name, valid="unknown", summary=str(error))
         evidence = list(logs.find_anomalies(self.delivery))
         sent, unread = len(logs.committed), len(logs.unread)
+        doubts: list[Evidence] = []
+        if unread:
+            reason = f"{unread} of {sent} messages were not polled, and no client read their log to its end."
+            doubts.append(Evidence(kind="not-read", summary=reason))
         valid: Validity = "unknown"
         if evidence:
             valid, summary = "invalid", evidence[0].summary
         elif not sent:
             summary = "There is nothing to judge: no send was committed."
-        elif unread:
-            summary = (
-                f"{unread} of {sent} messages were not polled, and no client read their log to its end. "
-                "The others show no anomaly."
-            )
+        elif doubts:
+            summary = f"{doubts[0].summary} The others show no anomaly."
         elif self.delivery and not len(logs.list_consumed(self.delivery)):
             summary = f"The group consumed no message, so {self.delivery} delivery was not tested."
         else:
@@ -94,7 +95,9 @@ class KafkaChecker:
                 line = history.get_line_number(blind)
                 summary += f" The group may have skipped some after line {line}, whose poll has no result."
         details = {"committed": sent, **{one.details["kind"]: one.details["count"] for one in evidence}}
-        return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
+        return Verdict(
+            checker=self.name, valid=valid, summary=summary, evidence=evidence, doubts=doubts, details=details
+        )
 
 
 def _pair_neighbours(rows: Integers, group: Integers) -> tuple[Integers, Integers]:

@@ -521,6 +521,14 @@ class _LinearizabilityCheck:
 
     def _build_verdict(self, operation_count: int, key_count: int) -> Verdict:
         scope = f"{operation_count} operations" + (f" on {key_count} keys" if key_count > 1 else "")
+        doubts: list[Evidence] = []
+        if self.undecided:
+            name, why = next(iter(self.undecided.items()))
+            reason = (
+                f"Not decided for {len(self.undecided)} of {key_count} keys (key {name}: {why}). Shorter "
+                f"histories per key, fewer clients per key or unique written values make it decidable."
+            )
+            doubts.append(Evidence(kind="gave-up", summary=reason))
         validities: list[Validity] = ["valid"]
         evidence = [
             one.evidence()
@@ -538,13 +546,9 @@ class _LinearizabilityCheck:
             of = f" on {len(self.violations)} of {key_count} keys" if key_count > 1 else ""
             shown = f": {evidence[0].summary}" if evidence else "."
             summary = f"Not linearizable{of}{shown}"
-        elif self.undecided:
+        elif doubts:
             validities.append("unknown")
-            name, why = next(iter(self.undecided.items()))
-            summary = (
-                f"Not decided for {len(self.undecided)} of {key_count} keys (key {name}: {why}). Shorter "
-                f"histories per key, fewer clients per key or unique written values make it decidable."
-            )
+            summary = doubts[0].summary
         elif not (self.history.operations.outcome == OK).any():
             validities.append("unknown")
             summary = (
@@ -559,6 +563,7 @@ class _LinearizabilityCheck:
             valid=pick_most_severe_validity(validities),
             summary=summary,
             evidence=evidence,
+            doubts=doubts,
             details={
                 "operations": operation_count,
                 "keys": key_count,

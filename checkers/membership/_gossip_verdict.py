@@ -81,6 +81,7 @@ def build_verdict(checker: str, history: History, pools: Sequence[PoolFindings])
         valid=valid,
         summary=f"{summary.removesuffix('.')}.",
         evidence=shown,
+        doubts=[Evidence(kind="not-judged", summary=reason) for reason in totals["doubts"]],
         details={
             **totals,
             **build_lateness_excuse_details(evidence, _TIMED_KINDS, NEEDS_RUNNING_NODES),

@@ -35,6 +35,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_lateness_excuse_details
 from splitbrain.checkers.membership._instances import (
     ServiceInstance,
@@ -100,7 +101,7 @@ class Discovery:
             checker=self.name,
             valid=valid,
             summary=f"{summary}." if valid == "valid" else f"{summary}; bound: {self.bound:g} s.",
-            evidence=check.evidence[:EVIDENCE_MAX],
+            evidence=select_examples(check.evidence, EVIDENCE_MAX),
             details={
                 "instances": len(ran),
                 "looks": len(looks),

@@ -31,6 +31,7 @@ from typing import Any
 import numpy as np
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.monotonic import find_monotonicity_violations
 from splitbrain.checkers.versions.servers import ServerIncarnations
 from splitbrain.harness.history import OK, History
@@ -80,7 +81,7 @@ class LookupIndexes:
             checker=self.name,
             valid="invalid" if evidence else "valid",
             summary=evidence[0].summary if evidence else summary,
-            evidence=evidence[:EVIDENCE_MAX],
+            evidence=select_examples(evidence, EVIDENCE_MAX),
             details={"answers": len(rows), "indexes": indexes, "violations": len(evidence)},
         )
 

@@ -34,6 +34,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.time_bounds import NEEDS_RUNNING_NODES, build_lateness_excuse_details
 from splitbrain.checkers.membership._membership import MembershipHistory, StablePeriod
@@ -77,17 +78,20 @@ class UserEvents:
         check = _UserEventCheck(self, MembershipHistory.from_history(history, nodes), fired, looks)
         check.check_reports_of_delivered_events()
         check.check_delivery_deadlines()
+        doubts: list[Evidence] = []
+        if check.unseen:
+            reason = f"No client checked in time whether {check.unseen} deliveries were made"
+            doubts.append(Evidence(kind="not-read", summary=reason))
         validities: list[Validity] = ["valid"]
         if check.evidence:
             validities.append("invalid")
             summary = check.evidence[0].summary.rstrip(".")
-        elif not check.seconds or check.unseen:
+        elif doubts:
             validities.append("unknown")
-            summary = (
-                f"No client checked in time whether {check.unseen} deliveries were made"
-                if check.unseen
-                else "There is nothing to judge: no event had undisturbed agents to spread to"
-            )
+            summary = doubts[0].summary
+        elif not check.seconds:
+            validities.append("unknown")
+            summary = "There is nothing to judge: no event had undisturbed agents to spread to"
         else:
             summary = (
                 "Events reached every connected agent, and none arrived twice. "
@@ -98,7 +102,8 @@ class UserEvents:
             checker=self.name,
             valid=valid,
             summary=f"{summary}." if valid == "valid" else f"{summary}; {bound}.",
-            evidence=check.evidence[:EVIDENCE_MAX],
+            evidence=select_examples(check.evidence, EVIDENCE_MAX),
+            doubts=doubts,
             details={
                 "events": len(fired),
                 "looks": len(looks),

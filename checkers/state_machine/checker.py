@@ -100,12 +100,16 @@ class MatchesModel:
         answered = Counter(op.f for op in events if op.type == "ok")
         details: dict[str, Any] = {"responses": dict(sorted(answered.items())), "instances": instances}
         unanswered = sorted({op.f for op in events} - answered.keys())
+        doubts: list[Evidence] = []
+        if undecided:
+            reason = f"The search gave up on instance {undecided[0]} after {self.steps_max:,} steps."
+            doubts.append(Evidence(kind="gave-up", summary=reason))
         valid: Validity = "unknown"
         if evidence:
             evidence.sort(key=lambda one: one.accused or 0)
             valid, summary = "invalid", evidence[0].summary
-        elif undecided:
-            summary = f"The search gave up on instance {undecided[0]} after {self.steps_max:,} steps."
+        elif doubts:
+            summary = doubts[0].summary
         elif all(rules[f].read_only for f in answered):
             summary = "No write got a response, so the model was not tested."
             if write := next((f for f in unanswered if not rules[f].read_only), None):
@@ -122,7 +126,9 @@ class MatchesModel:
                 summary += f" {details['untested']}"
         if undecided:
             details["undecided keys"] = list(undecided)
-        return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
+        return Verdict(
+            checker=self.name, valid=valid, summary=summary, evidence=evidence, doubts=doubts, details=details
+        )
 
 
 def _has_faults(history: History) -> bool:

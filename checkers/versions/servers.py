@@ -34,6 +34,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.initial_values import annotate_with_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
@@ -120,7 +121,7 @@ class ServerLocalReads:
             checker=self.name,
             valid=pick_most_severe_validity(validities),
             summary=summary,
-            evidence=evidence[:EVIDENCE_MAX],
+            evidence=select_examples(evidence, EVIDENCE_MAX),
             details=details,
         )
         return annotate_with_initial_values(verdict, versions.found_out)

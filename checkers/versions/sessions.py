@@ -45,6 +45,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.initial_values import annotate_with_initial_values
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import VersionDescriber
@@ -430,13 +431,17 @@ class _SessionCheck:
                 "no "
                 f"versions"
             )
+        doubts: list[Evidence] = []
+        if self.doubts:
+            reason = f"Not all can be judged: {'; '.join(self.doubts)}."
+            doubts.append(Evidence(kind="not-judged", summary=reason))
         validities: list[Validity] = ["valid"]
         if evidence:
             validities.append("invalid")
             summary = evidence[0].summary
-        elif self.doubts:
+        elif doubts:
             validities.append("unknown")
-            summary = f"Not all can be judged: {'; '.join(self.doubts)}."
+            summary = doubts[0].summary
         else:
             sessions = int(self.session.max()) + 1
             held = ", ".join(f"{name} ({checked_counts[name]} operations)" for name in kept)
@@ -454,7 +459,8 @@ class _SessionCheck:
             checker=self.checker.name,
             valid=pick_most_severe_validity(validities),
             summary=summary,
-            evidence=evidence[:EVIDENCE_MAX],
+            evidence=select_examples(evidence, EVIDENCE_MAX),
+            doubts=doubts,
             details=self._build_verdict_details(checked_counts, len(impossible), unchecked_key_count),
         )
 

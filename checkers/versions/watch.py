@@ -40,6 +40,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.findings import select_examples
 from splitbrain.checkers._common.quantiles import compute_quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.time_bounds import NEEDS_QUORUM, build_lateness_excuse_details
@@ -117,7 +118,7 @@ class Watch:
             checker=self.name,
             valid=pick_most_severe_validity(validities),
             summary=summary,
-            evidence=evidence[:EVIDENCE_MAX],
+            evidence=select_examples(evidence, EVIDENCE_MAX),
             details={
                 **figures,
                 "violations": len(evidence),

@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from splitbrain.harness.store.records import KEPT, Results
+from splitbrain.harness.verdict import FINDINGS, Verdict
 
 
 def list_untested(results: Results) -> list[str]:
     """Return the sentences on what the run could not show. Old results have them only in their verdicts."""
     notes = (verdict.details.get("untested") for verdict in results.verdicts)
     return results.untested or [note for note in notes if isinstance(note, str)]
+
+
+def collect_findings(verdicts: Iterable[Verdict]) -> dict[str, str]:
+    """Return the sentence of each finding, by its title. A user's checker may have other data there."""
+    tables = (verdict.details.get(FINDINGS) for verdict in verdicts)
+    return {title: str(text) for table in tables if isinstance(table, dict) for title, text in table.items()}
 
 
 def format_coverage_lines(results: Results, *, follows_summary: bool = True) -> list[str]:
@@ -23,5 +32,6 @@ def format_coverage_lines(results: Results, *, follows_summary: bool = True) -> 
 
 
 def format_log_findings(results: Results) -> list[str]:
-    """Return one line for each error that a node logged and survived."""
-    return [f"error in a log: {one.title}; {one.occurrences}" for one in results.log_findings]
+    """Return one line for each finding, and for each error that a node logged and survived."""
+    findings = [f"finding: {sentence}" for sentence in collect_findings(results.verdicts).values()]
+    return findings + [f"error in a log: {one.title}; {one.occurrences}" for one in results.log_findings]

@@ -20,9 +20,10 @@ TEST = 6
 `judging.evidence`, `share`, `roles` or options for Kubernetes, format 3 no `egress` or
 `said.works_without_messages`, format 4 no `fallback` or `origin`, and format 5 no `said.membership.wan`."""
 FIRST_TEST_WITH_ORIGIN = 5
-VERDICTS = 4
+VERDICTS = 5
 """verdicts.json. Format 1 has no `tested` or `untested`, and `harness.old_messages` derives its codes.
-In format 2, an error has no `former_name`. Format 3 has no excuses, and names failures in English."""
+In format 2, an error has no `former_name`. Format 3 has no excuses, and names failures in English.
+Format 4 has no `doubts` or findings in verdicts, and no `mismatch` in standings."""
 HISTORY = 4
 """history.jsonl. Each of its lines is an event, so test.json holds its version. Format 1 has no codes,
 and format 2 no responses, and no `fault_id`, which tells overlapping faults apart. Format 3 has no
@@ -33,9 +34,10 @@ DIGEST = 4
 """A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated.
 Format 1 has no `causes` or `former_names`, format 2 names crashes as release 0.3.0 did, and format 3 has no
 `fallback` or `symptom_names`, and English names in place of keys."""
-NIGHT = 5
+NIGHT = 6
 """night.json. Format 1 has no hunts, format 2 no codes, format 3 no `--egress` or `role`, and format 4 no
-`fallback` or `symptom_names`, and English names in place of keys."""
+`fallback` or `symptom_names`, and English names in place of keys. Format 5 has no `mismatch` in standings,
+and no `consequences`, `bounds`, `stale` or `applies` in kept failures."""
 VARIANTS = 1
 """The version of variants.json."""
 CALLS = 2
@@ -48,12 +50,16 @@ SECRET_INDEX = 1
 """A line of redactions.jsonl."""
 PRIVATE_OPTIONS = 1
 """nodes/options.json."""
-CRASH_IMAGE = 2
-"""crash.image. Its first line holds the version. Format 1 has an English name in place of a key."""
+CRASH_IMAGE = 3
+"""crash.image. Its first line holds the version. Format 1 has an English name in place of a key, and
+format 2 always has the nodes' files."""
 PLACES = 2
 """A table in places/. Format 1 has no services and no `recorded`, and masks only the numbers in a call."""
-EMBEDDED_RUN = 1
-"""The archive in report.html. Its first member, format.json, holds the version."""
+EMBEDDED_RUN = 2
+"""The archive in report.html. Its first member, format.json, holds the version. Format 1 has no scripts or
+scenarios."""
+SIGHTINGS = 1
+"""sightings.json."""
 
 _BY_FILE = {
     "test.json": TEST,
