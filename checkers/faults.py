@@ -59,7 +59,7 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
 )
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.verdict import SAFETY_ONLY_FROM, TESTED, UNTESTED, Evidence, Verdict
+from splitbrain.harness.verdict import FINDINGS, SAFETY_ONLY_FROM, TESTED, UNTESTED, Evidence, Verdict
 
 FAULTS_MAX = 200
 """The maximum number of faults that the details list individually."""
@@ -119,6 +119,8 @@ class FaultEffectiveness:
             details["faults not told"] = len(effective) - FAULTS_MAX
         if len(done) > len(effective):
             details["faults without effect"] = len(done) - len(effective)
+        if forced := _describe_forced_stop(done):
+            details[FINDINGS] = {"A graceful stop needed SIGKILL": forced}
         if self.safety_only and (times := find_unsurvivable_fault_times(history)):
             details[SAFETY_ONLY_FROM] = times
         if missed := list_missed_faults(self.asked, done, needs_traffic=self.needs_traffic):
@@ -431,6 +433,16 @@ def _has_new_leader(fault: Fault, candidates: frozenset[str]) -> bool:
     """Return whether the leaders that the details list for the fault show a failover."""
     named = {node for _, node in fault.leaders if node is not None}
     return len(named) > 1 or not named.isdisjoint(candidates)
+
+
+def _describe_forced_stop(faults: Sequence[Fault]) -> str | None:
+    for fault in faults:
+        if nodes := fault.record.forcibly_stopped_nodes:
+            return (
+                f"{', '.join(sorted(nodes))} did not exit within the grace period of the stop signal, and "
+                f"got SIGKILL. The fault {fault.kind} therefore counts as a crash."
+            )
+    return None
 
 
 def _describe_spared_services(effective: Sequence[Fault]) -> str | None:

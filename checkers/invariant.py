@@ -107,7 +107,9 @@ def _describe_lateness(run: Run, poll: Poll) -> str:
 
 def _build_doubt(kind: str, key: str, predicate: str) -> Evidence:
     return Evidence(
-        kind=kind, summary=f"The check “{key}” {predicate}.", details={"check": get_check_name(key)}
+        kind=kind,
+        summary=f"The check “{key}” {predicate}.",
+        details={"check": get_check_name(key)},
     )
 
 

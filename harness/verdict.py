@@ -55,6 +55,9 @@ LATE = "late checks"
 ADVICE = "advice"
 """The key in `Evidence.details` for a sentence that says whether missing work may only be late."""
 
+ROWS = "rows"
+"""The key in `Evidence.details` that lists, for each unwanted row, the completions of its operations."""
+
 BY_NODE = "by node"
 """The key in `Evidence.details` that maps each node to its final number of elements, or its final value."""
 

@@ -134,6 +134,8 @@ async def _record_effects(
     ended_by, exits = environment.active.get_shared(_EndedNodes), len(cluster.exits)
     value = await call
     ended = _find_ended_nodes(cluster, exits)
+    if ended and isinstance(value, dict) and "terminate" in (acts_like or ()):
+        value = {**value, "exits": {one.node: one.status for one in cluster.exits[exits:] if one.expected}}
     if operation.f.startswith("start-"):
         ended_by.setdefault(fault, set()).update(ended)
         return value

@@ -39,38 +39,42 @@ class UpgradeNemesis:
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-upgrade":
             nodes = [node for node in environment.cluster.nodes if node in environment.changed]
-            await self._restart_nodes_one_by_one(environment, nodes, environment.options)
+            exits = await self._restart_nodes_one_by_one(environment, nodes, environment.options)
             environment.changed.clear()
-            return {"nodes": nodes}
+            return {"nodes": nodes, "exits": exits} if exits else {"nodes": nodes}
         loop = asyncio.get_running_loop()
         began = loop.time()
         nodes, note = await targets.choose_nodes(environment, operation.value)
         waited = round(loop.time() - began, 9)
         environment.plans.append((loop.time(), operation.f, {"nodes": nodes}))
-        await self._restart_nodes_one_by_one(environment, nodes, environment.options.apply_upgrade())
+        exits = await self._restart_nodes_one_by_one(environment, nodes, environment.options.apply_upgrade())
         to = list(map(redaction.redact_assignment, environment.options.upgrade_to))
         return {
             "target": targets.get_target_name(operation.value),
             "nodes": nodes,
             "to": to,
+            "exits": exits,
             "waited": waited,
             **note,
         }
 
     async def _restart_nodes_one_by_one(
         self, environment: Environment, nodes: Sequence[str], options: Options
-    ) -> None:
+    ) -> dict[str, str]:
         """Restart the nodes one at a time with `options`, and wait for the cluster to be ready after each.
 
-        Once a wait has failed, restart the remaining nodes without waiting.
+        Once a wait has failed, restart the remaining nodes without waiting. Return how each node exited.
         """
         cluster, system = environment.cluster, environment.system
         timeout = min(_READY_TIMEOUT_SECONDS, system.get_max_recovery_seconds(environment.options))
+        exits: dict[str, str] = {}
         for node in nodes:
             environment.changed[node] = options
             async with effects.reserve_nodes(environment, [node]):
                 await cluster.resume(node)  # a paused process does not handle the signal to stop
+                earlier = len(cluster.exits)
                 await cluster.stop(node)
+                exits |= {one.node: one.status for one in cluster.exits[earlier:] if one.node == node}
             try:
                 if not cluster.is_process_running(node):
                     await environment.start(node)
@@ -83,6 +87,7 @@ class UpgradeNemesis:
                     await system.await_ready(cluster, environment.options, timeout)
             except (SetupError, Refused, Indeterminate, OSError):
                 timeout = 0.0
+        return exits
 
 
 def build_upgrade_package(

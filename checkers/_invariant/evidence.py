@@ -8,7 +8,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._invariant.run import Poll, Run, Submission, format_count
 from splitbrain.checkers._invariant.violations import Kind, Violation, count_rows
 from splitbrain.harness.faults.timeline import list_cluster_fault_states
-from splitbrain.harness.verdict import ADVICE, Evidence
+from splitbrain.harness.verdict import ADVICE, ROWS, Evidence
 
 SHOWN_MAX = 3
 _NEAR_FAULT_NS = 1_000_000_000
@@ -34,6 +34,9 @@ def build_evidence(run: Run, violation: Violation) -> Evidence:
     details = {"check": poll.name, "kind": _LABELS.get(kind, f"{kind} IDs"), "ids": ids, "affected": ends}
     if kind in ("missing", "deleted") and not violation.early:
         details["undone"] = ends
+    if kind == "not-empty":
+        rows = {tuple(sent[key].end.index for key in row if key in sent) for row in poll.result.ids}
+        details[ROWS] = sorted(map(list, rows))
     if inconclusive := _list_inconclusive_events(run, violation, affected):
         details["inconclusive"] = inconclusive
     if kind not in ("repeated", "refused"):

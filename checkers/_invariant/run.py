@@ -8,6 +8,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from splitbrain.checkers._common.falling_counts import Reading
+from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History, Op
 
 STOP_LOAD = "stop-load"
@@ -237,4 +238,26 @@ class Run:
         if not (poll.result.is_at_limit or poll.result.size in _PAGE_SIZES):
             return False
         living = self.list_living_ids(poll.query)
-        return bool({*living[:LATEST], *living[-LATEST:]}.difference(*poll.result.ids))
+        if not {*living[:LATEST], *living[-LATEST:]}.difference(*poll.result.ids):
+            return False
+        return poll.result.is_at_limit or not self._has_gap_at_restart(poll)
+
+    def _has_gap_at_restart(self, poll: Poll) -> bool:
+        """Return whether the unlisted IDs are all those just before a restart, or all those just after one.
+
+        A page would seldom end exactly there.
+        """
+        sent, living = self.select(poll.query), {*self.list_living_ids(poll.query)}
+        missing = living.difference(*poll.result.ids)
+        listed, unlisted = [sent[key] for key in living - missing], [sent[key] for key in missing]
+        first_ns = min(one.end.time for one in unlisted)
+        last_ns = max(one.invoke.time for one in unlisted)
+        for fault in list_injected_faults(self.history):
+            if not (fault.kind_definition.kills and fault.record.has_taken_effect):
+                continue
+            is_on_one_side = last_ns <= fault.end_ns or first_ns >= fault.begin_ns
+            since_ns, until_ns = min(first_ns, fault.end_ns), max(last_ns, fault.begin_ns)
+            is_unbroken = not any(since_ns < one.invoke.time and one.end.time < until_ns for one in listed)
+            if is_on_one_side and is_unbroken:
+                return True
+        return False

@@ -38,6 +38,7 @@ from splitbrain.harness.options import (
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.store.redaction import redact_setting
 from splitbrain.harness.systems import (
+    Exemption,
     Operated,
     Options,
     Promise,
@@ -127,6 +128,8 @@ class TrialSpace:
     services: Mapping[str, str] = field(default_factory=dict)
     """The `map_services` of the largest cluster."""
     survival: Survival = field(default_factory=Survival)
+    bounded_losses: Sequence[tuple[str, Exemption]] = ()
+    """The exemptions that limit the age of a lost write, each with its workload."""
 
     def estimate_failover_seconds(self, experience: TrialStatistics) -> float:
         """Return `fault_seconds`, or more if a system file's majority served nothing during such faults."""
@@ -351,6 +354,12 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         },
         services=map_services(test.nodes, test.options.roles),
         survival=survival,
+        bounded_losses=[
+            (name, exemption)
+            for name, promise in promises.items()
+            for exemption in promise.unless
+            if exemption.only_loses_writes and exemption.window_seconds is not None
+        ],
     )
 
 

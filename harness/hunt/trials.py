@@ -1,8 +1,9 @@
 """Decides what a hunt does next: the least tried.
 
 A *goal* is something that a hunt must try: a kind of fault, a maintenance operation, a named plan, crash
-images, requests, or the other learned places. Each has a `Pace`, and the next trial serves the goal that is
-furthest behind its pace. All places share one goal, so that thousands of them cannot crowd out a named plan.
+images, durability, requests, or the other learned places. Each has a `Pace`, and the next trial serves the
+goal that is furthest behind its pace. All places share one goal, so that thousands of them cannot crowd out a
+named plan.
 
 Rules
 -----
@@ -31,6 +32,7 @@ from splitbrain.harness.hunt.draw import TIME_LIMIT_SECONDS as TIME_LIMIT_SECOND
 from splitbrain.harness.hunt.draw import Settings as Settings
 from splitbrain.harness.hunt.draw import draw_in_space
 from splitbrain.harness.hunt.draw import pool_faults as pool_faults
+from splitbrain.harness.hunt.durability import DURABILITY, draw_durability_trial, list_late_faults
 from splitbrain.harness.hunt.experience import TrialStatistics, count_tries
 from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.open_failures import OpenFailureShare
@@ -54,6 +56,8 @@ class Pace(NamedTuple):
 
 _REQUESTS = Pace(0, 1)
 _BASIC_FAULT = Pace(0.5, 10, faults_per_trial=2)
+_DURABILITY = Pace(0.75, 6)
+"""It comes early, while the budget has room for a long trial. The longer that is, the rarer."""
 _IMAGES = Pace(1.5, 3.5)
 _POWER_CUT = Pace(2.5, 30)
 _NAMED_PLANS = Pace(3, 1.8)
@@ -118,6 +122,10 @@ def generate_trials(
             goals.append(Goal(AIMED, _PLACES, places.draw_trial, places.has_fresh_places()))
         if images and settings == "some" and experience.has_files is not False and images.may_record():
             goals.append(Goal(CRASH_IMAGES.name, _IMAGES, partial(images.draw_trial, places)))
+        if late_faults := list_late_faults(usable):
+            length = max(TIME_LIMIT_SECONDS, *(late.seconds for late in late_faults)) / TIME_LIMIT_SECONDS
+            pace = _DURABILITY._replace(every=_DURABILITY.every * length)
+            goals.append(Goal(DURABILITY, pace, draw_durability_trial))
         goal = min(goals, key=lambda goal: goal.compute_due_time(experience))
         if trial := goal.draw(usable, seed, settings, experience):
             offered_workloads.add(trial.entry.workload)

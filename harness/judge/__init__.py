@@ -7,7 +7,7 @@ harness could not rule out, and makes it `unknown`. The judge reads only what a 
 Laws
 ----
 1. A fault excuses only what it could have caused (`windows.py`, `outages.py`, `restarts.py`).
-2. An excused failure hides no other (`exemptions.py`, `weakening.py`).
+2. An excused failure hides no other (`exemptions.py`, `weakening.py`, `applications.py`).
 3. Doubt never makes a pass (`doubts.py`, `refusals.py`, `responses.py`).
 4. Recovered means that the system serves as before (`recovery.py`, `restarts.py`).
 """

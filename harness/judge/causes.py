@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.timeline import list_cluster_fault_states, list_injected_faults
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.judge.losses import list_lost_writes
 from splitbrain.harness.judge.operations import identify_value, list_stored_values
 from splitbrain.harness.judge.outages import SURVIVES
 from splitbrain.harness.judge.windows import Terms, Window
@@ -87,6 +88,12 @@ def doubt(found: Verdict, rule: str, reason: str) -> Verdict:
     )
 
 
+def keep_doubts(found: Verdict, doubts: Sequence[Evidence]) -> Verdict | None:
+    """Return the verdict with these doubts in place of its violations, or None if there are none."""
+    summary = " ".join(one.summary for one in doubts)
+    return replace(found, valid="unknown", summary=summary, evidence=[*doubts]) if doubts else None
+
+
 def keep_evidence(found: Verdict, kinds: Collection[str]) -> Verdict | None:
     """Return the verdict with only its evidence of these kinds, or None if it has none."""
     kept = [one for one in found.evidence if (one.kind or str(one.details.get("kind")).lower()) in kinds]
@@ -99,12 +106,7 @@ def has_untimed_evidence(found: Verdict) -> bool:
 
 def names_lost_writes(found: Verdict) -> bool:
     """Return whether rule 2 has compared the verdict's losses with the windows."""
-    return bool(found.evidence) and all(map(_list_lost_writes, found.evidence))
-
-
-def _list_lost_writes(evidence: Evidence) -> Sequence[int]:
-    lost = evidence.details.get("affected", ()) if evidence.kind == "lost" else ()
-    return [*evidence.details.get("undone", lost)]
+    return bool(found.evidence) and all(map(list_lost_writes, found.evidence))
 
 
 def _find_loss_outside_windows(history: History, found: Verdict, windows: Sequence[Window]) -> Verdict | None:
@@ -117,7 +119,7 @@ def _find_loss_outside_windows(history: History, found: Verdict, windows: Sequen
     calm = [state for state in list_cluster_fault_states(history) if state.is_fault_free]
     calls = {done.index: (invoke, done) for invoke, done in history.pairs() if done is not None}
     for one in found.evidence:
-        for invoke, done in filter(None, map(calls.get, _list_lost_writes(one))):
+        for invoke, done in filter(None, map(calls.get, list_lost_writes(one))):
             had_time = any(state.begin_ns <= done.time < state.end_ns - seconds * 1e9 for state in calm)
             if (had_time or not bounds) and not any(loss.covers(invoke, done) for loss in losses):
                 why = f"no fault came in the {seconds:g} s within which it had to be synced"

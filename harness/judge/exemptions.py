@@ -4,6 +4,7 @@ Rules
 -----
 1. A violation is `allowed` only if nothing remains of it once the permitted losses are taken out of the
    history (`weakening.py`). That is checked up to each fault that opens a window, and up to the run's end.
+   An application's checks come only at the end (`applications.py`). The checker's doubts count too.
 2. A window that permits anything ends those checks, and the verdict says what was not judged. So does a loss
    in a history that cannot be weakened.
 3. What a fault cannot have caused counts in any case (`causes.py`).
@@ -19,7 +20,7 @@ import numpy as np
 from msgspec import structs
 
 from splitbrain.harness.history import FAIL, OK, History
-from splitbrain.harness.judge import causes
+from splitbrain.harness.judge import applications, causes, remarks
 from splitbrain.harness.judge.checker import Checker
 from splitbrain.harness.judge.cutoff import is_sound_on_prefix
 from splitbrain.harness.judge.judgement import collect_sentences
@@ -43,6 +44,8 @@ from splitbrain.harness.verdict import (
 
 _PREFIX_EVENTS_MAX = 1_000_000
 """How many events all prefixes of a history may have together. Each is checked anew."""
+_POSSIBLE_LOSSES = ("may-be-lost", "page-limit")
+"""The kinds of doubt that a permitted loss resolves."""
 
 
 def apply_terms(checker: Checker, terms: Terms) -> Checker:
@@ -72,6 +75,7 @@ class _CheckerUnderTerms:
             and self.terms.unless
         ):
             verdict = _Violation(self.checker, self.terms, history, verdict).judge_possible_loss()
+        verdict = remarks.note_untested_durability(history, self.terms, verdict)
         fatal = replace(self.terms, unless=[one for one in self.terms.unless if not one.recovers])
         ends = [one for one in list_windows(history, fatal) if one.exemption] if fatal.unless else []
         if not (ends and self.terms.given):
@@ -97,7 +101,17 @@ class _CheckerUnderTerms:
             found = strict
         if found.valid != "invalid":
             return found
-        return _Violation(self.checker, terms, history, found).judge()
+        verdict = _Violation(self.checker, terms, history, found).judge()
+        if stop := remarks.describe_clean_stops(history, terms):
+            if verdict.valid == "invalid" and all(one.window_seconds is not None for one in terms.unless):
+                return structs.replace(verdict, summary=f"{verdict.summary} {stop}")
+            strict_terms = replace(terms, tolerates_clean_stops=False)
+            if verdict.valid == "allowed":
+                strict = _Violation(self.checker, strict_terms, history, found).judge()
+                return (
+                    remarks.note_loss_in_clean_stop(verdict, stop) if strict.valid == "invalid" else verdict
+                )
+        return verdict
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +156,9 @@ class _Violation:
         self._windows = [one for one in self._all if one.permits != "own exits"]
         # A search for an order of a queue's operations does not end with many unknown ones.
         is_searched = found.checker == "linearizable" and "dequeue" in history.fs
-        is_weakenable = any(one.loss for one in self._windows) and not is_searched and can_weaken(history)
+        self._is_application = applications.is_application(history, found)
+        has_loss = any(one.loss for one in self._windows)
+        is_weakenable = has_loss and not is_searched and (self._is_application or can_weaken(history))
         self._end = next((one for one in self._windows if one.loss is None or not is_weakenable), None)
         """The window after which the history cannot be checked."""
         self._losses = self._windows[: self._windows.index(self._end)] if self._end else self._windows
@@ -150,7 +166,7 @@ class _Violation:
 
     def judge(self) -> Verdict:
         found, end = self._found, self._end
-        if earlier := self._check_prefixes():
+        if not self._is_application and (earlier := self._check_prefixes()):
             return earlier
         if self._windows and end is None:
             return causes.find_unwritten_values(self._history, found) or self._check_to_end()
@@ -158,6 +174,10 @@ class _Violation:
             return uncaused
         if end is None:
             return causes.explain_unexcused(self._history, self._terms, found, self._all)
+        doubts = [one for one in found.doubts if one.kind not in _POSSIBLE_LOSSES]
+        is_limited = found.outcome == "safety" and (end.rule == SURVIVES or end.loss is not None)
+        if is_limited and (undecided := causes.keep_doubts(found, doubts)):
+            return undecided
         if end.rule == SURVIVES:
             return _allow(found, end.rule, f"This follows {end}.", self._notes)
         if end.loss and end.loss.since_ns > -math.inf and not causes.names_lost_writes(found):
@@ -203,6 +223,16 @@ class _Violation:
                 budget, last = budget - events, events
 
     def _check_to_end(self) -> Verdict:
+        return self._check_application() if self._is_application else self._check_store()
+
+    def _check_application(self) -> Verdict:
+        events = len(self._history)
+        verdict = self._check_without_losses(self._losses, events)
+        if verdict.valid == "invalid":
+            return self._explain(verdict, self._losses, events)
+        return verdict if verdict.valid == "unknown" else self._allow_losses()
+
+    def _check_store(self) -> Verdict:
         weakened = self._weaken(self._history, self._losses)
         verdict = self._checker.check(weakened)
         if verdict.valid == "invalid":
@@ -216,6 +246,9 @@ class _Violation:
             self._notes.append(
                 f"Reads during the faults that permit a loss were not judged ({count:,} in all)."
             )
+        return self._allow_losses()
+
+    def _allow_losses(self) -> Verdict:
         first, more = self._losses[0], len({id(one.fault) for one in self._losses}) - 1
         faults = f"{first} and {more} more" if more else str(first)
         reason = f"The promise permits these losses in {faults}, and the rest of the history keeps it."
@@ -231,6 +264,12 @@ class _Violation:
             assert window.loss is not None
             is_during |= (times >= window.fault.begin_ns) & (times <= window.loss.settled_ns)
         return int(is_during.sum())
+
+    def _check_without_losses(self, windows: Sequence[Window], events: int) -> Verdict:
+        if self._is_application:
+            losses = [one.loss for one in windows if one.loss]
+            return applications.check_without_losses(self._checker, self._history, self._found, losses)
+        return self._checker.check(self._weaken(History(self._history.ops[:events]), windows))
 
     def _weaken(
         self, history: History, windows: Sequence[Window], reads_since_ns: float = -math.inf
@@ -249,7 +288,7 @@ class _Violation:
         unbounded = [replace(one, loss=one.loss and replace(one.loss, since_ns=-math.inf)) for one in windows]
         details = verdict.details
         if unbounded != [*windows]:
-            lax = self._checker.check(self._weaken(History(self._history.ops[:events]), unbounded))
+            lax = self._check_without_losses(unbounded, events)
             if lax.valid != "invalid":  # only the bound was missed, and a slow machine delays a flush
                 details = {**details, EXCUSED_BY: [*details.get(EXCUSED_BY, ()), "crowded"]}
         return structs.replace(verdict, summary=summary, details=details)
@@ -270,6 +309,7 @@ def _allow(verdict: Verdict, rule: str, reason: str, notes: Sequence[str] = ()) 
         verdict,
         valid="allowed",
         hoped=True,
+        doubts=[],
         summary=f"{verdict.summary} {reason}",
         details=verdict.details | untested,
         excuse=Excuse("exemption", rule, reason),

@@ -142,7 +142,8 @@ def amend_results(
 def collect_sentences(verdicts: Sequence[Verdict], key: str) -> list[str]:
     """Return the sentences that the verdicts have under `TESTED` or `UNTESTED`."""
     values = (verdict.details.get(key, ()) for verdict in verdicts)
-    return [str(one) for value in values for one in (value if isinstance(value, list | tuple) else [value])]
+    sentences = (one for value in values for one in (value if isinstance(value, list | tuple) else [value]))
+    return [*dict.fromkeys(map(str, sentences))]
 
 
 def _list_reasons(

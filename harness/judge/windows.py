@@ -4,7 +4,8 @@ Rules
 -----
 1. A fault opens a window only if it took effect, had the effect that an exemption names, and hit a node that
    the exemption covers. A user's own fault has the effects that it declares, and ends the processes that were
-   seen to end.
+   seen to end. A *clean stop*, which ends with status 0, is a crash only as
+   `Exemption.covers_clean_stops` says.
 2. A crash may take the writes of the last `window_seconds`. Time in which a fault kept the node from
    flushing does not count.
 3. A failover may also take the writes up to the old primary's stepping down. If the clients did not see that,
@@ -53,6 +54,8 @@ class Terms:
     reads: Reads = "fresh"
     failover_seconds: float = 4.0
     recovery_seconds: float = 20.0
+    tolerates_clean_stops: bool = True
+    """Whether an unbounded exemption, as for data in memory, permits a loss in a clean stop all the same."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +203,11 @@ class _Faults:
                 nodes &= {*fault.stop.record.ended_nodes, *fault.nodes}
             elif not is_vague and fault.record.crashed_nodes is not None:
                 nodes &= fault.record.crashed_nodes
+            is_tolerated = exemption.window_seconds is None and self._terms.tolerates_clean_stops
+            if (kind.is_graceful or kind.operator_action) and not (
+                exemption.covers_clean_stops or is_tolerated
+            ):
+                nodes -= find_cleanly_stopped_nodes(fault)
             if kind.restarts == "during the operation":  # a rolling restart
                 yield from ({node} for node in nodes)
             elif nodes:
@@ -248,6 +256,15 @@ class _Faults:
         return max(
             [fault.begin_ns, *(at for at, done in writes if done.type == "ok" and done.node != successor)]
         )
+
+
+def find_cleanly_stopped_nodes(fault: Fault) -> set[str]:
+    """Return the nodes that exited with status 0 whenever the fault stopped them."""
+    clean, unclean = set[str](), set[str]()
+    for record in [fault.record, fault.stop.record] if fault.stop else [fault.record]:
+        clean |= record.cleanly_stopped_nodes
+        unclean |= record.exits.keys() - record.cleanly_stopped_nodes
+    return clean - unclean
 
 
 def _find_primary(writes: Sequence[Op]) -> str | None:

@@ -18,16 +18,18 @@ from splitbrain.harness.store.errors import NewerFormat, StoreError
 TEST = 6
 """test.json. Format 1 has no `judging`; `harness.execution.recheck` completes it. Format 2 has no
 `judging.evidence`, `share`, `roles` or options for Kubernetes, format 3 no `egress` or
-`said.works_without_messages`, format 4 no `fallback` or `origin`, and format 5 no `said.membership.wan`."""
+`said.works_without_messages`, format 4 no `fallback` or `origin`, and format 5 no `said.membership.wan`,
+and no `covers_clean_stops` in exemptions."""
 FIRST_TEST_WITH_ORIGIN = 5
 VERDICTS = 5
 """verdicts.json. Format 1 has no `tested` or `untested`, and `harness.old_messages` derives its codes.
 In format 2, an error has no `former_name`. Format 3 has no excuses, and names failures in English.
 Format 4 has no `doubts` or findings in verdicts, and no `mismatch` in standings."""
-HISTORY = 4
+HISTORY = 5
 """history.jsonl. Each of its lines is an event, so test.json holds its version. Format 1 has no codes,
 and format 2 no responses, and no `fault_id`, which tells overlapping faults apart. Format 3 has no
-`ended_nodes`, `acts_like` or `failed` in faults, no `phase` or `overdue` in checks, and no `trickle`."""
+`ended_nodes`, `acts_like` or `failed` in faults, no `phase` or `overdue` in checks, and no `trickle`.
+Format 4 has `exits` only in the fault `terminate`."""
 TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
 DIGEST = 4

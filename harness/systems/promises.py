@@ -70,6 +70,9 @@ class Exemption:
     only_loses_writes: bool = False
     """Whether the promise goes on after the fault, which may only take the writes before it. That is what a
     system file's `unless` means, and `window_seconds` is then its `loses`."""
+    covers_clean_stops: bool = True
+    """Whether a graceful stop that ends with status 0 counts as a crash. For a system file it does not. A
+    loss in such a stop then breaks the promise if `window_seconds` is set, and is otherwise a finding."""
 
     def __post_init__(self) -> None:
         if self.after not in ("crash", "power cut", "failover"):

@@ -59,7 +59,7 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     OBSERVED: ClassVar[frozenset[str]] = frozenset(
         {"restarted", "acts_like", "ended_nodes", "lookups", "unverified", SPARED_SERVICES, SUBSTITUTE}
-        | {PLANNED_FAULT, PLANNED_SECONDS, JITTER, START_DELAY}
+        | {PLANNED_FAULT, PLANNED_SECONDS, JITTER, START_DELAY, "exits"}
     )
     """The stored fields that no replay repeats."""
     CIRCUMSTANCES: ClassVar[frozenset[str]] = frozenset(
@@ -101,6 +101,8 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
     """In the stop of a user's own fault, the built-in kinds whose effects it has declared."""
     ended_nodes: Nodes | None = None
     """In the same stop, the nodes that its start and stop have ended. None if that was not recorded."""
+    exits: dict[str, str] = msgspec.field(default_factory=dict)
+    """The `Exit.status` of each node that got its stop signal."""
     unverified: str | None = None
     """Why the run could not verify the fault."""
     spared_services: Nodes | None = msgspec.field(default=None, name=SPARED_SERVICES)
@@ -165,6 +167,16 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
     def crashed_nodes(self) -> frozenset[str] | None:
         """If the fault's kind ends processes, the nodes whose process it may have ended. None if unknown."""
         return None if self.nodes is None else frozenset(filter(None, (*self.nodes, self.killed_leader)))
+
+    @property
+    def cleanly_stopped_nodes(self) -> frozenset[str]:
+        """The nodes that handled their stop signal, and exited with status 0."""
+        return frozenset(node for node, status in self.exits.items() if status == "exit status 0")
+
+    @property
+    def forcibly_stopped_nodes(self) -> frozenset[str]:
+        """The nodes that outlasted the grace period of their stop signal."""
+        return frozenset(node for node, status in self.exits.items() if status == "killed by SIGKILL")
 
     @property
     def swapped_disks(self) -> Nodes:

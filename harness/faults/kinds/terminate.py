@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-import msgspec
-
 from splitbrain.harness.faults.kinds.base import FaultContext, FaultKind, act_on_each
 from splitbrain.harness.faults.kinds.narration import Narration, group_nodes, join_words
 from splitbrain.harness.faults.kinds.record import (
@@ -15,11 +13,6 @@ from splitbrain.harness.faults.kinds.record import (
 
 
 class TerminateRecord(FaultRecord, frozen=True, kw_only=True):
-    OBSERVED = FaultRecord.OBSERVED | {"exits"}
-
-    exits: dict[str, str] = msgspec.field(default_factory=dict)
-    """How the process of each node ended."""
-
     def narrate(self, narration: Narration) -> str | None:
         if not self.nodes:
             return None
@@ -37,8 +30,9 @@ class TerminateRecord(FaultRecord, frozen=True, kw_only=True):
         if not self.exits:
             return ""
         ends = "; ".join(f"{node}: {status}" for node, status in self.exits.items())
-        was_killed = any("SIGKILL" in status for status in self.exits.values())
-        advice = " A system file sets that period with `grace`, which is 10 s by default." * was_killed
+        advice = ""
+        if self.forcibly_stopped_nodes:
+            advice = " A system file sets that period with `grace`, which is 10 s by default."
         return f"A graceful stop sends the stop signal, and SIGKILL after the grace period ({ends}).{advice}"
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 
-from splitbrain.harness.systems import Options, Promise
+from splitbrain.harness.systems import Exemption, Options, Promise
 from splitbrain.harness.systems.declared import describe_origin
 from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.guarantees import BOUNDS
@@ -16,7 +17,23 @@ class WithGuarantees(DescribedPart):
     _startup_seconds = 0
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        return self.description.promises
+        if not self.description.unless_by_service:
+            return self.description.promises
+        return {
+            workload: replace(promise, unless=tuple(self._list_exemptions(options, promise)))
+            for workload, promise in self.description.promises.items()
+        }
+
+    def _list_exemptions(self, options: Options, promise: Promise) -> Iterator[Exemption]:
+        """Yield the services' own exemptions, and the promise's for the other nodes."""
+        others = tuple(options.nodes)
+        for name, exemptions in self.description.unless_by_service.items():
+            replicas = tuple(node for node in others if node in options.list_replicas(name))
+            others = tuple(node for node in others if node not in replicas)
+            if replicas:
+                yield from (replace(exemption, nodes=replicas) for exemption in exemptions)
+        if others:
+            yield from (replace(exemption, nodes=others) for exemption in promise.unless)
 
     @property
     def bound_origins(self) -> Mapping[str, str]:

@@ -57,6 +57,8 @@ class Guarantees:
     """The kinds of fault that the system is built for; None for all."""
     survives_by_service: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """What takes the place of `survives` for single services."""
+    unless_by_service: Mapping[str, Sequence[Exemption]] = field(default_factory=dict)
+    """What takes the place of each promise's `unless` for single services."""
     unconnected_services: Sequence[str] = ()
     failover_seconds: float = 4.0
     recovery_seconds: float = RECOVERY_SECONDS
@@ -79,6 +81,13 @@ def read_guarantees(reader: Reader, traffic: Traffic) -> Guarantees:
             name: _read_kinds(reader, table["survives"], f"service.{name}.survives")
             for name, table in tables.items()
             if "survives" in table
+        },
+        unless_by_service={
+            name: _read_exemptions(
+                reader, reader.convert(keys, _Promise, f"service.{name}."), f"service.{name}"
+            )
+            for name, table in tables.items()
+            if (keys := {key: table[key] for key in ("unless", "loses") if key in table})
         },
         unconnected_services=[*_list_unconnected_services(reader.content, tables)],
         default_bounds=[key for key in BOUNDS if key not in reader.content],
@@ -135,7 +144,9 @@ def _read_exemptions(reader: Reader, promise: _Promise, key: str) -> tuple[Exemp
             "partitions and pauses, and `survives` leaves a kind of fault out",
         )
     seconds = None if promise.loses is None else reader.read_seconds(promise.loses, f"{key}.loses")
-    return (Exemption(promise.unless, window_seconds=seconds, only_loses_writes=True),)
+    return (
+        Exemption(promise.unless, window_seconds=seconds, only_loses_writes=True, covers_clean_stops=False),
+    )
 
 
 def _list_unconnected_services(content: Mapping[str, Any], tables: Mapping[str, Any]) -> Iterator[str]:

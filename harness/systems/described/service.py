@@ -17,7 +17,7 @@ from splitbrain.harness.systems.described.reading import Count, Port, Reader, Te
 from splitbrain.harness.systems.described.templates import format_value, list_placeholders
 from splitbrain.harness.worlds.services import RestartPolicy, name_replicas, parse_restart_policy
 
-KEYS_OF_CONTAINERS = ("ready", "after_start", "port", "survives")
+KEYS_OF_CONTAINERS = ("ready", "after_start", "port", "survives", "unless", "loses")
 """The keys of a service that Compose or Kubernetes starts."""
 _KEYS_OF_JOBS = ("prepare", "setup", "env", "user")
 
@@ -42,7 +42,9 @@ class _TableKeys(ServiceKeys):
     """The name of `prepare` in earlier releases."""
     replicas: Count = 1
     survives: Any = None
-    """`guarantees` reads it."""
+    unless: Any = None
+    loses: Any = None
+    """`guarantees` reads these three."""
 
 
 @dataclass(frozen=True, kw_only=True)
