@@ -46,6 +46,7 @@ from splitbrain.harness.options import (
 from splitbrain.harness.options.fault_plans import format_plan_id
 from splitbrain.harness.options.parsing import write_options
 from splitbrain.harness.secrecy import Secrets, hide_recent_secrets
+from splitbrain.harness.store import location
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.suite.gate import read_gate
 from splitbrain.harness.suite.run import FALLBACK, OUTCOME, PromiseTestRun
@@ -517,3 +518,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
         terminalreporter.write(f"{name:<{width}}  {reason}\n", yellow=True)
     for notice in dict.fromkeys(value for name, value in properties if name == FALLBACK):
         terminalreporter.write_line(notice, yellow=True, bold=True)
+    root = Path(read_options(terminalreporter.config.option).store)
+    notices = location.explain_default_store(root) if root == location.find_default_store() else []
+    for notice in [*notices, *location.explain_blocked_files(root)]:
+        terminalreporter.write_line(make_printable(f"splitbrain: {notice}"), yellow=True)

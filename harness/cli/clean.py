@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import argparse
-import shutil
+import re
 import sys
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from splitbrain.harness import registry
@@ -16,19 +17,36 @@ from splitbrain.harness.cli._output import (
     print_line,
 )
 from splitbrain.harness.cli.index import add_store_argument, require_directory
-from splitbrain.harness.store import EXIT_CODES, LOCK, NewerFormat, file_locks, formats, list_runs
+from splitbrain.harness.store import EXIT_CODES, NewerFormat, formats, location
 from splitbrain.harness.worlds import CleanableWorld, ConfigurableWorld, SetupError
+
+_SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]+)?) ?(?:([kmgt])(i?)b?|b)", re.IGNORECASE)
 
 
 def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
     clean = commands.add_parser(
         "clean",
         help="delete old runs from a store",
-        description="Delete all finished runs from a store, or all but the newest. With --machines, remove "
-        "what killed runs have left behind instead.",
+        description="Delete all finished runs from a store, or all but the newest. Files that splitbrain did "
+        "not make stay. With --machines, remove what killed runs have left on machines instead.",
     )
     clean.add_argument(
-        "--keep", type=int, default=0, metavar="N", help="keep the newest N runs of each test (default: 0)"
+        "--keep",
+        type=int,
+        metavar="N",
+        help="keep the newest N runs of each test; a system's hunts count as one test, with failed runs "
+        "first (default: 0, or all that fit into --max-size)",
+    )
+    clean.add_argument(
+        "--max-size",
+        type=_parse_size,
+        metavar="SIZE",
+        help="delete the oldest runs and nights until the store takes at most SIZE, such as 500MB or 2GB",
+    )
+    clean.add_argument(
+        "--all",
+        action="store_true",
+        help="also delete the nights, the index with its history, and what hunts have learned",
     )
     clean.add_argument(
         "--machines",
@@ -43,39 +61,63 @@ def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
     clean.set_defaults(run=_run_clean)
 
 
-def _run_clean(options: argparse.Namespace) -> int:
-    from splitbrain.harness import index
-    from splitbrain.harness.store.unfinished import remove_scratch_files
+def _parse_size(text: str) -> int:
+    if (match := _SIZE.fullmatch(text)) is None:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a size with a unit, such as 500MB or 2GB")
+    number, prefix, binary = match.groups()
+    power = "kmgt".index(prefix.lower()) + 1 if prefix else 0
+    return int(float(number) * (1024 if binary else 1000) ** power)
 
+
+def _run_clean(options: argparse.Namespace) -> int:
+    if options.machines and (options.all or options.max_size is not None):
+        raise CommandError("--machines keeps the store, so leave out --all and --max-size")
     if options.machines:
         return _remove_leftovers_from_machines(options.hosts)
     if options.hosts is not None:
         raise CommandError("--hosts is for --machines; nothing was deleted")
+    if options.all and (options.keep or options.max_size is not None):
+        raise CommandError("--all keeps nothing, so leave out --keep and --max-size; nothing was deleted")
+    if (options.keep or 0) < 0:
+        raise CommandError(f"--keep={options.keep}: must be at least 0; nothing was deleted")
+    if location.is_unused_alternative(options.store):
+        return 0
     require_directory(options.store)
     try:
         formats.check_store_formats(options.store)
     except NewerFormat as error:
         raise CommandError(f"{error}; nothing was deleted", BROKEN_INPUT) from error
-    seen: dict[str, int] = {}
-    for directory in list_runs(options.store):  # newest first
-        test = directory.parent.name
-        seen[test] = seen.get(test, 0) + 1
-        # A run that holds its lock is still in progress.
-        if file_locks.is_held(directory / LOCK):
-            continue
-        if seen[test] <= options.keep:
-            for path in remove_scratch_files(directory):
-                print_line(f"deleted {path}")
-        else:
-            shutil.rmtree(directory)
-            print_line(f"deleted {directory}")
-    for parent in [options.store, *options.store.iterdir()]:
-        link = parent / "latest"
-        if (parent == options.store or not parent.is_symlink()) and link.is_symlink() and not link.exists():
-            link.unlink()
-    if index.exists(options.store):
-        index.update_or_print_error(options.store, sys.stderr, again=True)  # drop links to the deleted runs
-    return 0
+    return _clean_store(options)
+
+
+def _clean_store(options: argparse.Namespace) -> int:
+    from splitbrain.harness.index.cleaning import StoreCleaner
+
+    cleaner = StoreCleaner(options.store, print_line)
+    if options.keep is not None or options.max_size is None:
+        cleaner.keep_newest_runs(options.keep or 0)
+    if options.all:
+        cleaner.delete_history()
+    while True:  # the rewritten pages may be larger than before
+        cleaner.delete_leftovers()
+        _drop_links_to_deleted_runs(options.store)
+        if options.max_size is None or not cleaner.limit_size(options.max_size):
+            break
+    for error in cleaner.errors:
+        print_error(f"splitbrain clean: {error}; run the command as the owner of these files")
+    if options.max_size is not None and (size := cleaner.measure_size()) > options.max_size:
+        print_error(
+            f"splitbrain clean: {options.store} still takes {size / 1e3:,.0f} kB, because --max-size leaves "
+            "the index, the last night and all that is in use"
+        )
+    return BROKEN_INPUT if cleaner.errors else 0
+
+
+def _drop_links_to_deleted_runs(root: Path) -> None:
+    from splitbrain.harness import index
+
+    if index.exists(root):
+        index.update_or_print_error(root, sys.stderr, again=True)
 
 
 def _remove_leftovers_from_machines(hosts: str | None) -> int:

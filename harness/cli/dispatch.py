@@ -5,8 +5,9 @@ from __future__ import annotations
 import argparse
 import sys
 import traceback
-from collections.abc import Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
 from typing import NoReturn
 
 from splitbrain import __version__
@@ -33,6 +34,7 @@ from splitbrain.harness.limits import InvalidSetting, override_limits
 from splitbrain.harness.terminal import make_printable
 
 _BISECT_ABORT = 128
+_READERS = ("serve", "compare")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -73,9 +75,29 @@ def _apply_limits(options: argparse.Namespace) -> AbstractContextManager[None]:
     return apply_limit_option(options)
 
 
+@contextmanager
+def _explain_store(name: str, options: argparse.Namespace) -> Iterator[None]:
+    """Say before a command if the default store is not the usual one, and after it what was not written."""
+    root = getattr(options, "store", None) or getattr(options, "splitbrain_store", None)
+    if root is None:
+        yield
+        return
+    from splitbrain.harness.store import location
+
+    if Path(root) == location.find_default_store():
+        for notice in location.explain_default_store(Path(root)):
+            print_error(f"splitbrain {name}: {notice}")
+    try:
+        yield
+    finally:
+        if name not in _READERS:
+            for notice in location.explain_blocked_files(Path(root)):
+                print_error(f"splitbrain {name}: {notice}")
+
+
 def _run_command(name: str, options: argparse.Namespace) -> int:
     try:
-        with _apply_limits(options):
+        with _apply_limits(options), _explain_store(name, options):
             return int(options.run(options))
     except KeyboardInterrupt:
         return INTERRUPTED

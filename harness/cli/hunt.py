@@ -17,7 +17,6 @@ from splitbrain.harness.night import plan
 from splitbrain.harness.night.creation import read_kept_failures
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
-    RunOptions,
     add_option_groups,
     list_non_default_arguments,
     read_options,
@@ -27,6 +26,7 @@ from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.store import EXIT_CODES, FAILED, StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.fallback import format_fallback_notices
+from splitbrain.harness.store.location import find_default_store
 from splitbrain.harness.store.night import NightRecordWriter
 from splitbrain.harness.trust import TrustRequired
 from splitbrain.harness.worlds import SetupError
@@ -101,7 +101,9 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Night
     from splitbrain.harness.hunt.space import build_trial_space
 
     run = read_options(options)
-    if given := list_non_default_arguments(replace(run, store=RunOptions.store, budget=None), "hunt"):
+    if given := list_non_default_arguments(
+        replace(run, store=str(find_default_store()), budget=None), "hunt"
+    ):
         raise PlanError(f"--resume: the hunt has its options already, so leave out {given[0]}")
     directory = next(filter(record.is_hunt, record.list_nights(root)), None)
     if directory is None:

@@ -6,6 +6,7 @@ Exit codes: 0, 64 for wrong usage, 65 for a store that cannot be read or written
 from __future__ import annotations
 
 import argparse
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,7 @@ from splitbrain.harness.cli._output import (
 )
 from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust_option
-from splitbrain.harness.store import StoreError, formats
+from splitbrain.harness.store import StoreError, formats, location
 from splitbrain.harness.store.errors import format_error_without_store_hint
 
 PORT = 8700
@@ -62,8 +63,10 @@ def add_index_commands(commands: Any) -> None:
 
 def add_store_argument(parser: argparse.ArgumentParser, name: str) -> None:
     """Add the directory of results, as the option "--store" or the optional argument "store"."""
-    text, nargs = "the directory of results (default: store)", "?" if name == "store" else None
-    parser.add_argument(name, nargs=nargs, type=Path, default=Path("store"), metavar="STORE", help=text)
+    text = "the directory of results (default: store, or splitbrain-store if store has other files)"
+    nargs = "?" if name == "store" else None
+    default = location.find_default_store()
+    parser.add_argument(name, nargs=nargs, type=Path, default=default, metavar="STORE", help=text)
 
 
 def require_directory(path: Path) -> None:
@@ -74,6 +77,9 @@ def require_directory(path: Path) -> None:
 def _rebuild_index(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
 
+    if location.is_unused_alternative(options.store):
+        with suppress(OSError):  # the next line reports it
+            options.store.mkdir()
     require_directory(options.store)
     try:
         formats.check_store_formats(options.store)

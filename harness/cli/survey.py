@@ -30,7 +30,7 @@ from splitbrain.harness.cli._output import (
 from splitbrain.harness.cli.index import add_store_argument
 from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.options.numbers import parse_count
-from splitbrain.harness.store import Results, read_test_record
+from splitbrain.harness.store import Results, marking, ownership, read_test_record
 from splitbrain.harness.store.signatures import shows_known_result
 from splitbrain.harness.systems.known import KnownResult
 
@@ -115,6 +115,18 @@ def add_survey_command(commands: Any) -> None:
     survey.set_defaults(run=_run_survey)
 
 
+def _require_own_files(root: Path, table: Path | None) -> None:
+    """Raise CommandError if the survey would change a foreign file that the user has not named."""
+    files = [root / FILE]
+    if table is None:
+        page = root / TABLE
+        if not page.is_file() or _TABLE_HEADER not in page.read_text(errors="replace"):
+            files.append(page)
+    for file in files:
+        if not ownership.may_write(file):
+            raise CommandError(f"{file}: splitbrain did not make this file; move it, or use another --store")
+
+
 def _run_survey(options: argparse.Namespace) -> int:
     try:
         rows = [
@@ -133,6 +145,7 @@ def _run_survey(options: argparse.Namespace) -> int:
         for row in rows:
             sys.stdout.write(f"{row.system}: {row.known.sentence}\n    {row.command}: {row.known.expected}\n")
         return 0
+    _require_own_files(options.store, options.table)
     for row in rows:
         _run_survey_row(row, options.runs, options.store)
         save_row(row, options.store, options.table or options.store / TABLE)
@@ -217,9 +230,9 @@ def save_row(new: SurveyRow, root: Path, table: Path) -> None:
     declared = registry.iter_known_results([*dict.fromkeys([*registry.SYSTEMS, new.system])])
     rows = [stored[name, known.run] for name, known in declared if (name, known.run) in stored]
     rows += [row for row in stored.values() if row.system not in (*registry.SYSTEMS, new.system)]
-    root.mkdir(parents=True, exist_ok=True)
+    marking.prepare_store(root)
     table.parent.mkdir(parents=True, exist_ok=True)
-    (root / FILE).write_bytes(msgspec.json.format(msgspec.json.encode(rows)) + b"\n")
+    ownership.write_file(root / FILE, msgspec.json.format(msgspec.json.encode(rows)) + b"\n")
     if table.resolve().is_relative_to(root.resolve()):
         links = [_format_report_links(row, relpath(root, table.parent)) for row in rows]
     else:

@@ -5,7 +5,7 @@ Rules
 1. A run is read once, after it has a verdict. Its line outlives its directory, so a store that keeps only a
    week of reports still knows when a bug appeared. A deleted file is rebuilt from the remaining runs.
 2. Lines are only appended, under the file's lock. A line that a full disk or a power cut has truncated is
-   skipped, and its run is read again.
+   skipped, and its run is read again. Only `splitbrain clean` removes lines, to bound a store's size.
 3. The files of several stores can be concatenated. If two lines describe one run, the later one counts.
 """
 
@@ -14,7 +14,7 @@ from __future__ import annotations
 import os
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache
 from pathlib import Path
@@ -25,7 +25,16 @@ import msgspec
 from splitbrain.harness import old_messages, store
 from splitbrain.harness.index.conditions import Conditions, collect_conditions
 from splitbrain.harness.secrecy import Secrets
-from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks, formats, paths
+from splitbrain.harness.store import (
+    Outcome,
+    Results,
+    StoreError,
+    TestRecord,
+    file_locks,
+    formats,
+    ownership,
+    paths,
+)
 from splitbrain.harness.store.former_names import map_successors, map_symptom_names, translate_name
 from splitbrain.harness.store.redaction import redact_argument
 from splitbrain.harness.store.signatures import list_keys, list_red_failures, map_former_names
@@ -261,7 +270,9 @@ def open_locked_summary_file(root: Path) -> Iterator[RunSummaryFile]:
     """Open the store's runs.jsonl for appending, and hold its lock within the `with` block. Raises
     StoreError.
     """
-    path = paths.require_safe_path(root / FILE)
+    path = _find_file(root)
+    if not ownership.may_write(path.resolve()) and path.lstat().st_size:
+        raise StoreError(f"{path}: splitbrain did not make this file; move it, or use another store")
     try:
         file = path.open("a+b")
     except OSError as error:
@@ -281,13 +292,30 @@ def read(root: Path) -> dict[str, RunSummary]:
 
     The file is read without taking its lock.
     """
-    path = paths.require_safe_path(root / FILE)
+    path = _find_file(root)
     try:
         return {one.run: one for one in _decode_lines(path, path.read_bytes())}
     except FileNotFoundError:
         return {}
     except OSError as error:
         raise StoreError(f"{path}: {error.strerror}") from error
+
+
+def forget_nights(root: Path, names: Collection[str]) -> None:
+    """Remove the lines of these nights from runs.jsonl. Raises StoreError."""
+    if not names or not _find_file(root).exists():
+        return
+    with open_locked_summary_file(root):
+        path = _find_file(root)
+        lines = path.read_bytes().splitlines(keepends=True)
+        kept = [line for line in lines if not any(run.night in names for run in _decode_lines(path, line))]
+        ownership.write_file(path, b"".join(kept))
+
+
+def _find_file(root: Path) -> Path:
+    """Return the path of runs.jsonl, or its substitute if that file is foreign. Raises StoreError."""
+    paths.require_safe_path(root / FILE)
+    return paths.require_safe_path(ownership.find_run_summaries(root))
 
 
 _decoder = msgspec.json.Decoder(RunSummary)

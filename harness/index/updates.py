@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
 from splitbrain.harness import store
 from splitbrain.harness.index import digests, nights
-from splitbrain.harness.store import StoreError, formats, paths
+from splitbrain.harness.store import StoreError, formats, marking, ownership, paths
 from splitbrain.harness.store.errors import format_error_without_store_hint
 
 if TYPE_CHECKING:
@@ -31,20 +32,25 @@ def update(root: Path, *, again: bool = False) -> Path:
     """Add new runs to the store's index, and rewrite the HTML pages that they affect. Raises StoreError.
 
     Return the path of the store's main page, which shows the last night. With `again`, rewrite the pages of
-    all recent nights, as is needed after reports were deleted.
+    all recent nights, as is needed after reports were deleted. A foreign file is never replaced.
     """
+    with suppress(OSError):  # opening the summaries reports it
+        if root.is_dir():
+            marking.prepare_store(root)
     with digests.open_locked_summary_file(root) as kept:
         seen = nights.read_store(root, kept)
         try:
             _write_pages(seen, _list_nights_with_stale_pages(seen, again))
         except OSError as error:
             raise store.make_unwritable_error(root, error) from error
+    if seen.nights and not ownership.may_write(root / nights.PAGE):
+        return root / nights.FOLDER / seen.nights[-1].name / nights.PAGE
     return root / nights.PAGE
 
 
 def exists(root: Path) -> bool:
     """Return whether the store has an index."""
-    return (root / digests.FILE).is_file()
+    return ownership.find_run_summaries(root).is_file()
 
 
 def update_or_print_error(root: Path, terminal: TextIO, *, again: bool = False) -> None:
@@ -105,7 +111,8 @@ def _write_pages(snapshot: StoreSnapshot, names: Sequence[str]) -> None:
     for folder in folders:
         formats.check_directory_formats(paths.require_safe_path(folder))
     for folder in folders:
-        folder.mkdir(parents=True, exist_ok=True)
+        marking.prepare_subdirectory(folder.parent)
+        folder.mkdir(exist_ok=True)
     snapshot = snapshot.copy_with_night_pages(names)
     for name, folder in zip(names[:-1], folders, strict=False):
         _write_night_files(folder, build_night_view(snapshot, name), is_night_directory=True)
@@ -119,8 +126,7 @@ def _write_night_files(folder: Path, view: NightView, *, is_night_directory: boo
     # Imported here: templates take longer than a command line should take to start.
     from splitbrain.harness.index import junit, summary
     from splitbrain.harness.index.page import render_night_page
-    from splitbrain.harness.report import pages
 
-    pages.write(folder / JUNIT, junit.format_junit(view))
-    pages.write(folder / SUMMARY, summary.format_markdown(view))
-    pages.write(folder / nights.PAGE, render_night_page(view, within=is_night_directory))
+    ownership.write_page(folder / JUNIT, junit.format_junit(view))
+    ownership.write_page(folder / SUMMARY, summary.format_markdown(view))
+    ownership.write_page(folder / nights.PAGE, render_night_page(view, within=is_night_directory))

@@ -28,7 +28,7 @@ from splitbrain.harness.scenarios import formatting, scenario
 from splitbrain.harness.shrinking import shrink
 from splitbrain.harness.simulation import sweep
 from splitbrain.harness.simulation.stored_run import store_run
-from splitbrain.harness.store import TestRecord, night
+from splitbrain.harness.store import TestRecord, marking, night
 from splitbrain.harness.store.night import RunRecord
 
 SHRINK_SECONDS = 300.0
@@ -143,3 +143,4 @@ def _shrink_failed_run(runs: EntryRuns, folder: Path) -> None:
     scenario.write(smallest, folder / night.SMALL)
     (folder / night.SCRIPT).write_text(formatting.format_timeline(smallest) + "\n")
     (folder / night.TEST).write_text(formatting.format_as_pytest_test(smallest, folder / night.TEST))
+    marking.hide_from_pytest(folder)

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.harness import report, store
-from splitbrain.harness.store import StoreError, places, repeats
+from splitbrain.harness.store import StoreError, marking, places, repeats
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.workers.pool import RejectedResult
 
@@ -39,15 +39,14 @@ class SharedTable(Struct):
         return replace(self, rows=changes)
 
     def merge_into(self, root: Path) -> None:
-        with suppress(StoreError, OSError):
-            root.mkdir(parents=True, exist_ok=True)
-            with places.edit_table(places.get_image_table_path(root, self.system, self.nodes)) as table:
-                for label, change in self.rows.items():
-                    row = table.places[label] = table.places.pop(label, places.PlaceRecord())
-                    row.reached += max(0, change.reached)
-                    for check, count in change.tries.items():
-                        row.tries[check] = max(0, row.tries.get(check, 0) + count)
-                table.trim()
+        path = places.get_image_table_path(root, self.system, self.nodes)
+        with suppress(StoreError, OSError), places.edit_table(path) as table:
+            for label, change in self.rows.items():
+                row = table.places[label] = table.places.pop(label, places.PlaceRecord())
+                row.reached += max(0, change.reached)
+                for check, count in change.tries.items():
+                    row.tries[check] = max(0, row.tries.get(check, 0) + count)
+            table.trim()
 
 
 def pack_runs(runs: list[RunRecord], root: Path) -> bytes:
@@ -72,6 +71,7 @@ def unpack_runs(runs: list[RunRecord], packed: bytes, root: Path) -> None:
                 continue
             there, number = _check_path_stays_inside(run.folder), 1
             first = re.sub(r"(T\d{6})-\d+$", r"\1", there)
+            marking.prepare_subdirectory((root / run.folder).parent)
             while True:
                 with suppress(FileExistsError):
                     (root / run.folder).mkdir(parents=True)

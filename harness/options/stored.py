@@ -41,7 +41,7 @@ def find_run(name: str, root: str) -> Path:
         if os.path.lexists(directory / "test.json"):
             return directory.resolve()
     raise WrongOption(
-        f"--again={name}: it has no test.json; name the directory of one run, such as store/latest"
+        f"--again={name}: it has no test.json; name the directory of one run, such as {root}/latest"
     )
 
 

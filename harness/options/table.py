@@ -21,6 +21,7 @@ from splitbrain.harness.options.numbers import (
     parse_speed,
     validate_shell_command,
 )
+from splitbrain.harness.store.location import find_default_store
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems import Reads
@@ -104,6 +105,8 @@ class Option:
         """Return the value that the option has in `command` when it is not given."""
         if self.kind != "value":
             return [] if self.kind == "repeated" else False
+        if self.name == "store":
+            return str(find_default_store())
         return (self.defaults or {}).get(command, self.default)
 
     def format_arguments(self, value: Any) -> list[str]:
@@ -346,7 +349,7 @@ class RunOptions:
         default=False,
     )
     store: str = _declare(
-        "directory of the results (default: {default})",
+        "directory of the results (default: store, or splitbrain-store if store has other files)",
         commands=("test", "night", "hunt"),
         default="store",
         field=None,

@@ -14,6 +14,8 @@ import msgspec
 
 from splitbrain.harness.store.errors import StoreError
 
+TEMPORARY_SUFFIX = ".splitbrain-tmp"
+
 _NAME_BYTES_MAX = 255
 _COMPONENT = r"(?!\.\.?(?:/|\Z))[^/\x00]{1,255}"
 
@@ -90,10 +92,14 @@ def require_safe_directory_entries(directory: Path) -> None:
         require_safe_path(entry)
 
 
+def choose_temporary_path(path: Path) -> Path:
+    """Return an unused name beside `path`, for the file that will replace it."""
+    return path.with_name(f".{os.urandom(8).hex()}{TEMPORARY_SUFFIX}")
+
+
 def write_atomically(path: Path, data: bytes) -> None:
     """Replace a file atomically, without writing through a symbolic link. Raises OSError."""
-    temporary = path.with_name(f".{path.name[:200]}.{os.getpid()}")
-    temporary.unlink(missing_ok=True)
+    temporary = choose_temporary_path(path)
     try:
         temporary.write_bytes(data)
         temporary.replace(path)

@@ -20,7 +20,7 @@ from typing import Annotated
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.store import StoreError, file_locks, formats, paths
+from splitbrain.harness.store import StoreError, file_locks, formats, marking, ownership, paths
 
 PLACES_MAX = 2000
 """The most places of one kind in a table."""
@@ -112,12 +112,13 @@ def read_table(path: Path) -> PlaceTable:
 def edit_table(path: Path) -> Iterator[PlaceTable]:
     """Yield the stored table, and then replace it atomically. Other hunts wait. Raises StoreError."""
     try:
-        paths.require_safe_path(path.parent).mkdir(exist_ok=True)
+        marking.prepare_subdirectory(paths.require_safe_path(path.parent))
         with paths.require_safe_path(path.with_name("lock")).open("ab") as lock:
             if not file_locks.acquire(lock, seconds=_LOCK_SECONDS):
                 raise StoreError(f"{path}: another hunt keeps it locked; end that hunt, or let it continue")
             yield (table := read_table(path))
             table.format = formats.PLACES
-            paths.write_atomically(path, msgspec.json.encode(table))
+            if not ownership.write_file(path, msgspec.json.encode(table)):
+                raise StoreError(f"{path}: splitbrain did not make this file; move it, or use another store")
     except OSError as error:
         raise store.make_unwritable_error(path, error) from error

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
@@ -13,7 +12,16 @@ from typing import TypeVar
 import msgspec
 
 from splitbrain.harness.secrecy import Secrets, process
-from splitbrain.harness.store import file_locks, formats, paths, portable, redaction, secret_index
+from splitbrain.harness.store import (
+    file_locks,
+    formats,
+    marking,
+    ownership,
+    paths,
+    portable,
+    redaction,
+    secret_index,
+)
 from splitbrain.harness.store.errors import StoreError, make_unwritable_error
 from splitbrain.harness.store.former_names import translate_results
 from splitbrain.harness.store.records import (
@@ -44,7 +52,7 @@ def create_run_directory(root: Path, name: str) -> Path:
     """
     directory = create_timestamped_directory(root / name)
     try:
-        _replace_symlink(root / "latest", f"{name}/{directory.name}")
+        ownership.point_latest_link(root, f"{name}/{directory.name}")
     except OSError as error:
         raise make_unwritable_error(root, error) from error
     return directory
@@ -55,7 +63,7 @@ def create_timestamped_directory(parent: Path) -> Path:
     StoreError."""
     stamp = datetime.now().astimezone().strftime("%Y%m%dT%H%M%S")
     try:
-        parent.mkdir(parents=True, exist_ok=True)
+        marking.prepare_subdirectory(parent)
         for attempt in itertools.count(1):
             directory = parent / (stamp if attempt == 1 else f"{stamp}-{attempt}")
             try:
@@ -63,7 +71,7 @@ def create_timestamped_directory(parent: Path) -> Path:
                 break
             except FileExistsError:
                 continue  # another run began in the same second
-        _replace_symlink(parent / "latest", directory.name)
+        ownership.point_latest_link(parent, directory.name)
     except OSError as error:
         raise make_unwritable_error(parent, error) from error
     return directory
@@ -134,8 +142,13 @@ def read_results(directory: Path) -> Results:
 
 def list_runs(root: Path) -> list[Path]:
     """Return the directories of all runs in a store, the newest first."""
-    found = (path.parent for path in root.glob("*/*/test.json"))
-    directories = [one for one in found if not one.is_symlink() and not one.parent.is_symlink()]
+    directories = [
+        directory
+        for directory in (path.parent for path in root.glob("*/*/test.json"))
+        if not directory.is_symlink() and not directory.parent.is_symlink()
+        if directory.name != ownership.LATEST and directory.parent.name != ownership.LATEST
+        if ownership.is_own_file(directory / "test.json") or ownership.is_run(directory)
+    ]
     return sorted(directories, key=lambda directory: directory.name, reverse=True)
 
 
@@ -160,14 +173,6 @@ def read(path: Path, kind: type[_Record]) -> _Record:
         raise
     except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise StoreError(f"{path}: {error}") from error
-
-
-def _replace_symlink(path: Path, target: str) -> None:
-    """Point a symbolic link at the target, atomically."""
-    temporary = path.with_name(f".{path.name}.{os.getpid()}")
-    temporary.unlink(missing_ok=True)
-    temporary.symlink_to(target)
-    temporary.replace(path)
 
 
 def format_current_time() -> str:

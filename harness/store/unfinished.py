@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
 from contextlib import suppress
 from pathlib import Path
 
 from splitbrain.harness.faults.plan import NemesisError
+from splitbrain.harness.store import ownership
 from splitbrain.harness.store.records import ProblemRecord
 from splitbrain.harness.store.run_directory import LOCK, UNFINISHED, read_test_record
 from splitbrain.harness.worlds.disk import journal
@@ -34,14 +34,17 @@ def build_unfinished_problem(*, has_images: bool) -> ProblemRecord:
     return ProblemRecord(kind="doubt", message=message, code="unfinished")
 
 
+def list_scratch_files(directory: Path) -> list[Path]:
+    """Return what only the run's crash images or its shrinking needed. No symbolic link is followed."""
+    found = [path for pattern in ownership.RUN_SCRATCH for path in directory.glob(f"{pattern}/")]
+    found += directory.glob(f"nodes/*/{journal.FILE}")
+    return [path for path in found if path.resolve() == directory.resolve() / path.relative_to(directory)]
+
+
 def remove_scratch_files(directory: Path) -> list[Path]:
-    """Remove and return what only the run's crash images needed. No symbolic link is followed."""
-    directory = directory.resolve()
-    found = [*directory.glob(f"{IMAGE_SCRATCH}*/"), *directory.glob(f"nodes/*/{journal.FILE}")]
-    own = [path for path in found if path.resolve() == path]
+    """Remove and return the run's scratch files."""
+    own = list_scratch_files(directory.resolve())
     for path in own:
-        if path.is_dir():
-            shutil.rmtree(path, ignore_errors=True)
-        else:
-            path.unlink()
+        with suppress(OSError):
+            ownership.remove([path], path.parent)
     return [path for path in own if not path.exists()]

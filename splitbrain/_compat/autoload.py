@@ -8,6 +8,7 @@ The entries of `kept-failures/` are collected without the plugin (`splitbrain.ha
 from __future__ import annotations
 
 import argparse
+import os
 import re
 from collections.abc import Generator
 from contextlib import contextmanager
@@ -20,6 +21,7 @@ from splitbrain._compat.finder import stop_assertion_rewriting
 
 _FIXTURE = "splitbrain_promise"
 _KEPT_DIRECTORY, _KEPT_FILE = "kept-failures", "failure.toml"  # importing them would load the harness
+_RUN_NAME = re.compile(r"latest|\d{8}T\d{6}(-\d+)?")
 _MARKER = "splitbrain"
 MARKER_HELP = f"{_MARKER}(**options): the options of a scripted test's `cluster`, such as system='etcd'"
 
@@ -70,6 +72,37 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         plugin = load(manager)
     if plugin:
         plugin.pytest_generate_tests(metafunc)  # pytest listed this hook's implementations before the load
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> Generator[None, Any, Any]:
+    """Skip the runs of a store, unless the command line names the store or a part of it."""
+    if not _is_stored_run(collection_path):
+        return (yield)
+    if collection_path.name == "latest" or not _is_store_named(collection_path, config):
+        yield
+        return True
+    before = config.option.collect_in_virtualenv
+    config.option.collect_in_virtualenv = True  # see `harness.store.marking.hide_from_pytest`
+    try:
+        return (yield)
+    finally:
+        config.option.collect_in_virtualenv = before
+
+
+def _is_stored_run(path: Path) -> bool:
+    if not _RUN_NAME.fullmatch(path.name) or not os.path.isfile(path / "test.json"):
+        return False
+    from splitbrain.harness.store.ownership import is_own_file
+
+    return is_own_file(path / "test.json")
+
+
+def _is_store_named(run: Path, config: pytest.Config) -> bool:
+    if config.args_source != pytest.Config.ArgsSource.ARGS:
+        return False
+    named = (Path(os.path.abspath(config.invocation_params.dir / word)) for word in config.args)
+    return any(path in run.parents[:2] for path in named)
 
 
 def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Collector | None:
