@@ -29,7 +29,8 @@ LAYERS = {
         /nemesis /workloads
         registry.py test.py
         /checkers
-        confirmation.py judge kept
+        kept
+        confirmation.py judge
         store
         systems
         faults

@@ -47,7 +47,7 @@ class OpenFailureShare:
 
     def __init__(self, record: NightRecord) -> None:
         self._record = record
-        self._open = [kept for kept in record.kept if kept.status == "open"]
+        self._open = [kept for kept in record.kept if kept.status == "open" and kept.applies]
         self._redraws = 0
 
     def narrow(self, space: TrialSpace) -> TrialSpace:

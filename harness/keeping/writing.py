@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import re
 import shutil
 import textwrap
 from collections.abc import Iterator
@@ -70,6 +71,8 @@ def add_route(directory: Path, comment: str, route: Route, experiment: Experimen
     """Append a route to an entry's text, which keeps its comments. Raises OSError and StoreError."""
     with _lock(directory), defer_ctrl_c():
         text = entries.read_entry_text(directory).rstrip("\n") + "\n\n"
+        if route.consequences or route.extent.is_bounded:
+            text = re.sub(r"(?m)^(\s*format\s*=\s*)1\b", rf"\g<1>{entries.FORMAT}", text, count=1)
         text += "".join(f"# {make_printable(line)}\n" for line in textwrap.wrap(comment, 100))
         text += f"[[routes]]\n{_format_route(route)}"
         # The plain name belongs to the first route, even if that has no file.
@@ -112,11 +115,18 @@ def _format_route(route: Route) -> str:
     needs = (
         _format_value(route.needs[0]) if len(route.needs) == 1 else f"{_format_value(route.needs)}  # any one"
     )
-    return (
-        f"keys = {_format_value(route.keys)}\n"
-        f"needs = {needs}\n"
-        f"repeats = {_format_value(route.repeats)}  # failures, runs\n"
-    )
+    lines = [f"keys = {_format_value([key for key in route.keys if key not in route.consequences])}"]
+    if route.consequences:
+        lines.append(f"consequences = {_format_value(route.consequences)}  # accepted only beside a key")
+    lines.append(f"needs = {needs}")
+    if route.lost_before is not None:
+        lines.append(
+            f'lost_before = "{route.lost_before:g}s"  # the age of the lost writes; a far older loss is new'
+        )
+    if route.lost_after is not None:
+        lines.append(f'lost_after = "{route.lost_after:g}s"  # a loss long after the fault is new')
+    lines.append(f"repeats = {_format_value(route.repeats)}  # failures, runs")
+    return "".join(f"{line}\n" for line in lines)
 
 
 def _format_value(value: object) -> str:

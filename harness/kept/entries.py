@@ -5,31 +5,35 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Literal, NoReturn
 
+import msgspec
+
 from splitbrain.harness import limits
+from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.plan import PlannedFault
 from splitbrain.harness.kept import DIRECTORY, FILE
 from splitbrain.harness.kept.needs import drop_wider_needs, label_planned_fault, split_label
 from splitbrain.harness.store.errors import StoreError
-from splitbrain.harness.store.failure_kinds import is_key
+from splitbrain.harness.store.failure_kinds import CRASH, NOT_RECOVERED, get_kind, is_key
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
+from splitbrain.harness.store.standings import Extent
+from splitbrain.harness.store.standings import Needs as Needs
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
-FORMAT = 1
+FORMAT = 2
+"""Format 1 has no `consequences`, `lost_before` or `lost_after`."""
 SCRIPT = "script.json"
 
-Needs = tuple[tuple[str, ...], ...]
-"""Alternatives, each with the labels of faults that are all needed. `((),)` needs no fault."""
-
 RUNS_MAX = 10_000
-_ROUTE_KEYS = ("keys", "needs", "repeats", "file")
+_ROUTE_KEYS = ("keys", "consequences", "needs", "lost_before", "lost_after", "repeats", "file")
 _TOP_KEYS = ("format", "status", "reason", "system", *_ROUTE_KEYS, "routes")
 _EXAMPLES = {
     "format": f"format = {FORMAT}",
@@ -38,6 +42,9 @@ _EXAMPLES = {
     "system": 'system = "etcd" or system = "../../app.toml"',
     "keys": 'keys = ["lost-write"]',
     "needs": 'needs = ["kill", "pause"] for both, [["kill"], ["pause"]] for either, or [] for no fault',
+    "consequences": 'consequences = ["not-recovered"]',
+    "lost_before": 'lost_before = "1.5s", or remove it to accept a loss of any age',
+    "lost_after": 'lost_after = "0.1s", or remove it to accept the loss of any later write',
     "repeats": "repeats = [4, 5] for 4 failures in 5 runs",
     "file": f'file = "{SCRIPT}" for a file in the same directory',
     "routes": "[[routes]] above each further route",
@@ -58,6 +65,14 @@ class Route:
     """How many runs of `file` failed, and how many had a verdict."""
     file: Path | None = None
     """The script, scenario or crash image. An entry that was written by hand may have none."""
+    consequences: tuple[str, ...] = ()
+    """Those of `keys` that are accepted only beside one of the others."""
+    lost_before: float | None = None
+    lost_after: float | None = None
+
+    @property
+    def extent(self) -> Extent:
+        return Extent(self.needs, self.lost_before, self.lost_after, self.keys)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,6 +94,23 @@ class KeptFailure:
     @property
     def is_open(self) -> bool:
         return self.status == "open"
+
+    @property
+    def consequences(self) -> tuple[str, ...]:
+        """Those of `keys` that no route accepts alone."""
+        causes = {key for route in self.routes for key in route.keys if key not in route.consequences}
+        return tuple(key for key in self.keys if self.routes and key not in causes)
+
+    @property
+    def extents(self) -> tuple[Extent, ...]:
+        """The extent of each route, unless none has a bound."""
+        extents = tuple(route.extent for route in self.routes)
+        return extents if any(extent.is_bounded for extent in extents) else ()
+
+
+def is_orphan(entry: KeptFailure) -> bool:
+    """Return whether the entry's system file is gone."""
+    return is_system_file(entry.system) and not os.path.isfile(entry.system)
 
 
 def identify_system(name: str, base: Path = Path()) -> str:
@@ -102,8 +134,13 @@ def find_directory(system: str = "", start: Path | None = None) -> Path | None:
 
 def load_entries(system: str, start: Path | None = None) -> list[KeptFailure]:
     """Return a system's entries, from each place that `find_directory` tries. Raises InvalidEntry."""
+    return select_entries(load_nearby_entries(system, start), system)
+
+
+def load_nearby_entries(system: str, start: Path | None = None) -> list[KeptFailure]:
+    """Like `load_entries`, with the entries of other systems in those places."""
     directories = dict.fromkeys(_find_directories(system, start))
-    return select_entries((entry for found in directories for entry in read_entries(found)), system)
+    return [entry for found in directories for entry in read_entries(found)]
 
 
 def list_project_directories(start: Path) -> list[Path]:
@@ -148,6 +185,19 @@ def read_entry(directory: Path) -> KeptFailure:
     return parse_entry(read_entry_text(directory), directory)
 
 
+class _ScriptHeader(msgspec.Struct):
+    workload: str = ""
+
+
+def read_workload(entry: KeptFailure) -> str:
+    """Return the workload of the entry's scripts, or "" unless they all have the same one."""
+    workloads = set[str]()
+    for file in (route.file for route in entry.routes if route.file and route.file.suffix == ".json"):
+        with suppress(OSError, ValueError, msgspec.MsgspecError, RecursionError):  # its own test reports that
+            workloads.add(msgspec.json.decode(file.read_bytes(), type=_ScriptHeader).workload)
+    return workloads.pop() if len(workloads) == 1 else ""
+
+
 def read_entry_text(directory: Path) -> str:
     path = directory / FILE
     try:
@@ -176,7 +226,8 @@ def parse_entry(text: str, directory: Path) -> KeptFailure:
     for number, content in enumerate(top.get("routes", list, []), 1):
         if not isinstance(content, dict):
             top.fail("routes", "it must consist of tables")
-        table = _Table(path, text, {"keys": [*routes[0].keys], **content}, number)
+        inherited = {name: top.content.get(name, []) for name in ("keys", "consequences")}
+        table = _Table(path, text, content if "keys" in content else inherited | content, number)
         table.check_keys(_ROUTE_KEYS)
         routes.append(_read_route(table, directory, ""))
     return KeptFailure(
@@ -240,19 +291,50 @@ class _Table:
 
 
 def _read_route(table: _Table, directory: Path, default_file: str) -> Route:
-    keys = table.read_texts("keys", table.get("keys", list))
+    keys = _read_keys(table, "keys")
     if not keys:
         table.fail("keys", "it is empty")
-    for key in keys:
-        if not is_key(key):
-            table.fail("keys", f"{key!r} is no key of a failure")
+    consequences = _read_keys(table, "consequences", [])
+    if any(get_kind(key) == CRASH and key not in consequences for key in keys):
+        consequences += tuple(
+            key for key in keys if get_kind(key) == NOT_RECOVERED and key not in consequences
+        )
+    if {*keys} <= {*consequences}:
+        table.fail("consequences", "it has all of `keys`", "remove their cause from it")
     repeats = table.get("repeats", list, [0, 0])
     if [*map(type, repeats)] != [int, int] or not 0 <= repeats[0] <= repeats[1] <= RUNS_MAX:
         table.fail("repeats", f"{repeats} is no count of failures and runs")
     name = table.get_text("file") if "file" in table.content else default_file
     if len(Path(name).parts) > 1 or name in ("..", ".", "/"):
         table.fail("file", f"{name!r} is no file of the entry")
-    return Route(keys, _read_needs(table), (repeats[0], repeats[1]), directory / name if name else None)
+    needs = _read_needs(table)
+    return Route(
+        tuple(dict.fromkeys(keys + consequences)),
+        needs,
+        (repeats[0], repeats[1]),
+        directory / name if name else None,
+        consequences,
+        _read_bound(table, "lost_before", needs),
+        _read_bound(table, "lost_after", needs),
+    )
+
+
+def _read_keys(table: _Table, name: str, default: list[str] | None = None) -> tuple[str, ...]:
+    keys = table.read_texts(name, table.get(name, list, default))
+    for key in keys:
+        if not is_key(key):
+            table.fail(name, f"{key!r} is no key of a failure")
+    return keys
+
+
+def _read_bound(table: _Table, name: str, needs: Needs) -> float | None:
+    if name not in table.content:
+        return None
+    if (seconds := convert_to_seconds(table.content[name])) is None:
+        table.fail(name, f"{table.content[name]!r} is no duration above 0")
+    if not all(needs):
+        table.fail(name, "it counts from a fault, but `needs` has none", "remove it")
+    return seconds
 
 
 def _read_needs(table: _Table) -> Needs:

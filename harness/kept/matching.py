@@ -7,17 +7,22 @@ Rules
 2. An open entry comes before a fixed one, because it is enough to explain the failure.
 3. Faults that no matching open entry needs are unexplained. Only a rerun shows whether they would have caused
    the failure alone. No rerun can show that if the entry needs no fault, so such an entry explains them all.
+4. An entry accepts a consequence only in a run in which it also accepts a cause.
+5. Each lost write must lie within the extent of a matching open entry (`harness.kept.extent`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Generic, Literal, TypeVar
 
+from msgspec.structs import replace
+
 from splitbrain.harness.kept.entries import KeptFailure, select_entries
+from splitbrain.harness.kept.extent import Loss, describe_excess
 from splitbrain.harness.kept.needs import are_needs_met, is_match
-from splitbrain.harness.store.standings import KeptRecord
+from splitbrain.harness.store.standings import Extent, KeptRecord
 
 _Entry = TypeVar("_Entry", KeptFailure, KeptRecord)
 
@@ -32,6 +37,8 @@ class Match(Generic[_Entry]):
     """The labels of the run's faults that the matching open entries need."""
     unexplained: frozenset[str] = frozenset()
     """For an open failure, the labels of the run's other faults."""
+    mismatch: str = ""
+    """A sentence on why an open entry with the key and the faults does not accept the failure."""
 
 
 def match_failure(
@@ -43,20 +50,80 @@ def match_failure(
 
 def match_entries(entries: Iterable[_Entry], key: str, labels: Collection[str]) -> Match[_Entry]:
     """Like `match_failure`, for the entries of the run's system or a night's records of them."""
-    met = [
-        (entry, needs)
-        for entry in entries
-        if key in entry.keys
-        for needs in entry.needs
-        if are_needs_met(needs, labels)
-    ]
-    met.sort(key=lambda pair: (pair[0].status != "open", -len(pair[1])))
-    if not met:
-        return Match("new")
-    best = met[0][0]
-    if best.status != "open":
-        return Match("back again", best)
-    alternatives = [needs for entry, needs in met if entry.status == "open"]
-    needed = {need for needs in alternatives for need in needs}
-    known = frozenset(label for label in labels if any(is_match(need, label) for need in needed))
-    return Match("open", best, known, frozenset(labels) - known if all(alternatives) else frozenset())
+    return match_run(entries, {key: labels}, {})[key]
+
+
+def match_run(
+    entries: Iterable[_Entry], shown: Mapping[str, Collection[str]], losses: Mapping[str, Loss]
+) -> dict[str, Match[_Entry]]:
+    """Match all failures of a run. `shown` has each key with the labels of the faults before it."""
+    run = _Run([*entries], shown, losses)
+    return {key: run.match(key) for key in shown}
+
+
+class _Run(Generic[_Entry]):
+    """The failures of one run, and the entries that have their keys and faults."""
+
+    def __init__(
+        self, entries: Sequence[_Entry], shown: Mapping[str, Collection[str]], losses: Mapping[str, Loss]
+    ) -> None:
+        self._shown, self._losses = shown, losses
+        self._met: dict[str, list[_Entry]] = {
+            key: [entry for entry in entries if key in entry.keys and self._list_met_needs(entry, key)]
+            for key in shown
+        }
+        self._excesses = {
+            key: self._find_excess([entry for entry in met if entry.status == "open"], key)
+            for key, met in self._met.items()
+        }
+
+    def match(self, key: str) -> Match[_Entry]:
+        met = sorted(self._met[key], key=lambda entry: self._rank(entry, key))
+        caused = [entry for entry in met if key not in entry.consequences or self._has_cause(entry)]
+        accepting = [entry for entry in caused if entry.status == "open"]
+        excess = self._find_excess(accepting, key)
+        if accepting and not excess:
+            return self._accept(accepting, key)
+        mismatch = ""
+        if accepting:
+            mismatch = f"It is worse than the open failure {accepting[0].name}: {excess}."
+        elif alone := next((entry for entry in met if entry.status == "open"), None):
+            causes = " or ".join(cause for cause in alone.keys if cause not in alone.consequences)
+            mismatch = f"The open failure {alone.name} accepts it only as a consequence of its {causes}."
+        fixed = next((entry for entry in caused if entry.status != "open"), None)
+        return Match("back again" if fixed else "new", fixed, mismatch=mismatch)
+
+    def _accept(self, entries: Sequence[_Entry], key: str) -> Match[_Entry]:
+        labels = frozenset(self._shown[key])
+        alternatives = [needs for entry in entries for needs in self._list_met_needs(entry, key)]
+        needed = {need for needs in alternatives for need in needs}
+        known = frozenset(label for label in labels if any(is_match(need, label) for need in needed))
+        return Match("open", entries[0], known, labels - known if all(alternatives) else frozenset())
+
+    def _rank(self, entry: _Entry, key: str) -> tuple[bool, int, bool]:
+        """Prefer the entry that describes the failure most exactly."""
+        fault_count = max(map(len, self._list_met_needs(entry, key)))
+        return bool(self._find_excess([entry], key)), -fault_count, not entry.extents
+
+    def _list_met_needs(self, entry: _Entry, key: str) -> list[tuple[str, ...]]:
+        return [needs for needs in entry.needs if are_needs_met(needs, self._shown[key])]
+
+    def _has_cause(self, entry: _Entry) -> bool:
+        causes = [key for key in entry.keys if key in self._shown and key not in entry.consequences]
+        return any(
+            self._list_met_needs(entry, key) and not (entry.status == "open" and self._excesses[key])
+            for key in causes
+        )
+
+    def _find_excess(self, entries: Sequence[_Entry], key: str) -> str:
+        if key not in self._losses:
+            return ""
+        extents = [extent for entry in entries for extent in list_extents(entry, key, self._shown[key])]
+        return describe_excess(self._losses[key], [*dict.fromkeys(extents)])
+
+
+def list_extents(entry: KeptFailure | KeptRecord, key: str, labels: Collection[str]) -> list[Extent]:
+    """Return the extents that apply after these faults. A route without the key borrows the others."""
+    own = [extent for extent in entry.extents if key in extent.keys]
+    met = [extent for extent in own if any(are_needs_met(needs, labels) for needs in extent.needs)]
+    return met or [replace(extent, needs=entry.needs) for extent in own] or [Extent(entry.needs)]

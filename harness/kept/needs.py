@@ -89,15 +89,24 @@ def find_failure_seconds(history: History, results: Results, key: str) -> float:
 def list_labels_before(history: History, roles: Roles, seconds: float = math.inf) -> frozenset[str]:
     """Return the labels of the faults that took effect up to a time of the run."""
     labels: set[str] = set()
-    for fault in (*list_injected_faults(history), *find_kills_that_forced_elections(history)):
-        if _has_acted(fault.record) and get_earliest_effect_seconds(fault) <= seconds:
-            labels.update(_label_record(fault.kind_definition, fault.record, roles))
+    for fault, own in list_labelled_faults(history, roles):
+        if get_earliest_effect_seconds(fault) <= seconds:
+            labels |= own
     # An operator's action that crashes a node may never complete.
     for operation in list_fault_operations(history):
         is_cut_short = operation.is_start and operation.kind.operator_action and not operation.has_succeeded
         if is_cut_short and operation.begun.time / 1e9 <= seconds:
             labels |= label_step(operation.fault.kind, operation.begun.value, roles)
     return frozenset(labels)
+
+
+def list_labelled_faults(history: History, roles: Roles) -> list[tuple[Fault, frozenset[str]]]:
+    """Return each fault that took effect, with its labels."""
+    return [
+        (fault, frozenset(_label_record(fault.kind_definition, fault.record, roles)))
+        for fault in (*list_injected_faults(history), *find_kills_that_forced_elections(history))
+        if _has_acted(fault.record)
+    ]
 
 
 def label_step(kind: str, value: Any, roles: Roles) -> frozenset[str]:

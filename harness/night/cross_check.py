@@ -3,10 +3,11 @@
 Rules
 -----
 1. A cross-check has the run's options, seed and load, and the rest of its plan. So it works in any world, and
-   has the faults that a run which was cut short never reached.
+   has the faults that a run which was cut short never reached. If no other fault can run, it has none.
 2. Keys with different needs get a cross-check each. One that shows only open failures is cross-checked too.
 3. A cross-check passes only if the other faults took effect in it.
-4. One without a verdict gets a second attempt, with the next seed.
+4. One without a verdict gets a second attempt, with the next seed. If that has no faults and no verdict,
+   the failure is in doubt.
 """
 
 from __future__ import annotations
@@ -72,7 +73,7 @@ def cross_check(run: JudgedRun, gate: Gate, rerun: Rerun) -> JudgedRun | None:
     }
     for needs, others in due.items():
         result: CrossCheck
-        folder = ""
+        folder, doubt = "", ""
         try:
             if red or results.is_red:
                 raise NoRerun("another failure is red already")
@@ -83,10 +84,18 @@ def cross_check(run: JudgedRun, gate: Gate, rerun: Rerun) -> JudgedRun | None:
             red = again if again.results.is_red else cross_check(again, gate, rerun)
             obstacle = "" if red else _find_obstacle(again, others)
             result = "failed" if red else "no verdict" if obstacle else "passed"
+            if obstacle and again.record.plan.is_empty and again.results.counted_outcome not in store.KEPT:
+                doubt = "" if _find_interruption(again.results) else f"Without faults: {obstacle}"
             if directory := (red or again).directory:
                 folder = f"{directory.parent.name}/{directory.name}"
         results.standings = [
-            replace(standing, cross_check=result, cross_check_run=folder, obstacle=obstacle)
+            replace(
+                standing,
+                cross_check=result,
+                cross_check_run=folder,
+                obstacle=obstacle,
+                doubt=standing.doubt or doubt,
+            )
             if gate.list_known_needs(standing) == needs
             else standing
             for standing in results.standings
@@ -110,31 +119,34 @@ def _find_obstacle(again: JudgedRun, others: Collection[str]) -> str:
     for standing in results.standings:
         if standing.doubt or standing.is_unchecked:
             return standing.doubt or standing.obstacle
-    for problem in results.problems:
-        if problem.kind == "interrupted":
-            return problem.message
+    if interruption := _find_interruption(results):
+        return interruption
     if results.counted_outcome not in store.KEPT:
         return results.summary.partition("\n")[0]
+    if others and again.record.plan.is_empty:
+        return "they cannot run without the known faults, so it had none"
     effects = {split_label(label)[0] for label in list_labels_before(again.history, again.record.roles)}
     missed = [label for label in others if split_label(label)[0] not in effects]
     return f"{', '.join(missed)} did not take effect" if missed else ""
 
 
+def _find_interruption(results: Results) -> str:
+    return next((problem.message for problem in results.problems if problem.kind == "interrupted"), "")
+
+
 def _build_record(run: JudgedRun, needs: Collection[str], others: Collection[str]) -> TestRecord:
-    """Describe the run without the faults that meet `needs`. Raises NoRerun."""
+    """Describe the run without the faults that meet `needs`."""
     record, plan = run.record, replace(run.record.plan, images=None)
     if plan.mixture:
         kinds = dict.fromkeys(fault.kind for fault in list_effective_faults(run.history))
         plan = replace(plan, mixture="", faults=tuple(PlannedFault(kind, is_optional=True) for kind in kinds))
     rest = remove_faults(plan, needs, record, others)
-    if rest.is_empty or rest == record.plan:
-        raise NoRerun("no plan can separate them from the known faults")
-    try:
-        record = _copy_with_plan(record, rest)
-        assembly.build_test(record)
-    except NemesisError as error:
-        raise NoRerun(f"they cannot run alone ({error})") from error
-    return record
+    if others and not rest.is_empty and rest != record.plan:
+        with suppress(NemesisError):
+            alone = _copy_with_plan(record, rest)
+            assembly.build_test(alone)
+            return alone
+    return _copy_with_plan(replace(record, interval=None, fault_duration=None, upgrade_to=[]), FaultPlan())
 
 
 def _copy_with_plan(record: TestRecord, plan: FaultPlan) -> TestRecord:

@@ -2,68 +2,80 @@
 
 Rules
 -----
-1. Each red key is matched alone, with the faults from before it was seen. An open key excuses no other key.
-2. Any other fault of the run may have caused the same key again, however late it came. So may the planned
-   faults of a run that a violation has cut short. Those call for a cross-check (`harness.night.cross_check`).
-3. An open failure does not excuse a problem of the harness, or a checker that gave up. Only an outage
-   explains missing evidence: a node that is down, no recovery, or a run that ended early.
+1. Each red key is matched with the faults from before it was seen. An open key excuses no other key.
+2. The same key may also have another cause: any other fault of the run, however late it came, the planned
+   faults of a run that a violation has cut short, or none. So a cross-check follows (`night.cross_check`).
+3. An open failure does not excuse a problem of the harness, or a doubt, even of its own checker. Only an
+   outage explains missing evidence: a node that is down, no recovery, or a run that ended early.
 4. The recorded run is the cross-check of its crash images: it had the same faults, without the last crash.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
 
-import msgspec
 from msgspec.structs import replace
 
+from splitbrain.checkers.invariant import FinalChecks
 from splitbrain.harness.execution.supervisors import ImageOrigin
 from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import History
 from splitbrain.harness.kept import needs
-from splitbrain.harness.kept.entries import KeptFailure, load_entries
-from splitbrain.harness.kept.matching import match_entries
+from splitbrain.harness.kept.entries import (
+    KeptFailure,
+    identify_system,
+    is_orphan,
+    load_nearby_entries,
+    read_workload,
+)
+from splitbrain.harness.kept.matching import match_run
+from splitbrain.harness.kept.sightings import find_doubt, locate_losses
+from splitbrain.harness.kept.staleness import Project
 from splitbrain.harness.night.trial import find_image_statistics
 from splitbrain.harness.store import FAILED, KEPT, Results, TestRecord
-from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.store.failure_kinds import get_kind
+from splitbrain.harness.store.failures import list_verdict_failures
+from splitbrain.harness.store.signatures import list_keys, list_red_failures
 from splitbrain.harness.store.standings import KeptRecord, Standing
-
-_HARNESS_PROBLEMS = ("setup", "injection", "harness", "store", "client")
-_OUTAGES = ("crash", "recovery", "violation")
 
 
 def read_kept_records(systems: Iterable[str]) -> list[KeptRecord]:
-    """Read the kept failures of these values of `--system`. Raises InvalidEntry."""
-    return [
-        KeptRecord(
-            name=entry.name,
-            system=system,
-            status=entry.status,
-            reason=entry.reason,
-            keys=entry.keys,
-            needs=entry.needs,
-            repeats=entry.repeats,
-            workload=_read_workload(entry),
-            is_image=any(route.file and route.file.suffix == ".image" for route in entry.routes[:1]),
-        )
-        for system in dict.fromkeys(systems)
-        for entry in load_entries(system)
-    ]
+    """Read the kept failures of these values of `--system`. Raises InvalidEntry.
+
+    An entry whose system file is gone may have been meant for any of them, and is listed with the first.
+    """
+    records, project, orphans = [], Project(), set[Path]()
+    for system in dict.fromkeys(systems):
+        identity = identify_system(system)
+        for entry in load_nearby_entries(system):
+            if entry.system == identity:
+                records.append(_build_record(entry, system, project))
+            elif is_orphan(entry) and entry.directory not in orphans:
+                orphans.add(entry.directory)
+                records.append(_build_record(entry, system, project))
+    return records
 
 
-class _ScriptHeader(msgspec.Struct):
-    workload: str = ""
-
-
-def _read_workload(entry: KeptFailure) -> str:
-    """Return the workload of the entry's scripts, or "" unless they all have the same one."""
-    workloads = set[str]()
-    for file in (route.file for route in entry.routes if route.file and route.file.suffix == ".json"):
-        with suppress(OSError, ValueError, msgspec.MsgspecError, RecursionError):  # its own test reports that
-            workloads.add(msgspec.json.decode(file.read_bytes(), type=_ScriptHeader).workload)
-    return workloads.pop() if len(workloads) == 1 else ""
+def _build_record(entry: KeptFailure, system: str, project: Project) -> KeptRecord:
+    staleness = project.check(entry)
+    return KeptRecord(
+        name=entry.name,
+        system=system,
+        status=entry.status,
+        reason=entry.reason,
+        keys=entry.keys,
+        needs=entry.needs,
+        repeats=entry.repeats,
+        workload=read_workload(entry),
+        is_image=any(route.file and route.file.suffix == ".image" for route in entry.routes[:1]),
+        consequences=entry.consequences,
+        extents=entry.extents,
+        stale=staleness.reason,
+        applies=staleness.applies,
+    )
 
 
 @dataclass(frozen=True)
@@ -72,6 +84,10 @@ class Gate:
 
     kept: Sequence[KeptRecord] = ()
 
+    @cached_property
+    def _applicable(self) -> list[KeptRecord]:
+        return [kept for kept in self.kept if kept.applies]
+
     def list_standings(
         self, record: TestRecord, history: History, results: Results, origin: ImageOrigin | None = None
     ) -> list[Standing]:
@@ -79,20 +95,33 @@ class Gate:
         if not self.kept or results.outcome not in FAILED:
             return []
         standings, suspects = [], _list_suspects(record, history, results)
-        for key in list_keys(results):
-            labels = needs.list_fault_labels(history, results, key, record.roles)
-            match = match_entries(self.kept, key, labels)
-            standing = Standing(key=key, status=match.standing, faults=tuple(sorted(labels)))
+        shown = {
+            key: needs.list_fault_labels(history, results, key, record.roles) for key in list_keys(results)
+        }
+        bounded = {key for kept in self.kept if kept.extents for key in kept.keys}
+        failures = [failure for failure in list_red_failures(results) if failure.key in bounded]
+        losses = locate_losses(history, failures, record.roles)
+        for key, match in match_run(self._applicable, shown, losses).items():
+            faults = tuple(sorted(shown[key]))
+            standing = Standing(key=key, status=match.standing, faults=faults, mismatch=match.mismatch)
+            if match.standing == "new" and not match.mismatch:
+                standing = replace(standing, mismatch=self._name_stale_entry(key))
             if match.entry is not None:
                 standing = replace(standing, name=match.entry.name, reason=match.entry.reason)
             if match.standing == "open":
-                standing = replace(standing, doubt=_find_doubt(results))
+                standing = replace(standing, doubt=find_doubt(results))
             if origin is None:
                 standing = self._note_other_faults(standing, suspects)
             else:
                 standing = self._compare_with_recording(standing, *origin)
             standings.append(standing)
         return standings
+
+    def _name_stale_entry(self, key: str) -> str:
+        for kept in self.kept:
+            if kept.stale and get_kind(key) in map(get_kind, kept.keys):
+                return f"The kept failure {kept.name} may be meant for it, but is stale: {kept.stale}."
+        return ""
 
     def _compare_with_recording(self, standing: Standing, recorded: Results, crash: str) -> Standing:
         known = self.list_known_needs(standing)
@@ -110,7 +139,7 @@ class Gate:
 
     def list_known_needs(self, standing: Standing) -> frozenset[str]:
         """Return all alternative needs of the open entries with this key, or none if no fault is needed."""
-        entries = (kept for kept in self.kept if kept.status == "open" and standing.key in kept.keys)
+        entries = (kept for kept in self._applicable if kept.status == "open" and standing.key in kept.keys)
         alternatives = [needed for kept in entries for needed in kept.needs]
         if standing.status != "open" or not all(alternatives):
             return frozenset()
@@ -124,22 +153,31 @@ class Gate:
 
     def list_open_keys(self, record: TestRecord, history: History) -> frozenset[str]:
         """Return the keys that would be open if the run showed them at the end of this history."""
-        entries = self._list_provoked(record, history)
-        return frozenset(key for kept in entries if kept.status == "open" for key in kept.keys)
+        entries = [kept for kept in self._list_provoked(record, history) if kept.status == "open"]
+        keys = {key for kept in entries for key in kept.keys if key not in kept.consequences}
+        if "check" in history.fs and any(kept.extents for kept in entries):
+            # Work that would make a loss worse than its entry may only be late.
+            losses = locate_losses(history, list_verdict_failures(FinalChecks().check(history)), record.roles)
+            shown = dict.fromkeys(losses, needs.list_labels_before(history, record.roles))
+            keys -= {key for key, match in match_run(entries, shown, losses).items() if match.mismatch}
+        return frozenset(keys)
 
     def list_withstood(self, record: TestRecord, history: History, results: Results) -> list[str]:
         """Return the value of `RunRecord.withstood`."""
         entries = self._list_provoked(record, history) if results.outcome in KEPT else []
-        return [kept.name for kept in entries if kept.workload in ("", record.workload) and not kept.is_image]
+        tested = (kept for kept in entries if not (kept.is_image or kept.stale))
+        return [kept.name for kept in tested if kept.workload in ("", record.workload)]
 
     def _list_provoked(self, record: TestRecord, history: History) -> list[KeptRecord]:
         labels = needs.list_labels_before(history, record.roles) if self.kept else frozenset()
-        return [kept for kept in self.kept if any(needs.are_needs_met(some, labels) for some in kept.needs)]
+        return [
+            kept for kept in self._applicable if any(needs.are_needs_met(some, labels) for some in kept.needs)
+        ]
 
     def _note_other_faults(self, standing: Standing, suspects: Collection[str]) -> Standing:
         known = self.list_known_needs(standing)
         others = sorted(label for label in suspects if not any(needs.is_match(need, label) for need in known))
-        if not (known and others):
+        if not known:
             return standing
         return replace(
             standing, other_faults=tuple(others), cross_check="not run", obstacle="the test ended first"
@@ -159,18 +197,3 @@ def _list_suspects(record: TestRecord, history: History, results: Results) -> fr
             if not any(needs.is_match(possible, label) for possible in planned for label in labels):
                 labels |= planned
     return labels
-
-
-def _find_doubt(results: Results) -> str:
-    """Return why the run cannot rule out other failures. A lack of evidence may follow from an outage."""
-    for problem in results.problems:
-        if problem.kind in _HARNESS_PROBLEMS and problem.excuse is None:
-            return problem.message
-    has_outage = any(problem.kind in _OUTAGES for problem in results.problems) or any(
-        verdict.outcome == "liveness" and verdict.valid == "invalid" for verdict in results.verdicts
-    )
-    for verdict in results.verdicts:
-        may_follow = has_outage and "traceback" not in verdict.details
-        if verdict.valid == "unknown" and verdict.excuse is None and not may_follow:
-            return f"{verdict.checker}: {verdict.summary}"
-    return ""

@@ -20,6 +20,8 @@ class KeptTally:
     """How many runs had its workload and faults, and passed."""
     unchecked: list[Standing] = field(default_factory=list)
     """One standing of each run whose cross-check did not take place, or had no verdict."""
+    mismatches: int = 0
+    """How many runs had one of its keys, but in a way that no open entry accepts."""
 
 
 def tally_kept_failures(records: Sequence[NightRecord]) -> list[KeptTally]:
@@ -29,6 +31,7 @@ def tally_kept_failures(records: Sequence[NightRecord]) -> list[KeptTally]:
     for (system, name), tally in tallies.items():
         for run in (run for entry in entries if entry.system == system for run in entry.runs):
             tally.passes += name in run.withstood
+            tally.mismatches += any(seen.mismatch and seen.key in tally.kept.keys for seen in run.standings)
             if standings := [standing for standing in run.standings if standing.name == name]:
                 tally.failed.append(run)
                 tally.unchecked += [standing for standing in standings if standing.is_unchecked][:1]

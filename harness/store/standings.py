@@ -15,6 +15,9 @@ Status = Literal["new", "open", "back again"]
 CrossCheck = Literal["not needed", "not run", "no verdict", "passed", "failed"]
 """The result of a *cross-check*: the rerun of an open failure without the faults that it is known to need."""
 
+Needs = tuple[tuple[str, ...], ...]
+"""Alternatives, each with the labels of faults that are all needed. `((),)` needs no fault."""
+
 _Outcome = TypeVar("_Outcome")
 
 
@@ -29,7 +32,7 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
     faults: tuple[str, ...] = ()
     """The labels of the faults that took effect before the failure was seen."""
     other_faults: tuple[str, ...] = ()
-    """The labels of the run's faults that no matching entry needs. They call for a cross-check."""
+    """The labels of the run's faults that no matching entry needs. The cross-check has only these."""
     cross_check: CrossCheck = "not needed"
     cross_check_run: str = ""
     """The cross-check's directory, relative to the store."""
@@ -37,15 +40,18 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
     """Why the cross-check was not run, or had no verdict."""
     doubt: str = ""
     """What would have cost the run its verdict even without this failure, such as an error in a checker."""
+    mismatch: str = ""
+    """A sentence on why an entry that resembles the failure does not accept it."""
 
     @property
     def is_unchecked(self) -> bool:
-        """Whether the run's other faults may have caused the failure."""
+        """Whether the failure may also occur without the entry's faults."""
         return self.cross_check in ("not run", "no verdict")
 
     def describe_cross_check(self) -> str:
         """Return a sentence on the cross-check, or "" if none was needed."""
-        rerun = f"A rerun with only the other faults ({', '.join(self.other_faults)})"
+        others = ", ".join(self.other_faults)
+        rerun = f"A rerun with only the other faults ({others})" if others else "A rerun without faults"
         return {
             "not needed": "",
             "not run": f"{rerun} did not take place, so a new failure may be hidden: {self.obstacle}",
@@ -53,6 +59,21 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
             "passed": f"{rerun} showed nothing new.",
             "failed": f"{rerun} failed too.",
         }[self.cross_check]
+
+
+class Extent(msgspec.Struct, frozen=True):
+    """How far from its faults one route of a kept failure has lost writes (`harness.kept.extent`)."""
+
+    needs: Needs
+    before: float | None = None
+    """The greatest age of a lost write in seconds, or None if it has no bound."""
+    after: float | None = None
+    """The same for the writes that followed the fault."""
+    keys: tuple[str, ...] = ()
+
+    @property
+    def is_bounded(self) -> bool:
+        return self.before is not None or self.after is not None
 
 
 class KeptRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -64,7 +85,7 @@ class KeptRecord(msgspec.Struct, frozen=True, kw_only=True):
     status: Literal["open", "fixed"]
     reason: str = ""
     keys: tuple[str, ...]
-    needs: tuple[tuple[str, ...], ...]
+    needs: Needs
     """The alternative sets of faults. An empty set means that the failure needs no fault."""
     repeats: tuple[int, int] | None = None
     """The recorded failures and runs."""
@@ -72,6 +93,14 @@ class KeptRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The workload under which it was kept, if that is known."""
     is_image: bool = False
     """Whether it was kept as a crash image, about which an ordinary run says nothing."""
+    consequences: tuple[str, ...] = ()
+    """Those of `keys` that it accepts only beside one of the others."""
+    extents: tuple[Extent, ...] = ()
+    """The extent of each route, unless none has a bound."""
+    stale: str = ""
+    """A clause on what it names, but the project lacks."""
+    applies: bool = True
+    """False if it is so stale that no run can show it."""
 
 
 def is_open(standings: Sequence[Standing]) -> bool:

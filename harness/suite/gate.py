@@ -39,6 +39,13 @@ def read_gate_or_exit(config: pytest.Config, system: str) -> Gate:
         pytest.exit(str(error), returncode=pytest.ExitCode.USAGE_ERROR)
 
 
+def list_stale_warnings(config: pytest.Config) -> list[str]:
+    """Return a line for each stale entry that the session has read."""
+    entries = (kept for gate in config.stash.get(_GATES, {}).values() for kept in gate.kept if kept.stale)
+    lines = (f"splitbrain: warning: kept-failures/{kept.name} is stale: {kept.stale}" for kept in entries)
+    return [*map(make_printable, dict.fromkeys(lines))]
+
+
 def describe_standings(standings: Sequence[Standing]) -> list[str]:
     """Return a line for each key, and the distinct results of the cross-checks."""
     lines = []
@@ -46,7 +53,7 @@ def describe_standings(standings: Sequence[Standing]) -> list[str]:
         entry = f" (kept-failures/{standing.name}: {standing.reason})" if standing.name else ""
         lines.append(f"{standing.status}: {format_title(standing.key)}{entry}")
     for standing in standings:
-        lines.append(standing.describe_cross_check())
+        lines += [standing.mismatch, standing.describe_cross_check()]
         if standing.doubt:
             lines.append(f"Apart from its open failure, the run has no verdict: {standing.doubt}")
     return [make_printable(line) for line in dict.fromkeys(lines) if line]

@@ -39,7 +39,7 @@ def test_an_entry_has_the_keys_and_needs_of_all_its_routes(tmp_path, encoding):
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
-        ("format = 1", "format = 2", ":1: format: .*upgrade"),
+        ("format = 1", "format = 3", ":1: format: .*upgrade"),
         ('"open"', '"closed"', ':2: status: .*"fixed"'),
         ('"open"', "fixed", "line 2.*needs quotes"),
         ("reason", "raeson", ":3: .*did you mean reason"),

@@ -106,7 +106,11 @@ def test_two_open_failures_do_not_cover_for_each_other():
     gate = Gate([keep(("kill",)), keep(("pause",), keys=("not-recovered",))])
     run = judge(gate, build_record("kill,pause"), CRASH, HANG)
     assert run.results.is_open
-    assert cross_check(run, gate, lambda record: judge(gate, record, HANG)).record.nemesis == "kill"
+
+    def hang_after_any_fault(record):
+        return judge(gate, record) if record.plan.is_empty else judge(gate, record, HANG)
+
+    assert cross_check(run, gate, hang_after_any_fault).record.nemesis == "kill"
 
 
 def test_the_faults_that_a_stopped_run_never_reached_are_tried():

@@ -1,0 +1,204 @@
+"""Measures how far from its fault a loss of writes reaches, and compares that with a kept failure.
+
+Rules
+-----
+1. Time stands still while any fault is active, because a stalled disk or a cut link keeps writes from
+   becoming safe. On that clock, each fault is an instant. A clock that was set back delays timers for longer.
+2. A write's *age* counts back from the last acknowledgement before the next fault, and its *delay* from the
+   first one after the previous fault. So neither depends on idle time, or on how long a restart takes.
+3. A side gets a bound only if writes well beyond the lost ones have survived. Otherwise only the length of
+   the run has limited the loss.
+4. A few runs seldom show the worst case, so a loss is worse only beyond `compute_limit_seconds`.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+import numpy as np
+from splitbrain.harness.judge.losses import LostWrites
+
+from splitbrain.harness.faults.kinds import ClockRecord
+from splitbrain.harness.faults.timeline import Fault
+from splitbrain.harness.history import History
+from splitbrain.harness.kept.lost_writes import list_acknowledgement_times
+from splitbrain.harness.kept.needs import get_earliest_effect_seconds, is_match, list_labelled_faults
+from splitbrain.harness.store.standings import Extent, Needs
+from splitbrain.harness.systems.options import Roles
+
+_FACTOR, _SLACK_SECONDS = 2, 1.0
+_STEPS_PER_SECOND = 10
+"""A bound is rounded up to such a step."""
+
+
+class _Instant(NamedTuple):
+    """A fault, between the acknowledgements that are nearest to it."""
+
+    at: float
+    last_write: float
+    next_write: float
+    labels: frozenset[str]
+
+
+class Distance(NamedTuple):
+    """The seconds between a write and the faults around it. A side without a fault has infinity."""
+
+    age: float
+    delay: float
+
+
+@dataclass(frozen=True)
+class Loss:
+    """The writes and the faults of one run, each in ascending order on the clock of rule 1."""
+
+    lost: Sequence[float]
+    survived: Sequence[float]
+    faults: Sequence[_Instant]
+
+    def measure(self, writes: Iterable[float], needs: Needs) -> list[Distance]:
+        """Return the distance of each write from the faults that meet any of the needs."""
+        wanted = {need for labels in needs for need in labels}
+        faults = [
+            fault
+            for fault in self.faults
+            if any(is_match(need, label) for need in wanted for label in fault.labels)
+        ]
+        times, distances = [fault.at for fault in faults], []
+        for write in writes:
+            following, preceding = bisect_left(times, write), bisect_right(times, write) - 1
+            age = faults[following].last_write - write if following < len(faults) else math.inf
+            delay = write - faults[preceding].next_write if preceding >= 0 else math.inf
+            distances.append(Distance(max(age, 0.0), max(delay, 0.0)))
+        return distances
+
+    def widen(self, extent: Extent) -> Loss:
+        """Return the loss that the run would have had, if it had reached as far as a kept failure."""
+        distances = self.measure(self.survived, extent.needs)
+        taken = [
+            write
+            for write, distance in zip(self.survived, distances, strict=True)
+            if _is_within(distance, extent.before, extent.after)
+        ]
+        return replace(self, lost=sorted([*self.lost, *taken]))
+
+
+def locate_loss(history: History, writes: LostWrites, roles: Roles) -> Loss:
+    """Relate a run's lost and surviving writes to its faults."""
+    faults = sorted(
+        list_labelled_faults(history, roles), key=lambda pair: get_earliest_effect_seconds(pair[0])
+    )
+    real, calm, instants = [0.0], [0.0], list[float]()
+    for fault, _ in faults:
+        begin = max(real[-1], get_earliest_effect_seconds(fault))
+        instants.append(calm[-1] + (begin - real[-1]))
+        real += [begin, max(begin, _get_end_seconds(fault))]
+        calm += [instants[-1], instants[-1]]
+    rest = int(history.time[-1]) / 1e9
+    real.append(real[-1] + rest)
+    calm.append(calm[-1] + rest)
+
+    def convert(times_ns: Sequence[int]) -> list[float]:
+        return [*np.interp(np.array(times_ns) / 1e9, real, calm).tolist()]
+
+    acknowledged = [0.0, *convert(list_acknowledgement_times(history)), calm[-1]]
+    located = []
+    for at, (_, labels) in zip(instants, faults, strict=True):
+        position = min(bisect_right(acknowledged, at), len(acknowledged) - 1)
+        located.append(_Instant(at, acknowledged[position - 1], acknowledged[position], labels))
+    return Loss(convert(writes.lost_ns), convert(writes.survived_ns), located)
+
+
+def _get_end_seconds(fault: Fault) -> float:
+    if isinstance(fault.record, ClockRecord) and fault.record.constant:
+        return fault.begin_ns / 1e9
+    if fault.stop is None or fault.stop.completed is None:
+        return fault.end_ns / 1e9
+    record = fault.stop.record
+    set_back = (record.set_back or {}).values() if isinstance(record, ClockRecord) else ()
+    return fault.stop.completed.time / 1e9 + max(set_back, default=0.0)
+
+
+def compute_limit_seconds(bound: float) -> float:
+    """Return up to which age or delay a kept failure with this bound accepts a lost write."""
+    return _FACTOR * bound + _SLACK_SECONDS
+
+
+def _is_within(distance: Distance, before: float | None, after: float | None) -> bool:
+    sides = zip(distance, (before, after), strict=True)
+    return any(seconds < math.inf and (bound is None or seconds <= bound) for seconds, bound in sides)
+
+
+def describe_excess(loss: Loss, extents: Sequence[Extent]) -> str:
+    """Return a clause on the lost writes that none of the extents accepts, or "" if there are none."""
+    if not (extents and all(extent.is_bounded for extent in extents)):
+        return ""
+    rest = loss.lost
+    for extent in extents:
+        before, after = (bound and compute_limit_seconds(bound) for bound in (extent.before, extent.after))
+        distances = zip(rest, loss.measure(rest, extent.needs), strict=True)
+        # A history does not date an operator's action that never completed.
+        rest = [
+            write for write, far in distances if min(far) < math.inf and not _is_within(far, before, after)
+        ]
+    if not rest:
+        return ""
+    kept = extents[0]
+    worst = max(loss.measure(rest, kept.needs), key=min)
+    side, bound = ("before", kept.before) if worst.age <= worst.delay else ("after", kept.after)
+    return f"it lost writes from {min(worst):.1f} s {side} the fault, and the entry has {bound:g} s"
+
+
+def measure_extent(losses: Sequence[Loss], needs: Needs) -> Extent:
+    """Return the bounds that these runs of one problem support."""
+    if not (losses and all(needs)):
+        return Extent(needs)
+    lost = [distance for loss in losses for distance in loss.measure(loss.lost, needs)]
+    older: list[Distance] = []
+    newer: list[Distance] = []
+    for loss in losses:
+        older += _measure_survivor(loss, needs, 0)
+        newer += _measure_survivor(loss, needs, -1)
+
+    def support(reach: float, survivors: Iterable[float]) -> float | None:
+        if reach == math.inf:
+            return None
+        bound = max(1, math.ceil(reach * _STEPS_PER_SECOND)) / _STEPS_PER_SECOND
+        return bound if any(_FACTOR * bound <= seconds < math.inf for seconds in survivors) else None
+
+    def bound_both(ages: Iterable[float], delays: Iterable[float]) -> tuple[float | None, float | None]:
+        before = support(max(ages, default=0.0), (survivor.age for survivor in older))
+        return before, support(max(delays, default=0.0), (survivor.delay for survivor in newer))
+
+    # A write between two faults belongs to the nearer one, unless the other writes explain it already.
+    ages = [age for age, delay in lost if delay == math.inf]
+    delays = [delay for age, delay in lost if age == math.inf]
+    certain = bound_both(ages, delays)
+    unexplained = [distance for distance in lost if not _is_within(distance, *certain)]
+    ages += [age for age, delay in unexplained if age <= delay]
+    delays += [delay for age, delay in unexplained if age > delay]
+    return Extent(needs, *bound_both(ages, delays))
+
+
+def _measure_survivor(loss: Loss, needs: Needs, end: int) -> list[Distance]:
+    """Return the distance of the first (0) or last (-1) write, if it has survived.
+
+    A second distance counts from the fault of the nearest lost write, across any harmless faults between.
+    """
+    if not loss.survived or sorted([loss.survived[end], loss.lost[end]])[end] == loss.lost[end]:
+        return []
+    survivor, outermost = loss.measure([loss.survived[end], loss.lost[end]], needs)
+    gap = loss.lost[end] - loss.survived[end]
+    return [survivor, Distance(outermost.age + gap, outermost.delay - gap)]
+
+
+def describe_extent(extent: Extent) -> str:
+    """Return a phrase such as "writes from 3 s before the fault to 1.2 s after it"."""
+    before, after = (
+        "any time" if bound is None else f"{compute_limit_seconds(bound):g} s"
+        for bound in (extent.before, extent.after)
+    )
+    return f"writes from {before} before the fault to {after} after it"
