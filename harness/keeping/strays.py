@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from splitbrain.harness import store
 from splitbrain.harness.keeping.pool import Observation
 from splitbrain.harness.keeping.problem import Problem
 from splitbrain.harness.keeping.proving import RUNS_DIRECTORY
@@ -45,7 +46,8 @@ def open_rerun_store(run: Path, strays: Mapping[str, Observation]) -> Iterator[P
         (parent := run.parents[1] / RUNS_DIRECTORY).mkdir(exist_ok=True)
     root = Path(tempfile.mkdtemp(prefix="keep-", dir=parent)).resolve()
     try:
-        yield root
+        with store.hold_run_lock(root):
+            yield root
     finally:
         for link in [root / "latest", *root.glob("*/latest")]:
             link.unlink(missing_ok=True)

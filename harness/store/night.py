@@ -38,6 +38,7 @@ from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
 from splitbrain.harness.store.failure_kinds import format_title, get_row
 from splitbrain.harness.store.former_names import map_successors, translate_name
+from splitbrain.harness.store.ownership import is_night
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.repeats import FaultSet
 from splitbrain.harness.store.standings import KeptRecord, Standing, count_outcome, is_open
@@ -509,7 +510,7 @@ def is_hunt(folder: Path) -> bool:
 def list_nights(root: Path) -> list[Path]:
     """Return the directories of all nights in a store, the newest first."""
     folders = [path.parent for path in (root / FOLDER).glob("*/night.json") if not path.parent.is_symlink()]
-    return sorted(folders, key=lambda folder: folder.name, reverse=True)
+    return sorted(filter(is_night, folders), key=lambda folder: folder.name, reverse=True)
 
 
 def list_hunts(folder: Path) -> list[Path]:

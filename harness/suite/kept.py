@@ -100,6 +100,7 @@ class KeptItem(_EntryItem):
         from splitbrain.harness.keeping.proving import ProofOptions
         from splitbrain.harness.options import TABLE, read_options
         from splitbrain.harness.shrinking.script_runs import compute_default_parallelism
+        from splitbrain.harness.store import location
 
         given = read_options(self.config.option)
         typed = {str(word).partition("=")[0] for word in self.config.invocation_params.args}
@@ -112,8 +113,12 @@ class KeptItem(_EntryItem):
                 self.user_properties.append((SUMMARY, f"--{option.name} has no effect on kept failures."))
         changes = argparse.Namespace(agent=given.agent, setting=given.setting, world=None)
         workers = getattr(self.config, "workerinput", {}).get("workercount", 1)
+        root = Path(given.store)
+        if "store" not in given.given:
+            root = location.find_default_store(self.path.parents[2])
+            self.user_properties += [(SUMMARY, _clean(line)) for line in location.explain_default_store(root)]
         return ProofOptions(
-            Path(given.store) if "store" in given.given else self.path.parents[2] / given.store,
+            root,
             self._show_progress,
             budget=_OPEN_SECONDS if self._entry.is_open else math.inf,
             jobs=max(1, compute_default_parallelism() // workers),
