@@ -5,7 +5,8 @@ says what is running.
 
 Rules
 -----
-1. A rerun without a verdict uses up an attempt, and counts neither for nor against the failure.
+1. A rerun without a verdict uses up an attempt, and counts neither for nor against the failure. One that
+   another failure kept from completing its checks has no verdict on this one.
 2. Until a rerun shows the failure, the first candidates are due. Then only those smaller than the best are.
 3. The best candidate is the first that has failed with the fewest faults. A pass rules nothing out.
 4. Candidates take turns, and none runs twice at once, because one failure is enough to choose it.
@@ -18,21 +19,65 @@ from dataclasses import dataclass, field
 from typing import Generic, Literal, Protocol, TypeVar
 
 from splitbrain.harness.store import FAILED, KEPT, Outcome
-from splitbrain.harness.store.repeats import FaultSet, Repeats
+from splitbrain.harness.store.night import EntryRecord, RunRecord
+from splitbrain.harness.store.repeats import ControlResult, FaultSet, Repeats
+from splitbrain.harness.worlds.catalogue import get_world_traits
 
-RerunResult = Literal["same failure", "other failure", "passed", "no verdict"]
+RerunResult = Literal["failed", "passed", "no verdict"]
+"""What one rerun says about one failure."""
 
 
-def judge_rerun(outcome: Outcome | None, *, has_key: bool) -> RerunResult:
-    """Return what a rerun or a control says about a failure, given whether it has that failure's key."""
-    if outcome in FAILED:
-        return "same failure" if has_key else "other failure"
-    return "passed" if outcome in KEPT else "no verdict"
+class RerunsCannotStart(Exception):
+    """The clusters of reruns do not start, or their store cannot be written. The message says why."""
+
+
+def judge_rerun(outcome: Outcome | None, *, has_key: bool, is_complete: bool = True) -> RerunResult:
+    """Return a rerun's result, given whether it has the failure's key, and whether it could have shown it."""
+    if outcome not in KEPT | FAILED or not (has_key or is_complete):
+        return "no verdict"
+    return "failed" if has_key else "passed"
 
 
 def add_result(record: Repeats, faults: FaultSet, result: RerunResult) -> Repeats:
     """Return the contents of a repeats.json after one more rerun."""
-    return record if result == "no verdict" else record.add_run(faults, has_failed=result == "same failure")
+    return record if result == "no verdict" else record.add_run(faults, has_failed=result == "failed")
+
+
+def has_symptom(run: RunRecord, symptom: str) -> bool:
+    return run.trial is not None and symptom in run.trial.symptoms
+
+
+def judge_run(run: RunRecord, symptom: str) -> RerunResult:
+    """Return what a hunt's rerun says about a symptom."""
+    is_complete = run.outcome in KEPT or not (run.trial and run.trial.problems)
+    return judge_rerun(run.outcome, has_key=has_symptom(run, symptom), is_complete=is_complete)
+
+
+def judge_control(run: RunRecord, symptom: str) -> ControlResult:
+    if run.outcome in FAILED:
+        return "same failure" if has_symptom(run, symptom) else "other failure"
+    return "passed" if run.outcome in KEPT else "no verdict"
+
+
+def count_repeats(entry: EntryRecord, symptom: str) -> tuple[Repeats, RunRecord | None]:
+    """Return the counts of a trial's reruns, without links, and the run that failed with fewest faults."""
+    controls = entry.list_checked_runs("control")
+    record = Repeats(
+        symptom=symptom,
+        fault_count=entry.fault_count,
+        without_faults=judge_control(controls[-1], symptom) if controls else "not run",
+        is_out_of_time=symptom in entry.unfinished_causes,
+        is_simulated=get_world_traits(entry.world).is_simulated,
+    )
+    runs = [(run, FaultSet(size=0, key="control")) for run in controls if has_symptom(run, symptom)]
+    runs += [(run, run.faults) for run in entry.trial_runs[1:] if run.faults]
+    failed: dict[str, RunRecord] = {}
+    for run, faults in runs:
+        result = judge_run(run, symptom)
+        record = add_result(record, faults, result)
+        if result == "failed":
+            failed.setdefault(faults.key, run)
+    return record, failed[record.smallest_set.key] if record.smallest_set else None
 
 
 @dataclass
@@ -52,7 +97,7 @@ class Repetition:
 
     @property
     def failures(self) -> int:
-        return self.results.count("same failure")
+        return self.results.count("failed")
 
 
 class Candidate(Protocol):
@@ -96,9 +141,7 @@ class Narrowing(Generic[AnyCandidate]):
 
     def learn(self, candidate: AnyCandidate, result: RerunResult) -> None:
         self._ended.append((candidate, result))
-        if result == "same failure" and (
-            self.best is None or self.measure(candidate) < self.measure(self.best)
-        ):
+        if result == "failed" and (self.best is None or self.measure(candidate) < self.measure(self.best)):
             self.best = candidate
 
     def list_passed(self) -> list[AnyCandidate]:

@@ -19,15 +19,16 @@ from splitbrain.harness.cli._output import (
     print_error,
     print_line,
 )
+from splitbrain.harness.confirmation import RerunsCannotStart
+from splitbrain.harness.execution.pool import ExperimentPool, Observation, is_disk_full
 from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.keeping import writing
 from splitbrain.harness.keeping.candidates import NoScript, build_candidates
 from splitbrain.harness.keeping.experiments import Experiment, check_trust, read_experiment
 from splitbrain.harness.keeping.images import ImageExperiment
-from splitbrain.harness.keeping.pool import ExperimentPool, Observation
 from splitbrain.harness.keeping.problem import Problem, read_problem
 from splitbrain.harness.keeping.proving import count_proof_runs
-from splitbrain.harness.keeping.search import RerunsCannotStart, RouteSearch
+from splitbrain.harness.keeping.search import RouteSearch
 from splitbrain.harness.keeping.strays import find_strays, open_rerun_store
 from splitbrain.harness.kept import DIRECTORY, FILE
 from splitbrain.harness.kept.entries import RUNS_MAX, KeptFailure, Route, load_entries
@@ -44,6 +45,7 @@ from splitbrain.harness.trust import search_path
 
 _SECONDS_PER_RUN = 10
 _RUNS_MIN = 5
+_CANNOT_RUN = store.EXIT_CODES["setup failed"]
 _LONG_PROOF_RUNS = 30
 
 
@@ -56,11 +58,12 @@ def keep_run(options: argparse.Namespace) -> int:
     try:
         with search_path.allow_imports_near_file(options.source, is_trusted=options.trust):
             _keep(options, read_problem(options.source, options.key))
-    except (OSError, BrokenHistory, LimitExceeded) as error:
+    except (OSError, BrokenHistory, LimitExceeded, store.StoreError) as error:
+        if is_disk_full(error):
+            raise CommandError("nothing was kept: the disk is full; free some space", _CANNOT_RUN) from error
         raise CommandError(describe_error(error), BROKEN_INPUT) from error
     except RerunsCannotStart as error:
-        message = f"nothing was kept, because no rerun could start: {error}"
-        raise CommandError(message, store.EXIT_CODES["setup failed"]) from error
+        raise CommandError(f"nothing was kept: {error}", _CANNOT_RUN) from error
     return 0
 
 
@@ -213,8 +216,11 @@ def _print_result(entry: KeptFailure, route: Route) -> None:
     print_line(f"  keys:    {', '.join(entry.keys)}")
     print_line(f"  needs:   {format_needs(entry.needs)}")
     proof = f"{pluralize(required, 'passing run')} will" if required else "no number of passing runs can"
-    print_line(f"  repeats: {failures} of {pluralize(runs, 'rerun')}, so {proof} prove a fix")
-    if route.file and (required is None or required > _LONG_PROOF_RUNS):
+    rate = f"{failures} of {pluralize(runs, 'rerun')}" if runs else "not measured"
+    print_line(f"  repeats: {rate}, so {proof} prove a fix")
+    if route.file and not runs:
+        print_line("To measure it, delete the entry, and keep it with a larger --budget or fewer --jobs.")
+    elif route.file and (required is None or required > _LONG_PROOF_RUNS):
         print_line(
             "For a better proof, delete it, and keep it with a larger --budget or after `splitbrain shrink`."
         )
@@ -222,7 +228,9 @@ def _print_result(entry: KeptFailure, route: Route) -> None:
         print_line("Fewer faults may be enough. If you know that, remove the others from `needs`.")
     if not all(entry.needs):
         print_line("It needs no fault, so it hides every other failure with these keys.")
-    if entry.is_open:
+    if entry.is_open and not runs:
+        print_line("As it is, the entry only accepts the failure.")
+    elif entry.is_open:
         print_line(f'Commit it. After a fix, set status = "fixed" in {FILE}, and run `pytest {DIRECTORY}/`.')
     else:
         print_line(f'The entry is fixed, so this failure stays red until you set status = "open" in {FILE}.')

@@ -67,7 +67,7 @@ def _is_about(failure: RepeatedFailure, symptom: str) -> bool:
 
 def record_search(failure: RepeatedFailure, search: ScriptSearch) -> None:
     """Add the trials of a search, whose runner must still be open."""
-    if judged := [one for one in search.trials if one.has_started and one.has_verdict]:
+    if judged := [one for one in search.trials if one.result != "no verdict"]:
         failure.record = replace(failure.record, is_out_of_time=not search.is_finished)
         with _warn_on_error():
             failure.add_runs((one.scenario, one.directory) for one in judged)

@@ -12,12 +12,11 @@ from typing import get_args
 
 import msgspec
 
-from splitbrain.harness.index.reruns import count_repeats, judge_control
+from splitbrain.harness.confirmation import count_repeats, judge_control
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import FAILED, KEPT
 from splitbrain.harness.store.commands import format_short_command, shorten_path
-from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.night import (
     FAULT_SCRIPT,
     OUT_OF_TIME,
@@ -117,11 +116,6 @@ class FailureGroup:
         counts = Counter(one.symptom for one in failures if one.follows == self.name)
         return [name for name, _ in counts.most_common()]
 
-    def describe_consequences(self) -> str:
-        names = self.consequences
-        count = pluralize(len(names), "likely consequence") + ", such as" * (len(names) > 1)
-        return f"{count}: {format_title(names[0])}" if names else ""
-
     @property
     def example_run_directory(self) -> str | None:
         """The directory of the example trial's first run, or None if there is none."""
@@ -148,12 +142,12 @@ class FailureGroup:
         """The most telling run without faults: the control of a trial, or a trial that had none itself."""
         runs = [run for entry in self.trials for run in _list_runs_without_faults(entry)]
         return min(
-            runs, key=lambda run: get_args(ControlResult).index(self._judge_control(run)), default=None
+            runs, key=lambda run: get_args(ControlResult).index(judge_control(run, self.name)), default=None
         )
 
     @property
     def without_faults(self) -> ControlResult:
-        return self._judge_control(control) if (control := self.control) else "not run"
+        return judge_control(control, self.name) if (control := self.control) else "not run"
 
     @property
     def fails_without_faults(self) -> bool:
@@ -179,13 +173,11 @@ class FailureGroup:
             "no verdict": f"Without faults, the trial had no verdict: {control.trial.first_symptom}.",
         }[self.without_faults]
 
-    def _judge_control(self, run: RunRecord) -> ControlResult:
-        return judge_control(run, self.name)
-
     @property
     def reruns(self) -> int:
         image = self.example.failed_image
-        return image.reruns if image and image.symptom == self.name else len(self.example.trial_runs[1:])
+        judged = sum(run.outcome in KEPT | FAILED for run in self.example.trial_runs[1:])
+        return image.reruns if image and image.symptom == self.name else judged
 
     @property
     def repeats(self) -> int:
@@ -215,7 +207,7 @@ class FailureGroup:
             return shlex.join(["splitbrain", "replay", *flags, shorten_path(file)])
         if any(trial.causes[1:] for _, trial in [*_iter_runs([self.example])][:1]):
             flags = [*flags, f"--symptom={self.name}"]  # the script may name another cause of its trial
-        runs_per_failure = self.reruns / len(repeats) if repeats else self.reruns + 1
+        runs_per_failure = tries.total() / len(repeats) if repeats else tries.total() + 1
         minutes = math.ceil(_EXPECTED_FAILURES * runs_per_failure * (best.seconds or 1) / 60)
         return shlex.join(["splitbrain", "replay", *flags, f"--budget={minutes}min", shorten_path(file)])
 
@@ -259,7 +251,8 @@ class FailureGroup:
         if partial:
             repeats += f" In {partial} of them, only its other symptoms showed."
         if unjudged := sum(run.outcome not in KEPT | FAILED for run in self.example.trial_runs[1:]):
-            repeats += f" {unjudged} of them had no verdict."
+            lost = f"{pluralize(unjudged, 'rerun')} had no verdict"
+            repeats = f"{repeats} A further {lost}." if self.reruns else f"Its rate was not measured: {lost}."
         if sets.is_out_of_time:
             repeats += " The time for reruns ran out; `splitbrain shrink` goes on."
         return f"{found} {repeats}"

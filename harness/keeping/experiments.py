@@ -2,49 +2,22 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from splitbrain.harness import registry, trust
+from splitbrain.harness import assembly, registry, trust
 from splitbrain.harness.crash_images.image import is_image_file
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.keeping.images import ImageExperiment
-from splitbrain.harness.kept.entries import SCRIPT, list_project_directories
+from splitbrain.harness.kept.entries import list_project_directories
 from splitbrain.harness.scenarios import scenario
-from splitbrain.harness.scenarios.replay import replay
-from splitbrain.harness.shrinking.script_runs import run_script
-from splitbrain.harness.store import Results, portable
-from splitbrain.harness.trust import search_path
-
-
-@dataclass(frozen=True)
-class ScriptExperiment:
-    """A fault script on real processes, or a scenario in the simulator."""
-
-    spec: scenario.Scenario
-    file_name = SCRIPT
-
-    def run(self, root: Path, *, is_known: bool, deadline: float = math.inf) -> tuple[Path, Results]:
-        """Run once in the store `root`. If the failure `is_known`, no long wait confirms it."""
-        if self.spec.script is None:
-            return replay(self.spec, self.spec.world, root, trusted=True)[:2]
-        run = run_script(self.spec, root, _build_replay_command, is_known=is_known)
-        return run.directory, run.results
-
-    def write(self, file: Path, repeats: tuple[int, int]) -> None:
-        script = self.spec.script and replace(self.spec.script, failures=repeats[0], runs=repeats[1])
-        scenario.write(replace(self.spec, script=script), file)
-
+from splitbrain.harness.shrinking.script_runs import ScriptExperiment as ScriptExperiment
+from splitbrain.harness.store import portable
 
 Experiment = ScriptExperiment | ImageExperiment
-
-
-def _build_replay_command(file: Path) -> list[str]:
-    return [*search_path.build_pythonpath_prefix(file), "splitbrain", "replay", "--trust", str(file)]
 
 
 def read_experiment(file: Path) -> Experiment:
@@ -52,6 +25,20 @@ def read_experiment(file: Path) -> Experiment:
     if file.suffix == ".image" or is_image_file(file):
         return ImageExperiment.read(file)
     return ScriptExperiment(scenario.read(file))
+
+
+def find_unsupported_fault(experiment: Experiment) -> str | None:
+    """Return why this machine cannot inject the faults. Raises NemesisError if none can, and SetupError."""
+    if isinstance(experiment, ImageExperiment):
+        record = experiment.build_record()
+    else:
+        record = experiment.spec.build_test_record(experiment.spec.world)
+    try:
+        assembly.build_test(record)
+    except NemesisError as error:
+        assembly.build_test(replace(record, besides=[*record.besides, *record.forbidden]))
+        return str(error)
+    return None
 
 
 def check_trust(experiment: Experiment, file: Path) -> None:

@@ -35,11 +35,11 @@ from splitbrain.harness.crash_images.life import Life
 from splitbrain.harness.crash_images.points import NodeLoss, Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording, RunRecorder
 from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
+from splitbrain.harness.execution.pool import Observation, delete_node_data
 from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.night.trial import delete_node_data
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.runner import Run, run_and_check, write_record
 from splitbrain.harness.store import Results, TestRecord, formats
@@ -91,17 +91,28 @@ class ImageExperiment:
             image.write_header(unpacked, msgspec.structs.replace(header, record=self.spec))
             image.pack(unpacked, file)
 
+    def build_record(self) -> TestRecord:
+        """Describe a recording that starts now, with this machine's capabilities. Raises SetupError."""
+        return msgspec.structs.replace(
+            self.spec,
+            started=store.format_current_time(),
+            history_format=formats.HISTORY,
+            measures_capacity=False,
+            **assembly.probe_world_capabilities(
+                assembly.create_configured_world(self.spec), self.spec.nemesis
+            ),
+        )
+
+    def observe(self, directory: Path, results: Results) -> Observation:
+        """Like `Observation.of_run`. A failure leaves the other images untried, so it rules out no key."""
+        return replace(Observation.of_run(directory, results), is_complete=results.outcome in store.KEPT)
+
     def run(self, root: Path, *, is_known: bool, deadline: float = math.inf) -> tuple[Path, Results]:
         """Return the first run that does not pass, or else the last. Raises NoImages, MissingDependency.
 
         After the `deadline` on the monotonic clock, only a first image is started.
         """
-        record = msgspec.structs.replace(
-            self.spec,
-            started=store.format_current_time(),
-            history_format=formats.HISTORY,
-            measures_capacity=False,
-        )
+        record = self.build_record()
         test, world = assembly.build_test(record), assembly.create_configured_world(record)
         if (missing := find_missing_run_dependency(test, world)) is not None:
             raise MissingDependency(missing)

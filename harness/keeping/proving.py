@@ -23,32 +23,36 @@ from typing import Any, Literal
 import msgspec
 
 from splitbrain.harness import registry
+from splitbrain.harness.confirmation import RerunsCannotStart
+from splitbrain.harness.execution.pool import ExperimentPool, Observation
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.keeping.experiments import (
     Experiment,
     ScriptExperiment,
     allow_project_imports,
     check_trust,
+    find_unsupported_fault,
     read_experiment,
 )
-from splitbrain.harness.keeping.pool import ExperimentPool, Observation, has_untried_images
 from splitbrain.harness.kept import FILE
 from splitbrain.harness.kept.entries import KeptFailure, Route, identify_system
 from splitbrain.harness.kept.matching import match_failure
-from splitbrain.harness.kept.needs import are_needs_met, format_needs
+from splitbrain.harness.kept.needs import format_needs
 from splitbrain.harness.kept.proof import FIX_ERROR, count_required_runs, count_runs_at_rate
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.shrinking.script_runs import compute_default_parallelism
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store.failure_kinds import format_title
+from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 RUNS_DIRECTORY = "kept"
 """The part of a store that has the runs of proofs. The index leaves them out."""
 
-Result = Literal["returned", "other failure", "gone", "too few runs", "no verdict"]
+Result = Literal["returned", "other failure", "gone", "too few runs", "no verdict", "unsupported"]
 
+_MACHINE_ERRORS = (StoreError, OSError, SetupError, RerunsCannotStart)
 _RUNS_WITHOUT_RATE = 3
 _SIMULATED_RATE = 0.1
 """The assumed share of a scenario's timings that show its failure. Its faults name nodes, and not roles."""
@@ -100,12 +104,14 @@ def prove_route(
         experiment = read_experiment(route.file)
         with allow_project_imports(route.file, experiment) if options.is_trusted else nullcontext():
             experiment = _prepare(experiment, entry, route.file, options)
+            if (obstacle := find_unsupported_fault(experiment)) is not None:
+                return Proof("unsupported", f"This machine cannot rerun it: {obstacle}")
             pool = ExperimentPool(
                 options.store / RUNS_DIRECTORY, options.jobs, is_known=options.expects_failure
             )
             with closing(pool):
                 return repeat_until_proved(pool, experiment, entry, route, others, options)
-    except (scenario.BrokenScenario, StoreError, registry.UnknownName, NemesisError, OSError) as error:
+    except (scenario.BrokenScenario, registry.UnknownName, NemesisError, *_MACHINE_ERRORS) as error:
         return Proof("no verdict", f"It cannot be run: {error}")
 
 
@@ -150,7 +156,7 @@ def repeat_until_proved(
             options.say(f"run {passes + len(uncounted) + 1}: {ended.seen.describe()}")
             if (proof := _judge_failures(ended.seen, entry, others, options.expects_failure)) is not None:
                 return proof
-            if _is_evidence(ended.seen, route, experiment):
+            if ended.seen.judge(has_key=False, needs=route.needs) == "passed":
                 passes += 1
             else:
                 uncounted.append(ended.seen)
@@ -176,13 +182,6 @@ def _iter_runs(experiment: Experiment) -> Iterator[Experiment]:
         ScriptExperiment(msgspec.structs.replace(spec, entropy=entropy))
         for entropy in itertools.count(spec.entropy)
     )
-
-
-def _is_evidence(seen: Observation, route: Route, experiment: Experiment) -> bool:
-    """Return whether a run without the route's failure could have shown it."""
-    if has_untried_images(experiment, seen):
-        return False
-    return seen.is_complete and any(are_needs_met(needs, seen.faults) for needs in route.needs)
 
 
 def _judge_failures(

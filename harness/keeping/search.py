@@ -14,8 +14,8 @@ Rules
    measurements, it loses those too, and the measurements begin anew. Without a winner, the first script is
    measured, less the faults that several trials have missed.
 6. Once those rounds are over, all runs are abandoned within a tenth of the budget, in spite of rule 3. So is,
-   much later, a first round on damaged images, which may be awaited for minutes. Abandoned measurements count
-   as passes, which can only make the proof longer.
+   much later, a first round on damaged images, which may be awaited for minutes. The rate then counts only
+   the measurements that began before the first abandoned one, because the quick ones are no fair sample.
 """
 
 from __future__ import annotations
@@ -24,12 +24,13 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
+from itertools import takewhile
 
-from splitbrain.harness.confirmation import Narrowing, Repetition, RerunResult, judge_rerun
+from splitbrain.harness.confirmation import Narrowing, Repetition, RerunResult, RerunsCannotStart
+from splitbrain.harness.execution.pool import Ended, ExperimentPool, Labels, Observation
 from splitbrain.harness.keeping.candidates import Candidates, count_distinct_faults, trim_script
 from splitbrain.harness.keeping.experiments import Experiment
 from splitbrain.harness.keeping.images import ImageExperiment
-from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Labels, Observation, has_untried_images
 from splitbrain.harness.keeping.problem import Problem
 from splitbrain.harness.kept.needs import format_needs, split_label
 from splitbrain.harness.workers.cutoff import compute_overtime_seconds
@@ -40,10 +41,6 @@ _TRIES_MAX = 3
 _FAILED_STARTS_MAX = 3
 _PROGRESS_SECONDS = 15.0
 _OVERTIME_SECONDS = 120.0
-
-
-class RerunsCannotStart(Exception):
-    """No rerun got its cluster started. The message says why."""
 
 
 @dataclass(frozen=True)
@@ -87,9 +84,8 @@ class RouteSearch:
     @property
     def repeats(self) -> tuple[int, int]:
         """How many measurements of `experiment` have failed, and how many had a verdict."""
-        measured = Repetition(
-            [self._judge(run.seen) if run.seen else "passed" for run in self._list_measurements()]
-        )
+        finished = takewhile(lambda run: run.seen, self._list_measurements())
+        measured = Repetition([self._judge(run.seen) for run in finished if run.seen])
         return measured.failures, measured.runs
 
     @property
@@ -113,7 +109,7 @@ class RouteSearch:
             if not pool.running:
                 break
             if self._is_overdue(deadline, min(runs_max, pool.slots)):
-                self._say(f"out of time, with {pool.running} still running")
+                self._say(f"out of time, with {pool.describe_running()}; unfinished reruns do not count")
                 break
             for ended in pool.wait(1.0):
                 self._learn(ended)
@@ -124,7 +120,7 @@ class RouteSearch:
             if time.monotonic() - printed > _PROGRESS_SECONDS:
                 printed = time.monotonic()
                 why = "; the entry needs a round of trials and one of measurements, even after the budget"
-                self._say(f"{pool.running} running{why if printed > deadline else ''}")
+                self._say(f"{pool.describe_running()}{why if printed > deadline else ''}")
         self._check_starts(1)
         for run in self._list_measurements():
             if run.seen is not None:
@@ -188,10 +184,7 @@ class RouteSearch:
                 yield _Candidate(experiment, labels, _TRIES_MAX if labels else 1)
 
     def _judge(self, seen: Observation) -> RerunResult:
-        has_key = self._problem.find_key(seen) is not None
-        if not has_key and has_untried_images(self.experiment, seen):  # a proof does not count it either
-            return "no verdict"
-        return judge_rerun(seen.outcome, has_key=has_key)
+        return seen.judge(has_key=self._problem.find_key(seen) is not None)
 
     def _learn(self, ended: Ended) -> None:
         run, seen = self._runs[ended.number], ended.seen
@@ -202,14 +195,13 @@ class RouteSearch:
         if not run.is_measurement:
             script = run.candidate.experiment
             if key and (trimmed := trim_script(script, seen.idle.get(key, frozenset()), self._problem)):
-                self._narrowing.learn(
-                    _Candidate(trimmed, run.candidate.faults & seen.labels[key]), "same failure"
-                )
+                self._narrowing.learn(_Candidate(trimmed, run.candidate.faults & seen.labels[key]), "failed")
             self._narrowing.learn(run.candidate, self._judge(seen))
         faults = format_needs([sorted(run.candidate.faults | self._candidates.constant)])
         self._say(f"{'measuring' if run.is_measurement else 'trying'} {faults}: {ended.seen.describe()}")
 
     def _check_starts(self, least: int) -> None:
         ended = self.observations
-        if len(ended) >= least and all(seen.outcome == "setup failed" for seen in ended):
-            raise RerunsCannotStart(ended[-1].summary)
+        unstarted = [seen for seen in ended if seen.outcome == "setup failed"]
+        if least <= len(ended) <= 2 * len(unstarted) and not any(seen.has_verdict for seen in ended):
+            raise RerunsCannotStart(f"no rerun could start: {unstarted[-1].summary}")

@@ -16,10 +16,9 @@ import dataclasses
 from collections.abc import Callable, Sequence
 
 from splitbrain.harness import store
-from splitbrain.harness.confirmation import add_result, judge_rerun
+from splitbrain.harness.confirmation import add_result, judge_rerun, judge_run
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.index.reruns import judge_run
 from splitbrain.harness.night import reruns
 from splitbrain.harness.night.runs import EntryRuns, RunRequest
 from splitbrain.harness.scenarios import scenario
@@ -65,7 +64,7 @@ class Confirmation:
         if not night.read_plan(entry).is_empty and seconds < self.runs.seconds_left:
             control = self.runs.perform(RunRequest("control"))
             entry.unfinished_causes = [
-                key for key in entry.unfinished_causes if judge_run(control, key) != "same failure"
+                key for key in entry.unfinished_causes if judge_run(control, key) != "failed"
             ]
 
     def _narrow(self) -> None:

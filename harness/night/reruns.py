@@ -25,9 +25,8 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness import store
-from splitbrain.harness.confirmation import Narrowing
+from splitbrain.harness.confirmation import Narrowing, count_repeats, judge_run
 from splitbrain.harness.history import BrokenHistory, History
-from splitbrain.harness.index.reruns import count_repeats, judge_run
 from splitbrain.harness.night import causes
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.shrinking.idle_faults import list_idle_faults

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.harness.execution.pool import delete_node_data as delete_node_data
 from splitbrain.harness.faults.kinds import ActionRecord, PartitionRecord
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.places import add_service, read_notes
@@ -124,9 +125,3 @@ def delete_run_files_except_records(directory: Path) -> None:
             shutil.rmtree(path, ignore_errors=True)
         else:
             path.unlink(missing_ok=True)
-
-
-def delete_node_data(directory: Path) -> None:
-    """Delete the nodes' disks, which can take hundreds of megabytes."""
-    for data in directory.glob("nodes/*/data"):
-        shutil.rmtree(data, ignore_errors=True)

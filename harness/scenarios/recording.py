@@ -84,12 +84,6 @@ def record_faults(history: History, heal_event: int) -> tuple[list[Fault], list[
     return faults, left_out
 
 
-def extract_faults(history: History, heal_event: int) -> tuple[list[RecordedFault], list[str]]:
-    """Return the result of `record_faults`, without the faults' keys."""
-    faults, left_out = record_faults(history, heal_event)
-    return [(round((one.at + one.wait) * 1e9), one.f, one.value) for one in faults], left_out
-
-
 def _convert_to_scenario_faults(operation: FaultOperation) -> Iterator[RecordedFault]:
     """Yield the scenario faults that reproduce one recorded nemesis operation."""
     begun, record = operation.begun, operation.record

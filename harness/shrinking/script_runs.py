@@ -3,41 +3,53 @@
 from __future__ import annotations
 
 import io
+import math
 import shutil
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-import msgspec
+from msgspec import structs
 
-from splitbrain.harness import registry, store
-from splitbrain.harness.errors import describe_exception
+from splitbrain.harness import store
 from splitbrain.harness.execution import Destination, TrialSupervisor, has_not_passed, run_once_in_store
+from splitbrain.harness.execution.pool import (
+    JOBS_PER_PROCESS,
+    Ended,
+    ExperimentPool,
+    Observation,
+    delete_node_data,
+)
+from splitbrain.harness.history import History
+from splitbrain.harness.kept.entries import SCRIPT
+from splitbrain.harness.kept.needs import find_failure_seconds
 from splitbrain.harness.run.checking import needs_rerun_at_normal_speed
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.runner import Run
+from splitbrain.harness.scenarios.replay import replay
 from splitbrain.harness.scenarios.running import has_only_missed_faults
 from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.second_try import SecondTry, adopt_share
 from splitbrain.harness.shrinking.candidates import get_script, sum_step_delay_seconds
+from splitbrain.harness.shrinking.idle_faults import list_idle_faults
 from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.shrinking.search import REPLAY_SECONDS, TrialResult
-from splitbrain.harness.store import Results, portable
+from splitbrain.harness.store import Results, paths, portable
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.former_names import add_former_names, translate_name
 from splitbrain.harness.store.night import FAULT_SCRIPT
-from splitbrain.harness.store.signatures import list_keys, shows_symptom
+from splitbrain.harness.store.signatures import shows_symptom
+from splitbrain.harness.trust import search_path
 from splitbrain.harness.workers import capacity
 from splitbrain.harness.workers.local import LocalPool
-from splitbrain.harness.workers.pool import Job, JobGroup
 from splitbrain.nemesis import NemesisError
 
 _TRIALS_PER_CORE = 2
 """A trial mostly waits. Many more would saturate the machine, and change how often a script fails."""
-_TRIALS_PER_PROCESS = 100
 _ELAPSED_FACTOR_MAX = 3
 
 ReplayCommand = Sequence[str] | Callable[[Path], Sequence[str]]
@@ -68,7 +80,7 @@ def run_script(
 
     Raises the exceptions of `run_once_in_store`, and KeyboardInterrupt after Ctrl-C.
     """
-    record = msgspec.structs.replace(
+    record = structs.replace(
         scenario.build_test_record(scenario.world), started=store.format_current_time(), command=[]
     )
     known = add_former_names([translate_name(get_script(scenario).symptom)] if is_known else [])
@@ -88,7 +100,8 @@ def run_script(
     if (share := adopt_share(record, directory).share) != record.share:
         save_script(scenario := scenario.with_share(share), command, directory)
     if needs_rerun_at_normal_speed(results) and all(problem.kind != "store" for problem in results.problems):
-        return run_script(msgspec.structs.replace(scenario, speed=1), root, command, is_known=is_known)
+        delete_node_data(directory)
+        return run_script(structs.replace(scenario, speed=1), root, command, is_known=is_known)
     symptom = get_script(scenario).symptom
     return ScriptRun(directory, results, shows_symptom(results, symptom))
 
@@ -129,12 +142,11 @@ def repeat_script(
             has_yielded = True
             yield run
         else:
-            for data in run.directory.glob("nodes/*/data"):
-                shutil.rmtree(data, ignore_errors=True)
+            delete_node_data(run.directory)
         if run.has_symptom or run.results.outcome == "setup failed" or is_over:
             return
         scenario = scenario.with_share(store.read_test_record(run.directory).share)
-        scenario = msgspec.structs.replace(scenario, time_limit=min(scenario.time_limit, left))
+        scenario = structs.replace(scenario, time_limit=min(scenario.time_limit, left))
 
 
 def can_inject_script_faults(scenario: Scenario) -> bool:
@@ -151,90 +163,88 @@ def compute_default_parallelism() -> int:
     return capacity.count_parallel_runs(_TRIALS_PER_CORE)
 
 
+@dataclass(frozen=True)
+class ScriptExperiment:
+    """A fault script on real processes, or a scenario in the simulator."""
+
+    spec: Scenario
+    file_name = SCRIPT
+
+    def run(self, root: Path, *, is_known: bool, deadline: float = math.inf) -> tuple[Path, Results]:
+        """Run once in the store `root`. If the failure `is_known`, no long wait confirms it."""
+        if self.spec.script is None:
+            return replay(self.spec, self.spec.world, root, trusted=True)[:2]
+        run = run_script(self.spec, root, _build_replay_command, is_known=is_known)
+        return run.directory, run.results
+
+    def observe(self, directory: Path, results: Results) -> Observation:
+        """Like `Observation.of_run`, with what became of the script's faults."""
+        seen = Observation.of_run(directory, results)
+        if self.spec.script is not None:
+            seen = replace(seen, has_symptom=shows_symptom(results, self.spec.script.symptom))
+        if not (seen.labels or has_only_missed_faults(results)):
+            return seen
+        history = History.read(paths.require_safe_path(directory / "history.jsonl"))
+        idle = {
+            key: list_idle_faults(self.spec, history, find_failure_seconds(history, results, key))
+            for key in seen.labels
+        }
+        return replace(seen, missed=list_idle_faults(self.spec, history), idle=idle)
+
+    def write(self, file: Path, repeats: tuple[int, int]) -> None:
+        script = self.spec.script and structs.replace(self.spec.script, failures=repeats[0], runs=repeats[1])
+        write(structs.replace(self.spec, script=script), file)
+
+
+def _build_replay_command(file: Path) -> list[str]:
+    return [*search_path.build_pythonpath_prefix(file), "splitbrain", "replay", "--trust", str(file)]
+
+
 class ParallelTrialRunner:
-    """A `search.TrialRunner` that runs fault scripts in a process pool, and then deletes their files."""
+    """A `search.TrialRunner` that runs fault scripts in an `ExperimentPool`, and then deletes their files."""
 
     def __init__(self, jobs: int, directory: Path, *, follows_load: bool = False) -> None:
         """Prepare `jobs` workers. The nodes' disks are kept below `directory`. Raises OSError.
 
         With `follows_load`, trials beyond one for each core start only while the machine has room for them.
-        Once a cluster has failed to start, that holds for all trials but one.
         """
-        self._follows_load = follows_load
-        self._kept: list[Scenario] = []
         self.slots = min(jobs, capacity.count_usable_cores()) if follows_load else jobs
-        self._pool = LocalPool(self.slots, most=jobs, jobs_per_process=_TRIALS_PER_PROCESS, imports_main=True)
-        self._group: JobGroup[_TrialJob] = JobGroup(self._pool)
-        self._scratch = Path(tempfile.mkdtemp(prefix="shrinking-", dir=directory.resolve()))
+        self._workers = LocalPool(self.slots, most=jobs, jobs_per_process=JOBS_PER_PROCESS, imports_main=True)
+        self._cleanup = ExitStack()
+        scratch = Path(tempfile.mkdtemp(prefix="shrinking-", dir=directory.resolve()))
+        self._cleanup.callback(shutil.rmtree, scratch, ignore_errors=True)
+        self._cleanup.enter_context(store.hold_run_lock(scratch))
+        self._pool = ExperimentPool(scratch, jobs, is_known=True, workers=self._workers)
+        self._running: dict[int, Scenario] = {}
+        self._kept: list[Scenario] = []
 
     def now(self) -> float:
         return time.monotonic()
 
     def start(self, scenario: Scenario) -> None:
-        self._group.start(_TrialJob(scenario, self._scratch, registry.list_used_search_directories()))
+        self._running[self._pool.start(ScriptExperiment(scenario))] = scenario
 
     def wait(self, seconds: float) -> list[TrialResult]:
-        trials: list[TrialResult] = []
-        for ended in self._group.wait(seconds):
-            trials += ended.updates or [ended.job.make_error_result(str(ended.death))]
-        for trial in trials:
-            self._keep_if_smallest(trial)
-        if self._follows_load and not all(trial.has_started for trial in trials):
-            self._pool.least = 1
-        self.slots = self._pool.get_concurrency_limit()
+        trials = [self._conclude(ended) for ended in self._pool.wait(seconds)]
+        self.slots = self._workers.get_concurrency_limit()
         return trials
 
-    def _keep_if_smallest(self, trial: TrialResult) -> None:
+    def _conclude(self, ended: Ended) -> TrialResult:
         """Keep one failed run of each script that had the fewest faults so far, and delete any other."""
-        if trial.directory is None:
-            return
-        size = len(get_script(trial.scenario).faults)
-        if any(one == trial.scenario or len(get_script(one).faults) < size for one in self._kept):
-            shutil.rmtree(trial.directory, ignore_errors=True)
-        else:
-            self._kept.append(trial.scenario)
+        scenario, seen = self._running.pop(ended.number), ended.seen
+        result, size = seen.judge(has_key=seen.has_symptom), len(get_script(scenario).faults)
+        is_smallest = all(kept != scenario and len(get_script(kept).faults) >= size for kept in self._kept)
+        if result == "failed" and is_smallest:
+            self._kept.append(scenario)
+        elif seen.directory is not None:
+            shutil.rmtree(seen.directory, ignore_errors=True)
+        if result == "failed":
+            return TrialResult(scenario, True, ended.seconds, directory=seen.directory)
+        other = "" if seen.outcome in store.KEPT else next(map(format_title, seen.labels), seen.summary)
+        has_started = seen.directory is not None and seen.outcome != "setup failed"
+        return TrialResult(scenario, False, ended.seconds, other, has_started, result == "passed")
 
     def close(self) -> None:
         """Abandon the running trials, and wait until their clusters are shut down."""
-        try:
-            self._group.close()
-        finally:
-            shutil.rmtree(self._scratch, ignore_errors=True)
-
-
-class _TrialJob(Job[TrialResult]):
-    scenario: Scenario
-    scratch: Path
-    module_directories: Sequence[Path]
-
-    def run(self, send_update: Callable[[TrialResult], None]) -> None:
-        try:
-            with registry.extend_module_search_path(self.module_directories):
-                result = _run_trial(self.scenario, self.scratch)
-        except Exception as error:
-            result = self.make_error_result(describe_exception(error))
-        send_update(result)
-
-    def make_error_result(self, reason: str) -> TrialResult:
-        return TrialResult(self.scenario, False, 0.0, reason, has_started=False)
-
-
-def _run_trial(scenario: Scenario, scratch: Path) -> TrialResult:
-    began, root = time.monotonic(), Path(tempfile.mkdtemp(dir=scratch))
-    try:
-        run = run_script(scenario, root, is_known=True)
-    except BaseException:
-        shutil.rmtree(root, ignore_errors=True)
-        raise
-    for unneeded in [*run.directory.glob("nodes/*/data")] if run.has_symptom else [root]:
-        shutil.rmtree(unneeded, ignore_errors=True)
-    outcome, seconds = run.results.outcome, time.monotonic() - began
-    if run.has_symptom or outcome in store.KEPT:
-        return TrialResult(
-            scenario, run.has_symptom, seconds, directory=run.directory if run.has_symptom else None
-        )
-    if outcome == "setup failed":
-        return TrialResult(scenario, False, seconds, run.results.summary, has_started=False)
-    return TrialResult(
-        scenario, False, seconds, format_title(list_keys(run.results)[0]), has_verdict=outcome in store.FAILED
-    )
+        with self._cleanup:
+            self._pool.close()

@@ -2,7 +2,8 @@
 
 Rules
 -----
-1. A trial counts only if it has the script's symptom. Any other failure may be another bug.
+1. A trial counts only if it has the script's symptom. Any other failure may be another bug. A trial
+   without a verdict costs its script time and an attempt, but is part of no rate or test.
 2. A script's *yield* is the number of failures to expect in a minute, including the clusters' starts. A
    replay does not count the starts, which leaves a margin for the luck of the selected script. Its *score*
    is the logarithm of the yield, less a cost for each fault, node and second. The yield is capped, so
@@ -27,6 +28,7 @@ from typing import Protocol
 
 import msgspec
 
+from splitbrain.harness.confirmation import RerunResult, RerunsCannotStart
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.shrinking.candidates import get_script, list_script_variants
 
@@ -52,9 +54,7 @@ _MEASURING_SHARE = 0.15
 """The last part of the budget, in which a reliable script is only measured."""
 _SETUP_FAILURES_MAX = 4
 
-
-class TrialsCannotRun(Exception):
-    """An error that ends a fault script search because the cluster did not start in the first trials."""
+TrialsCannotRun = RerunsCannotStart
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +72,12 @@ class TrialResult:
     """Whether a trial that started then passed or failed."""
     directory: Path | None = None
     """The run, if it has the symptom. The runner keeps only the smallest ones, until it is closed."""
+
+    @property
+    def result(self) -> RerunResult:
+        if self.has_symptom:
+            return "failed"
+        return "passed" if self.has_started and self.has_verdict else "no verdict"
 
 
 class TrialRunner(Protocol):
@@ -100,6 +106,8 @@ class CandidateScript:
     runs: int = 0
     failures: int = 0
     running: int = 0
+    attempts: int = 0
+    """The `runs`, and the trials without a verdict."""
 
     @property
     def scenario_with_trial_counts(self) -> Scenario:
@@ -169,9 +177,9 @@ class ScriptSearch:
         """Return the script for the next trial, or None if no useful trial fits into `seconds_left`."""
         best, self._chosen = self.best, self._chosen + 1
         options = [] if only_best and best else self._list_undecided_candidates()
-        if best is not None and best.runs + best.running < MEASURING_RUNS * self._turn:
+        if best is not None and best.attempts + best.running < MEASURING_RUNS * self._turn:
             is_short = len(get_script(best.scenario).faults) <= FAULTS_MAX
-            is_unconfirmed = best.failures < 2 and best.runs < 3 and not best.running
+            is_unconfirmed = best.failures < 2 and best.attempts < 3 and not best.running
             is_due = is_short and (self._chosen % 4 == 0 or is_unconfirmed)
             options.insert(0 if is_due else len(options), best)
         self.is_finished = not (options or only_best or any(one.running for one in self._candidates.values()))
@@ -188,10 +196,11 @@ class ScriptSearch:
         """
         candidate = self._get_or_create_candidate(trial.scenario)
         candidate.running -= 1
-        candidate.runs += 1
+        candidate.attempts += 1
+        candidate.runs += trial.result != "no verdict"
         candidate.failures += trial.has_symptom
         self.trials.append(trial)
-        if candidate is not self.best:
+        if candidate is not self.best and trial.result != "no verdict":
             self._misses[candidate.family] = 0 if trial.has_symptom else self._misses[candidate.family] + 1
         overheads = [one.seconds - one.scenario.wall_clock_seconds for one in self.trials if one.has_started]
         if overheads:
@@ -203,6 +212,7 @@ class ScriptSearch:
     def add_earlier_runs(self, scenario: Scenario, runs: int, failures: int) -> None:
         """Count the runs that a script had before this search, such as a hunt's reruns."""
         candidate = self._get_or_create_candidate(scenario)
+        candidate.attempts += runs
         candidate.runs += runs
         candidate.failures += failures
         self._choose_best_script()
@@ -245,9 +255,9 @@ class ScriptSearch:
             self._turn += 1
 
         def compute_sort_key(one: CandidateScript) -> tuple[int, float]:
-            if one.failures and 2 * one.failures >= one.runs and one.running < 2:
+            if one.failures and 2 * one.failures >= one.attempts and one.running < 2:
                 return -1, -self._compute_score(one)
-            misses = self._misses[one.family] + 3 * (one.runs - 3 * one.failures)
+            misses = self._misses[one.family] + 3 * (one.attempts - 3 * one.failures)
             return one.running, self._queue.get(one, 0.0) + misses / 2
 
         return sorted((one for one in undecided if one.running < 3), key=compute_sort_key)
@@ -261,7 +271,9 @@ class ScriptSearch:
         """
         passes = candidate.runs - candidate.failures
         log_ratio = candidate.failures * math.log(3) + passes * math.log((1 - needed) / (1 - needed / 3))
-        return log_ratio > _REJECTION_LOG_RATIO * self._turn and candidate.runs < _RUNS_PER_TURN * self._turn
+        return (
+            log_ratio > _REJECTION_LOG_RATIO * self._turn and candidate.attempts < _RUNS_PER_TURN * self._turn
+        )
 
     def _compute_required_failure_rate(self, candidate: CandidateScript) -> float | None:
         """Return how likely each trial of the candidate must be to fail for it to outscore the best script.
@@ -281,7 +293,7 @@ class ScriptSearch:
         return max(1.0, 0.5 + spare / self.estimate_trial_seconds(candidate.scenario))  # whole runs only
 
     def _estimate_failures_per_replay(self, candidate: CandidateScript) -> float:
-        probability = min(candidate.failures / (candidate.runs + 1), _PROBABILITY_MAX)
+        probability = min(candidate.failures / (candidate.attempts + 1), _PROBABILITY_MAX)
         return min(-math.log(1 - probability) * self._estimate_runs_per_replay(candidate), _YIELD_MAX)
 
     def _compute_score(self, candidate: CandidateScript) -> float:

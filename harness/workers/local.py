@@ -79,6 +79,10 @@ class LocalPool:
             wanted = int(min(wanted, self._memory.count_fitting_jobs(len(busy))))
         return max(self.least, min(wanted, self.most))
 
+    def list_activities(self) -> list[str]:
+        """Return where each running job is, such as "in the main phase"."""
+        return [worker.expectation.read().activity for worker in self._workers if worker.is_busy]
+
     def start_worker(self, job: Job[Any], output: Path | None = None) -> LocalWorker:
         self._workers = [worker for worker in self._workers if not worker.stdout.closed]
         if worker := next((one for one in self._workers if one.is_available()), None):
@@ -138,11 +142,11 @@ class LocalWorker:
         self._socket = socket.socket(fileno=os.dup(channel.fileno()))
         self._socket.setblocking(True)  # a default timeout would apply to `channel` too
         with create_memory() as memory:
-            self._expectation = SharedExpectation(memory.fileno())
-            self._expectation.write(math.inf, "before its first job")
+            self.expectation = SharedExpectation(memory.fileno())
+            self.expectation.write(math.inf, "before its first job")
             with suppress(OSError):  # the worker is dead, which `receive_update` reports
                 socket.send_fds(self._socket, [b"\0"], [memory.fileno()])
-        self._watchdog = Watchdog(process.pid, process.send_signal, self._expectation, self._disconnect)
+        self._watchdog = Watchdog(process.pid, process.send_signal, self.expectation, self._disconnect)
 
     def is_available(self) -> bool:
         """Return whether the process waits for a job. One that died while it waited has a readable socket."""
@@ -153,7 +157,7 @@ class LocalWorker:
 
     def is_setting_up(self) -> bool:
         """Return whether the job's run is in its set-up, so that the load does not show its cost yet."""
-        return self._expectation.read().is_setting_up
+        return self.expectation.read().is_setting_up
 
     def start_job(self, job: Job[Any], main_module: dict[str, Any], output: Path | None = None) -> None:
         if output is not None:
@@ -165,7 +169,7 @@ class LocalWorker:
         if job.niceness > max(0, os.getpriority(os.PRIO_PROCESS, 0)):  # only root may lower it
             with suppress(ProcessLookupError):
                 os.setpriority(os.PRIO_PROCESS, self.process.pid, job.niceness)
-        self._expectation.write(ORDINARY_SECONDS, "at the start of its job")
+        self.expectation.write(ORDINARY_SECONDS, "at the start of its job")
         self._send((main_module, pickle.dumps(job), output and str(output.absolute())))
 
     def receive_update(self) -> Any:
@@ -191,7 +195,7 @@ class LocalWorker:
 
     def confirm_update_saved(self) -> None:
         is_late = time.monotonic() > self._watchdog.cutoff  # only reports are left to write
-        self._expectation.write(ORDINARY_SECONDS, "after its last result", is_cleaning_up=is_late)
+        self.expectation.write(ORDINARY_SECONDS, "after its last result", is_cleaning_up=is_late)
         self._send(child.CONFIRM)
 
     def interrupt(self) -> None:
@@ -210,7 +214,7 @@ class LocalWorker:
 
     def dismiss(self) -> None:
         """Make the process exit."""
-        self._expectation.write(0, "at its exit")
+        self.expectation.write(0, "at its exit")
         self._watchdog.is_impatient = True
         self._socket.close()
         self.stdout.close()

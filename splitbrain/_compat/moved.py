@@ -44,6 +44,7 @@ MOVED = {
     "harness.hunt.script_extraction": "harness.shrinking.script_extraction",
     "harness.hunt.script_injection": "harness.shrinking.script_injection",
     "harness.hunt.script_runs": "harness.shrinking.script_runs",
+    "harness.index.reruns": "harness.confirmation",
     "harness.index": "harness.index.updates",
     "harness.index.command_line": "harness.cli.index",
     "harness.inspection": "harness.execution.inspection",

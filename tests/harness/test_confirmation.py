@@ -18,9 +18,7 @@ def leave_out_each(failed):
 def test_a_failure_of_every_second_run_is_narrowed_to_its_faults():
     narrowing, tried = Narrowing([Script("a"), Script("abc")], leave_out_each), []
     while script := next(narrowing.iter_due(), None):
-        narrowing.learn(
-            script, "same failure" if "b" in script.faults and script.faults in tried else "passed"
-        )
+        narrowing.learn(script, "failed" if "b" in script.faults and script.faults in tried else "passed")
         tried.append(script.faults)
     assert tried[:4] == ["a", "abc", "a", "abc"]
     assert narrowing.best == Script("b")
@@ -31,7 +29,7 @@ def test_parallel_reruns_differ_and_a_late_failure_does_not_replace_the_best():
     narrowing = Narrowing(scripts)
     assert [*narrowing.iter_due(running=scripts[:1])] == scripts[1:]
     for script in scripts:
-        narrowing.learn(script, "same failure")
+        narrowing.learn(script, "failed")
     assert (narrowing.best, [*narrowing.iter_due()]) == (scripts[0], [])
 
 

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.crash_images.points import NodeLoss, Point
+from splitbrain.harness.execution.pool import Ended, ExperimentPool, Observation
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
 from splitbrain.harness.keeping.candidates import Candidates, select_nearest
 from splitbrain.harness.keeping.experiments import ScriptExperiment
@@ -17,7 +18,6 @@ from splitbrain.harness.keeping.images import (
     iter_reduced_points,
     read_remains,
 )
-from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Observation
 from splitbrain.harness.keeping.problem import Problem
 from splitbrain.harness.keeping.proving import ProofOptions, repeat_until_proved
 from splitbrain.harness.keeping.search import RerunsCannotStart, RouteSearch
@@ -27,6 +27,7 @@ from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.shrinking.idle_faults import name_step
 from splitbrain.harness.shrinking.narrowing import Suspect
 from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.worlds.disk.cuts import Loss
 from splitbrain.harness.worlds.disk.journal import Kind
 
@@ -43,6 +44,7 @@ def fail(*keys, labels=("kill",)):
 class PlannedPool(ExperimentPool):
     def __init__(self, observe):
         self.slots, self.started, self._observe, self._pending = 3, [], observe, []
+        self._workers = LocalPool(3)
 
     @property
     def running(self):
@@ -81,7 +83,7 @@ def test_without_time_one_round_is_measured_and_no_fault_is_ruled_out():
     assert (problem.list_needs(), repeats) == ((("clock", "kill", "pause"),), (0, 3))
 
 
-def test_after_the_budget_measurements_beyond_the_first_round_count_as_passes(monkeypatch):
+def test_after_the_budget_measurements_beyond_the_first_round_do_not_count(monkeypatch):
     clock = SimpleNamespace(monotonic=lambda: 0.0)
     monkeypatch.setattr("splitbrain.harness.keeping.search.time", clock)
     learn = RouteSearch._learn
@@ -92,7 +94,7 @@ def test_after_the_budget_measurements_beyond_the_first_round_count_as_passes(mo
             clock.monotonic = lambda: 1100.0
 
     monkeypatch.setattr(RouteSearch, "_learn", learn_slowly)
-    assert search(lambda labels: fail("lost-write") if labels else PASSED, ["kill"], budget=1000)[1] == (3, 5)
+    assert search(lambda labels: fail("lost-write") if labels else PASSED, ["kill"], budget=1000)[1] == (3, 3)
 
 
 def test_a_system_that_never_starts_ends_the_search():
@@ -135,10 +137,11 @@ def test_a_shift_in_a_simulations_timing_is_no_fix(entropy, result):
     assert prove(exact, lambda run: fail("lost-write") if run.spec.entropy == entropy else PASSED) == result
 
 
-def test_a_recording_that_ends_in_an_open_failure_says_nothing_of_its_images():
+def test_a_recording_that_ends_in_an_open_failure_says_nothing_of_its_images(monkeypatch):
+    monkeypatch.setattr(Observation, "of_run", lambda directory, seen: seen)
     image = ImageExperiment(None, CrashImageRecord(), Path())
-    assert prove(image, lambda _: fail("stale-read")) == "too few runs"
-    assert prove(image, lambda _: PASSED) == "gone"
+    assert prove(image, lambda _: image.observe(None, fail("stale-read"))) == "too few runs"
+    assert prove(image, lambda _: image.observe(None, PASSED)) == "gone"
 
 
 def test_an_image_is_tried_at_its_place_or_else_at_its_files():
@@ -231,12 +234,12 @@ def test_an_empty_file_differs_from_one_with_zeros(tmp_path, content, rest):
     assert read_remains(tmp_path, [LostChange("n1", DiskChange("write", "tmp", "conf"))]) == {("conf", rest)}
 
 
-def test_abandoned_images_do_not_raise_the_rate(monkeypatch):
+def test_abandoned_images_measure_no_rate(monkeypatch):
     monkeypatch.setattr("splitbrain.harness.keeping.search._OVERTIME_SECONDS", -1)
     candidates = Candidates([ImageExperiment(None, CrashImageRecord(), Path())], True, [], lambda _: None)
     found = RouteSearch(Problem(Path(), None, ["lost-write"], frozenset()), candidates, print)
     found.run(PlannedPool(lambda _: fail("lost-write")), 0, 3)
-    assert found.repeats == (0, 3)
+    assert found.repeats == (0, 0)
 
 
 def test_the_search_begins_with_the_kinds_that_were_not_tried_alone():

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness import store
 from splitbrain.harness.cli import main
+from splitbrain.harness.execution.pool import Ended, ExperimentPool, Observation
 from splitbrain.harness.faults.kinds import decode_record
-from splitbrain.harness.keeping.pool import Ended, ExperimentPool, Observation
 from splitbrain.harness.keeping.problem import Problem, find_image_need, read_problem
 from splitbrain.harness.kept.entries import parse_entry
 from splitbrain.harness.options import parse_run_options, resolve

@@ -1,7 +1,6 @@
 """Shrinking on a machine that is too busy to start clusters."""
 
 import os
-import pickle
 from contextlib import closing, suppress
 from multiprocessing.connection import Connection
 from threading import Thread
@@ -10,10 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.cli import main
+from splitbrain.harness.execution.pool import Observation
 from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
 from splitbrain.harness.scenarios.scenario import Scenario, write
 from splitbrain.harness.shrinking import script_runs
-from splitbrain.harness.shrinking.search import TrialResult
 from splitbrain.harness.workers import child, load
 
 STEPS = [ScriptStep(0.3, "start-pause", {"nodes": ["n1"]}), ScriptStep(0.05, "stop-pause")]
@@ -23,8 +22,8 @@ SCRIPT = Scenario(
 
 
 @pytest.fixture
-def machine(monkeypatch):
-    """Two cores, whose trials end with the fields in `result`, or never."""
+def machine(monkeypatch, tmp_path):
+    """Two cores, whose trials end with the outcome `result`, or never."""
     state = SimpleNamespace(is_idle=False, result=None)
 
     def serve(channel):
@@ -34,8 +33,7 @@ def machine(monkeypatch):
                 if message == child.CONFIRM:
                     channel.send(None)
                 elif state.result is not None:
-                    scenario = pickle.loads(message[1]).scenario
-                    channel.send(TrialResult(scenario, False, 1.0, "a timeout", **state.result))
+                    channel.send(Observation(state.result, "a timeout", directory=tmp_path / "run"))
 
     def start_thread(module, channel, output):
         Thread(target=serve, args=(Connection(os.dup(channel.fileno())),)).start()
@@ -57,7 +55,7 @@ def test_trials_are_admitted_as_the_load_allows(machine, tmp_path):
 
 
 def test_a_failed_start_on_a_busy_machine_leaves_one_trial_at_a_time(machine, tmp_path):
-    machine.result = {"has_started": False}
+    machine.result = "setup failed"
     with closing(script_runs.ParallelTrialRunner(4, tmp_path, follows_load=True)) as runner:
         runner.start(SCRIPT)
         while not runner.wait(1):
@@ -65,9 +63,9 @@ def test_a_failed_start_on_a_busy_machine_leaves_one_trial_at_a_time(machine, tm
         assert runner.slots == 1
 
 
-@pytest.mark.parametrize(("field", "code"), [("has_started", 5), ("has_verdict", 2)])
-def test_a_failure_is_not_called_fixed_without_a_verdict(field, code, machine, tmp_path, capsys):
-    machine.result = {field: False}
+@pytest.mark.parametrize(("outcome", "code"), [("setup failed", 5), ("unknown", 2)])
+def test_a_failure_is_not_called_fixed_without_a_verdict(outcome, code, machine, tmp_path, capsys):
+    machine.result = outcome
     write(SCRIPT, tmp_path / "script.json")
     assert main(["shrink", "--jobs=2", "--runs=1", str(tmp_path / "script.json")]) == code
     last = capsys.readouterr().err.splitlines()[-1]
