@@ -23,7 +23,7 @@ from splitbrain.harness.confirmation import RerunsCannotStart
 from splitbrain.harness.execution.pool import ExperimentPool, Observation, is_disk_full
 from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.keeping import writing
-from splitbrain.harness.keeping.candidates import NoScript, build_candidates
+from splitbrain.harness.keeping.candidates import NoScript, build_candidates, fit_to_age
 from splitbrain.harness.keeping.experiments import Experiment, check_trust, read_experiment
 from splitbrain.harness.keeping.images import ImageExperiment
 from splitbrain.harness.keeping.problem import Problem, read_problem
@@ -32,7 +32,8 @@ from splitbrain.harness.keeping.search import RouteSearch
 from splitbrain.harness.keeping.strays import find_strays, open_rerun_store
 from splitbrain.harness.kept import DIRECTORY, FILE
 from splitbrain.harness.kept.entries import RUNS_MAX, KeptFailure, Route, load_entries
-from splitbrain.harness.kept.matching import match_failure
+from splitbrain.harness.kept.extent import describe_extent
+from splitbrain.harness.kept.matching import match_run
 from splitbrain.harness.kept.needs import format_needs
 from splitbrain.harness.limits import LimitExceeded
 from splitbrain.harness.options import WrongOption
@@ -86,7 +87,8 @@ def _keep(options: argparse.Namespace, problem: Problem) -> None:
         )
     problem.exclude_kept(entry for entry in entries if entry != target)
     experiment, repeats, strays = _rerun(options, problem, entries)
-    route = Route(tuple(problem.keys), problem.list_needs(), repeats)
+    route = problem.build_route(repeats)
+    experiment = fit_to_age(experiment, route.lost_before)
     if target is None:
         directory = parent / (options.name or writing.choose_name(parent, route))
         entry = writing.write_entry(directory, options.reason, system, route, experiment)
@@ -94,8 +96,8 @@ def _keep(options: argparse.Namespace, problem: Problem) -> None:
         entry = writing.add_route(target.directory, options.reason or "", route, experiment)
     _add_to_document(options, entry, entry.routes[-1], "route" if target else "entry")
     _print_result(entry, entry.routes[-1])
-    for key, labels in problem.shown.items():
-        if match_failure([entry, *entries], system, key, labels).standing == "new":
+    for key, match in match_run([entry, *entries], problem.shown, problem.observations[0].losses).items():
+        if match.standing == "new":
             print_line(f"The run has another failure, which stays red. Keep it with --key={shlex.quote(key)}")
     for key, seen in strays.items():
         _print_stray(key, seen, [entry, *entries])
@@ -125,10 +127,12 @@ def _find_target(name: str, entries: list[KeptFailure], system: str) -> KeptFail
 
 def _find_covering_entry(problem: Problem, entries: list[KeptFailure]) -> KeptFailure | None:
     """Return the open entry to which the problem would add nothing. Raises WrongOption for a fixed one."""
-    system = problem.record.system
-    matches = [
-        match_failure(entries, system, key, needs) for key in problem.keys for needs in problem.list_needs()
+    named = problem.observations[0]
+    runs = [
+        match_run(entries, {**named.labels, **dict.fromkeys(problem.keys, needs)}, named.losses)
+        for needs in problem.list_needs()
     ]
+    matches = [run[key] for key in problem.keys for run in runs]
     if (entry := matches[0].entry) is not None and not entry.is_open:
         raise WrongOption(
             f'{entry.name} is back again: set status = "open" in {os.path.relpath(entry.directory / FILE)}, '
@@ -200,11 +204,13 @@ def _count_required_runs(route: Route) -> int | None:
 
 
 def _add_to_document(options: argparse.Namespace, entry: KeptFailure, route: Route, added: str) -> None:
-    fields = ("name", "directory", "status", "reason", "keys", "needs")
+    fields = ("name", "directory", "status", "reason", "keys", "consequences", "needs")
     options.document["kept"] = {
         **{name: getattr(entry, name) for name in fields},
         "added": added,
         "file": route.file,
+        "lost_before": route.lost_before,
+        "lost_after": route.lost_after,
         "repeats": route.repeats,
         "required_runs": _count_required_runs(route),
     }
@@ -213,8 +219,13 @@ def _add_to_document(options: argparse.Namespace, entry: KeptFailure, route: Rou
 def _print_result(entry: KeptFailure, route: Route) -> None:
     required, (failures, runs) = _count_required_runs(route), route.repeats
     print_line(f"kept: {os.path.relpath(entry.directory)}")
-    print_line(f"  keys:    {', '.join(entry.keys)}")
+    keys = ", ".join(
+        f"{key} (only as a consequence)" if key in entry.consequences else key for key in entry.keys
+    )
+    print_line(f"  keys:    {keys}")
     print_line(f"  needs:   {format_needs(entry.needs)}")
+    if route.extent.is_bounded:
+        print_line(f"  accepts: the loss of {describe_extent(route.extent)}")
     proof = f"{pluralize(required, 'passing run')} will" if required else "no number of passing runs can"
     rate = f"{failures} of {pluralize(runs, 'rerun')}" if runs else "not measured"
     print_line(f"  repeats: {rate}, so {proof} prove a fix")

@@ -20,18 +20,20 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.run import MissingDependency
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.history import History
+from splitbrain.harness.kept.extent import Loss
 from splitbrain.harness.kept.needs import (
     are_needs_met,
     list_fault_labels,
     list_labels_before,
 )
+from splitbrain.harness.kept.sightings import find_doubt, locate_losses
 from splitbrain.harness.run.recorder import UnwritableHistory
 from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.secrecy import hide_recent_secrets
 from splitbrain.harness.store import Results, paths
 from splitbrain.harness.store.errors import format_error_without_store_hint
 from splitbrain.harness.store.records import Outcome
-from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.store.signatures import list_keys, list_red_failures
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import Job, JobGroup
 
@@ -62,6 +64,10 @@ class Observation:
     """For the key of each red failure, the names of the script's faults that had not fired before it."""
     has_symptom: bool = False
     """Whether it shows the symptom that its script names, which may be an allowed anomaly."""
+    losses: Mapping[str, Loss] = field(default_factory=dict)
+    """For the key of each red failure that has lost writes, their times."""
+    doubt: str = ""
+    """What would have cost a failed run its verdict even without its failures."""
 
     @staticmethod
     def of_run(directory: Path, results: Results) -> Observation:
@@ -71,11 +77,17 @@ class Observation:
         history = History.read(paths.require_safe_path(directory / "history.jsonl"))
         roles = store.read_test_record(directory).roles
         labels = {key: list_fault_labels(history, results, key, roles) for key in list_keys(results)}
-        is_complete = results.outcome in store.KEPT or (
-            not results.problems and all(verdict.valid != "unknown" for verdict in results.verdicts)
+        is_decided = all(verdict.valid != "unknown" and not verdict.doubts for verdict in results.verdicts)
+        return Observation(
+            results.outcome,
+            results.summary,
+            labels,
+            directory,
+            is_complete=results.outcome in store.KEPT or (is_decided and not results.problems),
+            faults=list_labels_before(history, roles),
+            losses=locate_losses(history, list_red_failures(results), roles),
+            doubt=find_doubt(results) if labels else "",
         )
-        faults = list_labels_before(history, roles)
-        return Observation(results.outcome, results.summary, labels, directory, is_complete, faults)
 
     @property
     def has_verdict(self) -> bool:

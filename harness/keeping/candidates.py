@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness import store
+from splitbrain.harness.execution.pool import Labels
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.plan import FaultPlan
 from splitbrain.harness.faults.plan_text import format_plan
@@ -17,7 +18,7 @@ from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.history import History
 from splitbrain.harness.keeping.experiments import Experiment, ScriptExperiment
 from splitbrain.harness.keeping.images import ImageExperiment
-from splitbrain.harness.keeping.pool import Labels, observe
+from splitbrain.harness.keeping.lead_time import add_lead_time, estimate_age_seconds
 from splitbrain.harness.keeping.problem import Problem
 from splitbrain.harness.kept.needs import label_planned_fault, label_step, may_match
 from splitbrain.harness.night import causes
@@ -80,7 +81,7 @@ def build_candidates(problem: Problem) -> Candidates:
     failed = _read_scenario(directory / night.FAULT_SCRIPT, problem.key)
     if failed is not None:
         script = ScriptExperiment(failed)
-        idle = observe(script, directory, store.read_results(directory)).idle[problem.key]
+        idle = script.observe(directory, store.read_results(directory)).idle[problem.key]
         failed = (trim_script(script, idle, problem) or script).spec
     return _build_for_scripts(ScriptBuilder(base, recorded, failure, None), failed, problem, failure.seen)
 
@@ -92,6 +93,14 @@ def trim_script(experiment: Experiment, idle: frozenset[str], problem: Problem) 
     rest = remove_idle_faults(experiment.spec, idle)
     is_enough = problem.is_provoked_by(_list_labels(rest, problem.record.roles))
     return ScriptExperiment(rest) if is_enough and _is_valid(rest) else None
+
+
+def fit_to_age(experiment: Experiment | None, age_seconds: float | None) -> Experiment | None:
+    """Lengthen a script whose own runs have lost older writes than the run from which it was made."""
+    if age_seconds is None or not isinstance(experiment, ScriptExperiment):
+        return experiment
+    longer = add_lead_time(experiment.spec, age_seconds)
+    return ScriptExperiment(longer) if _is_valid(longer) else experiment
 
 
 def count_distinct_faults(experiment: Experiment) -> int:
@@ -132,6 +141,13 @@ def _build_for_scripts(
     # Only a script loops. A simulation needs all its faults to keep its timing.
     counts = [_NEAREST, 1, None] if isinstance(builder, ScriptBuilder) else [None]
 
+    losses = problem.list_losses()
+    age_seconds = estimate_age_seconds(losses, problem.list_needs())
+
+    def prepare(script: Scenario) -> Experiment:
+        longer = add_lead_time(script, age_seconds) if losses else script
+        return ScriptExperiment(longer if _is_valid(longer) else script)
+
     @cache
     def build(kept: Labels, count: int | None = counts[0]) -> Experiment | None:
         faults = select_nearest(labels, kept, seen, count)
@@ -144,7 +160,7 @@ def _build_for_scripts(
                 script=msgspec.structs.replace(built.script, steps=steps),
                 time_limit=built.time_limit if faults else problem.record.time_limit,
             )
-        return ScriptExperiment(built) if _is_valid(built) else None
+        return prepare(built) if _is_valid(built) else None
 
     reruns = sorted(builder.list_first_reruns(), key=lambda rerun: -len(rerun.faults))
     scripts = [failed] if failed else [rerun.scenario for rerun in reruns]
@@ -152,7 +168,7 @@ def _build_for_scripts(
         raise NoScript("a script can have only the built-in faults")
     ranked = dict.fromkeys(label for fault in builder.suspects for label in sorted(labels[fault]))
     suspects = [label for label in ranked if label in problem.labels]
-    whole: list[Experiment] = [ScriptExperiment(script) for script in scripts if script and _is_valid(script)]
+    whole = [prepare(script) for script in scripts if script and _is_valid(script)]
     if not failed:
         short = [script for count in counts if (script := build(frozenset(suspects), count))]
         whole = [script for position, script in enumerate(short) if script not in short[:position]] + whole

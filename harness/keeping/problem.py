@@ -9,13 +9,15 @@ from itertools import product
 from pathlib import Path
 
 from splitbrain.harness import store
+from splitbrain.harness.execution.pool import Labels, Observation
 from splitbrain.harness.faults.kinds import FaultRecord, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.timeline import SCRIPT, list_injected_faults
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.index.problems import find_problem, list_problems
-from splitbrain.harness.keeping.pool import Labels, Observation
-from splitbrain.harness.kept.entries import KeptFailure
+from splitbrain.harness.kept.entries import KeptFailure, Route
+from splitbrain.harness.kept.extent import Loss, measure_extent
+from splitbrain.harness.kept.matching import match_run
 from splitbrain.harness.kept.needs import are_needs_met, drop_wider_needs, label_step, name_effect
 from splitbrain.harness.night import causes
 from splitbrain.harness.options import WrongOption
@@ -61,6 +63,14 @@ class Problem:
     """All that it needs, if its crash image tells that without a rerun."""
     passed_alone: frozenset[str] = frozenset()
     """The effects, such as "pause", with which alone earlier reruns have only passed."""
+    observations: list[Observation] = field(default_factory=list)
+    """The runs that have shown any of `keys`, beginning with the one that the user has named."""
+    followers: set[str] = field(default_factory=set)
+    """The keys that are consequences, unless a run shows them without a cause."""
+    open_crash: str = ""
+    """The key of an open crash, if the problem is only that the system did not recover from it."""
+    milder: Sequence[KeptFailure] = ()
+    """The open entries, if the problem is worse than one of them. What they accept is not this problem."""
 
     @property
     def key(self) -> str:
@@ -71,7 +81,11 @@ class Problem:
 
     def add_related_keys(self, seen: Observation) -> None:
         """Add those keys of another run that are plausibly the same problem."""
-        self.add_keys([key for key in seen.labels if self._is_related(key, seen)])
+        related = [key for key in seen.labels if key not in self.keys and self._is_related(key, seen)]
+        self.add_keys(related)
+        self.followers.update(related)
+        if not seen.labels.keys().isdisjoint(self.keys) and seen not in self.observations:
+            self.observations.append(seen)
 
     def _is_related(self, key: str, seen: Observation) -> bool:
         if any(is_same_family(own, key) for own in (self.key, *self.symptoms)):
@@ -90,6 +104,10 @@ class Problem:
 
     def exclude_kept(self, entries: Iterable[KeptFailure]) -> None:
         """Leave their keys to the entries that the reruns may provoke too."""
+        entries = [*entries]
+        for named in self.observations[:1]:
+            if match_run(entries, named.labels, named.losses)[self.key].mismatch:
+                self.milder = [entry for entry in entries if entry.is_open]
         for entry in entries:
             if any(are_needs_met(needs, self.labels) for needs in entry.needs):
                 self.foreign_keys.update(entry.keys)
@@ -101,7 +119,10 @@ class Problem:
 
     def find_key(self, seen: Observation) -> str | None:
         """Return the key under which a run shows the problem."""
-        for key, shown in product((self.key, *self.symptoms), seen.labels):
+        matches = match_run(self.milder, seen.labels, seen.losses)
+        unexplained = [key for key, match in matches.items() if match.standing != "open"]
+        symptoms = [key for key in self.symptoms if get_kind(key) != NOT_RECOVERED]
+        for key, shown in product((self.key, *symptoms), unexplained):
             if key == shown or (is_same_family(key, shown) and shown not in self.foreign_keys):
                 return shown
         return None
@@ -110,6 +131,30 @@ class Problem:
         """Return the sets of faults after which it has shown, without those that contain another."""
         sets = sorted([self.labels, *self.sightings], key=len)
         return drop_wider_needs(tuple(sorted(labels)) for labels in sets)
+
+    def list_losses(self) -> list[Loss]:
+        return [loss for seen in self.observations for key, loss in seen.losses.items() if key in self.keys]
+
+    def build_route(self, repeats: tuple[int, int]) -> Route:
+        """Describe the problem as narrowly as its runs permit."""
+        needs, keys, causes = self.list_needs(), self.keys, self._list_causes()
+        if self.open_crash:
+            keys, causes = [self.open_crash, *keys], [self.open_crash]
+        extent = measure_extent(self.list_losses(), needs)
+        after, record = extent.after, self.record
+        if after is not None and record.said and len(record.nodes) > 1 and record.roles.has_majority:
+            after = max(after, record.said.fault_seconds)  # a deposed primary may go on after the heal
+        consequences = tuple(key for key in keys if key not in causes)
+        return Route(tuple(keys), needs, repeats, None, consequences, extent.before, after)
+
+    def _list_causes(self) -> list[str]:
+        causes = [key for key in self.keys if key == self.key or key not in self.followers]
+        for key in [key for key in self.keys if key not in causes]:
+            runs = (seen.labels.keys() for seen in self.observations if key in seen.labels)
+            stands_alone = get_kind(key) != NOT_RECOVERED and any(shown.isdisjoint(causes) for shown in runs)
+            if stands_alone or any(is_same_family(cause, key) for cause in causes):
+                causes.append(key)
+        return causes
 
 
 def _is_anomaly(key: str) -> bool:
@@ -123,7 +168,8 @@ def read_problem(path: Path, chosen_keys: Sequence[str] = ()) -> Problem:
     """
     directory = (path.parent if path.is_file() else path).resolve()
     record, results = _read_failed_run(path, directory)
-    shown = Observation.of_run(directory, results).labels
+    named = Observation.of_run(directory, results)
+    shown = named.labels
     repeated = RepeatedFailure.read(directory)
     keys = [_find_key(text, [*shown], path) for text in chosen_keys]
     history = History.read(directory / "history.jsonl")
@@ -136,6 +182,11 @@ def read_problem(path: Path, chosen_keys: Sequence[str] = ()) -> Problem:
         keys.sort(key=lambda key: repeated is None or key != repeated.record.symptom)
     problem = Problem(directory, record, [*dict.fromkeys(keys)], shown[keys[0]], shown=shown)
     problem.symptoms = [failure.symptom for failure in failures if failure.follows == problem.key]
+    problem.observations.append(named)
+    problem.followers = {failure.symptom for failure in failures if failure.follows in keys}
+    if all(get_kind(key) == NOT_RECOVERED for key in keys):
+        accepted = (standing.key for standing in results.standings if standing.status == "open")
+        problem.open_crash = next((key for key in accepted if get_kind(key) == CRASH), "")
     _add_hunt(problem, [directory, repeated.original] if repeated else [directory])
     problem.foreign_keys |= shown.keys() - {*problem.keys}
     if repeated is not None and repeated.record.symptom == problem.key:
@@ -215,6 +266,8 @@ def _add_hunt(problem: Problem, directories: Sequence[Path]) -> None:
         groups = (find_problem(hunt, str(run.relative_to(root)), problem.key) for run in directories)
         if (group := next(filter(None, groups), None)) is None:
             continue
+        causes = {group.name, *(variant.name for variant in group.variants)}
+        problem.followers |= {*group.keys} - {*problem.keys} - causes
         problem.add_keys(group.keys)
         problem.symptoms += group.keys
         problem.foreign_keys |= {key for other in list_problems(hunt) for key in other.keys} - {*problem.keys}

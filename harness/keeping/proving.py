@@ -7,6 +7,9 @@ Rules
 3. No more runs start than are still needed, so a slow run that fails is never overtaken by quick passes.
 4. A simulated scenario repeats exactly, so its rate says nothing once a change of the program has shifted its
    timing. Each run after the first gets other entropy, and the rate is assumed to be low.
+5. An open failure must pass the gate's rules: it is no worse than its entry, has no doubt beside it, and does
+   not show without its faults. A power cut takes a random part of the writes, so its loss is seen repeatedly.
+6. A loss that another open entry accepts is no return, if the run can tell the two entries apart.
 """
 
 from __future__ import annotations
@@ -14,13 +17,11 @@ from __future__ import annotations
 import itertools
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
-
-import msgspec
 
 from splitbrain.harness import registry
 from splitbrain.harness.confirmation import RerunsCannotStart
@@ -32,13 +33,17 @@ from splitbrain.harness.keeping.experiments import (
     allow_project_imports,
     check_trust,
     find_unsupported_fault,
+    has_random_losses,
     read_experiment,
+    remove_known_faults,
+    shift_entropy,
 )
 from splitbrain.harness.kept import FILE
-from splitbrain.harness.kept.entries import KeptFailure, Route, identify_system
-from splitbrain.harness.kept.matching import match_failure
+from splitbrain.harness.kept.entries import KeptFailure, Route, identify_system, select_entries
+from splitbrain.harness.kept.matching import match_run
 from splitbrain.harness.kept.needs import format_needs
 from splitbrain.harness.kept.proof import FIX_ERROR, count_required_runs, count_runs_at_rate
+from splitbrain.harness.kept.staleness import Project
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.shrinking.script_runs import compute_default_parallelism
@@ -58,6 +63,9 @@ _SIMULATED_RATE = 0.1
 """The assumed share of a scenario's timings that show its failure. Its faults name nodes, and not roles."""
 _UNCOUNTED_PER_PASS = 3
 """How many runs may fail to count, for each one that has passed and for the next."""
+_RANDOM_LOSSES = 4
+"""How often an open failure must lose writes in a power cut, to show that it has not become worse."""
+_CROSS_CHECKS_MAX = 2
 
 
 @dataclass(frozen=True)
@@ -98,6 +106,9 @@ def prove_route(
     entry: KeptFailure, route: Route, others: Sequence[KeptFailure], options: ProofOptions
 ) -> Proof:
     """Rerun a route of `entry`. `others` are the entries beside it. Raises TrustRequired and WrongOption."""
+    project = Project()
+    if stale := project.check(entry, route).reason:
+        return Proof("no verdict", f"It is stale, and proves nothing: {stale}.")
     if route.file is None:
         return Proof("too few runs", "It has no script, so no run can prove a fix.")
     try:
@@ -106,11 +117,19 @@ def prove_route(
             experiment = _prepare(experiment, entry, route.file, options)
             if (obstacle := find_unsupported_fault(experiment)) is not None:
                 return Proof("unsupported", f"This machine cannot rerun it: {obstacle}")
-            pool = ExperimentPool(
-                options.store / RUNS_DIRECTORY, options.jobs, is_known=options.expects_failure
-            )
-            with closing(pool):
-                return repeat_until_proved(pool, experiment, entry, route, others, options)
+
+            def prove(*, is_known: bool) -> Proof:
+                pool = ExperimentPool(options.store / RUNS_DIRECTORY, options.jobs, is_known=is_known)
+                with closing(pool):
+                    return repeat_until_proved(pool, experiment, entry, route, others, options)
+
+            proof = prove(is_known=options.expects_failure)
+            has_only_own_keys = proof.seen is not None and proof.seen.labels.keys() <= {*entry.keys}
+            is_worse = options.expects_failure and proof.result == "other failure" and has_only_own_keys
+            if is_worse and project.has_default_wait(entry.system):
+                options.say("again, with a longer wait for work that may only be late")
+                return prove(is_known=False)
+            return proof
     except (scenario.BrokenScenario, registry.UnknownName, NemesisError, *_MACHINE_ERRORS) as error:
         return Proof("no verdict", f"It cannot be run: {error}")
 
@@ -134,32 +153,75 @@ def repeat_until_proved(
     others: Sequence[KeptFailure],
     options: ProofOptions,
 ) -> Proof:
-    required, runs = count_proof_runs(route, experiment, options.error), _iter_runs(experiment)
+    rivals = [
+        other for other in select_entries(others, entry.system) if other.is_open and other.name != entry.name
+    ]
+    required = count_proof_runs(route, experiment, options.error)
     wanted, deadline = required or _RUNS_WITHOUT_RATE, time.monotonic() + options.budget
+    is_random = route.lost_before is not None and has_random_losses(experiment)
+    offsets = itertools.count() if _is_simulated(experiment) else itertools.repeat(0)
+    wanted_returns = _RANDOM_LOSSES if is_random and options.expects_failure else 1
     if options.expects_failure and required:
-        pool.slots = min(pool.slots, round(route.repeats[1] / route.repeats[0]))
-    passes, uncounted = 0, list[Observation]()
-    options.say(f"up to {pluralize(wanted, 'run')}, {min(pool.slots, wanted)} at a time")
-    pool.start(next(runs))
-    while True:
+        pool.slots = min(pool.slots, wanted_returns * round(route.repeats[1] / route.repeats[0]))
+    passes, uncounted, returns = 0, list[Observation](), list[Proof]()
+    options.say(f"up to {pluralize(wanted + wanted_returns - 1, 'run')}, {min(pool.slots, wanted)} at a time")
+    pool.start(shift_entropy(experiment, next(offsets)))
+    while len(returns) < wanted_returns:
         is_hopeless = len(uncounted) >= _UNCOUNTED_PER_PASS * (passes + 1)
-        while (
-            pool.has_room
-            and passes + pool.running < wanted
-            and time.monotonic() < deadline
-            and not is_hopeless
-        ):
-            pool.start(next(runs))
+        due = min(wanted - passes, wanted_returns - len(returns)) if returns else wanted - passes
+        while pool.has_room and pool.running < due and time.monotonic() < deadline and not is_hopeless:
+            pool.start(shift_entropy(experiment, next(offsets)))
         if not pool.running:
-            return _conclude(route, experiment, passes, required, uncounted)
-        for ended in pool.wait():
-            options.say(f"run {passes + len(uncounted) + 1}: {ended.seen.describe()}")
-            if (proof := _judge_failures(ended.seen, entry, others, options.expects_failure)) is not None:
+            break
+        for _, seen, _ in pool.wait():
+            options.say(f"run {passes + len(uncounted) + len(returns) + 1}: {seen.describe()}")
+            proof = _judge_failures(seen, entry, route, rivals, options.expects_failure)
+            if proof is not None and proof.result != "returned":
                 return proof
-            if ended.seen.judge(has_key=False, needs=route.needs) == "passed":
+            if proof is not None:
+                returns.append(proof)
+            elif seen.judge(has_key=False, needs=route.needs) == "passed":
                 passes += 1
             else:
-                uncounted.append(ended.seen)
+                uncounted.append(seen)
+    if not returns:
+        return _conclude(route, experiment, passes, required, uncounted)
+    if options.expects_failure:
+        return _cross_check(pool, experiment, [entry, *rivals], returns[0], options.say)
+    return returns[0]
+
+
+def _cross_check(
+    pool: ExperimentPool,
+    experiment: Experiment,
+    entries: Sequence[KeptFailure],
+    returned: Proof,
+    say: Callable[[str], None],
+) -> Proof:
+    """Return `returned` if a run without the faults of the first entry shows nothing new."""
+    needs = entries[0].needs
+    if not all(needs) or (control := remove_known_faults(experiment, needs)) is None:
+        return returned
+    without = f"without {format_needs(needs)}"
+    for offset in range(_CROSS_CHECKS_MAX):
+        seen = _run_alone(pool, shift_entropy(control, offset))
+        say(f"cross-check {without}: {seen.describe()}")
+        for key, match in match_run(entries, seen.labels, seen.losses).items():
+            if match.standing != "open":
+                message = f"A run {without} failed too, so that failure is new ({key}): {format_title(key)}"
+                return Proof("other failure", message, seen)
+        if seen.missed or (seen.has_verdict and not seen.doubt):  # another fault may depend on the known ones
+            return returned
+    return Proof("no verdict", f"{returned.message}. But a run {without} had no verdict.", seen)
+
+
+def _run_alone(pool: ExperimentPool, experiment: Experiment) -> Observation:
+    while pool.running:
+        pool.wait()
+    pool.start(experiment)
+    while not (ended := pool.wait()):
+        pass
+    return ended[0].seen
 
 
 def count_proof_runs(route: Route, experiment: Experiment | None, error: float = FIX_ERROR) -> int | None:
@@ -174,30 +236,37 @@ def _is_simulated(experiment: Experiment | None) -> bool:
     return isinstance(experiment, ScriptExperiment) and get_world_traits(experiment.spec.world).is_simulated
 
 
-def _iter_runs(experiment: Experiment) -> Iterator[Experiment]:
-    if not (isinstance(experiment, ScriptExperiment) and _is_simulated(experiment)):
-        return itertools.repeat(experiment)
-    spec = experiment.spec
-    return (
-        ScriptExperiment(msgspec.structs.replace(spec, entropy=entropy))
-        for entropy in itertools.count(spec.entropy)
-    )
-
-
 def _judge_failures(
-    seen: Observation, entry: KeptFailure, others: Sequence[KeptFailure], expects_failure: bool
+    seen: Observation, entry: KeptFailure, route: Route, rivals: Sequence[KeptFailure], expects_failure: bool
 ) -> Proof | None:
-    own = [key for key in seen.labels if key in entry.keys]
-    new = [
-        key
-        for key, labels in seen.labels.items()
-        if key not in own and match_failure(others, entry.system, key, labels).standing != "open"
-    ]
+    matches = match_run([entry, *rivals] if expects_failure else rivals, seen.labels, seen.losses)
+    new = [key for key, match in matches.items() if match.standing != "open"]
+    causes = [key for key in seen.labels if key in entry.keys and key not in entry.consequences]
+    own = [key for key in causes if not _is_only_milder(seen, key, route, rivals)]
     if new and (expects_failure or not own):
-        return Proof(
-            "other failure", f"A run showed another failure ({new[0]}): {format_title(new[0])}", seen
-        )
-    return Proof("returned", f"The failure returned: {format_title(own[0])}", seen) if own else None
+        key = new[0]
+        message = f"A run showed another failure ({key}): {format_title(key)}"
+        why = matches[key].mismatch
+        if key in causes and not why:
+            why = f"It came without {format_needs(entry.needs)}."
+        return Proof("other failure", f"{message}. {why}" if why else message, seen)
+    if not own:
+        return None
+    message = f"The failure returned: {format_title(own[0])}"
+    if expects_failure and seen.doubt:
+        return Proof("no verdict", f"{message}. Apart from it, the run has no verdict: {seen.doubt}", seen)
+    if not expects_failure and (rival := matches[own[0]].entry):
+        message += f". It may also be the open failure {rival.name}: no run can tell the two entries apart."
+    return Proof("returned", message, seen)
+
+
+def _is_only_milder(seen: Observation, key: str, route: Route, rivals: Sequence[KeptFailure]) -> bool:
+    """Return whether the rivals accept a loss, and would not if it were as large as the route's."""
+    if key not in seen.losses:
+        return False
+    actual, widened = seen.losses[key], seen.losses[key].widen(route.extent)
+    standings = [match_run(rivals, seen.labels, {key: loss})[key].standing for loss in (actual, widened)]
+    return standings == ["open", "new"]
 
 
 def _conclude(

@@ -10,11 +10,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from splitbrain.harness import store
-from splitbrain.harness.keeping.pool import Observation
+from splitbrain.harness.execution.pool import Observation
 from splitbrain.harness.keeping.problem import Problem
 from splitbrain.harness.keeping.proving import RUNS_DIRECTORY
 from splitbrain.harness.kept.entries import KeptFailure
-from splitbrain.harness.kept.matching import match_failure
+from splitbrain.harness.kept.matching import match_run
 from splitbrain.harness.shrinking.repeat_records import is_in_store
 
 
@@ -24,11 +24,9 @@ def find_strays(
     """Return, for each key that would stay red, the rerun that showed it after the fewest faults."""
     strays: dict[str, Observation] = {}
     for seen in observations:
+        matches = match_run(entries, seen.labels, seen.losses)
         for key, labels in seen.labels.items():
-            if (
-                key in problem.keys
-                or match_failure(entries, problem.record.system, key, labels).standing == "open"
-            ):
+            if key in problem.keys or matches[key].standing == "open":
                 continue
             if key not in strays or len(labels) < len(strays[key].labels[key]):
                 strays[key] = seen

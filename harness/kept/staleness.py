@@ -58,6 +58,11 @@ class Project:
                 return Staleness(f"{reason}; {remedy}", applies=not (all(keys) or all(needs)))
         return Staleness()
 
+    def has_default_wait(self, system: str) -> bool:
+        """Return whether the system has checks, and does not say how long their work may take."""
+        description = self._read(system)
+        return bool(description and description.invariant and not description.invariant.is_within_given)
+
     def _read(self, system: str) -> Description | None:
         if is_system_file(system) and system not in self._descriptions:
             from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description

@@ -21,6 +21,7 @@ from typing import Self
 from msgspec.structs import replace
 
 from splitbrain.harness import assembly, store
+from splitbrain.harness.confirmation import judge_rerun
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.faults.timeline import list_effective_faults
@@ -83,7 +84,9 @@ def cross_check(run: JudgedRun, gate: Gate, rerun: Rerun) -> JudgedRun | None:
         else:
             red = again if again.results.is_red else cross_check(again, gate, rerun)
             obstacle = "" if red else _find_obstacle(again, others)
-            result = "failed" if red else "no verdict" if obstacle else "passed"
+            result = judge_rerun(
+                (red or again).results.outcome, has_key=red is not None, is_complete=not obstacle
+            )
             if obstacle and again.record.plan.is_empty and again.results.counted_outcome not in store.KEPT:
                 doubt = "" if _find_interruption(again.results) else f"Without faults: {obstacle}"
             if directory := (red or again).directory:
@@ -107,7 +110,7 @@ def cross_check(run: JudgedRun, gate: Gate, rerun: Rerun) -> JudgedRun | None:
 
 def _rerun_for_verdict(rerun: Rerun, record: TestRecord) -> JudgedRun:
     again = rerun(record)
-    if again.results.outcome not in store.KEPT | store.FAILED:
+    if judge_rerun(again.results.outcome, has_key=again.results.is_red) == "no verdict":
         with suppress(NoRerun):
             return rerun(_copy_with_plan(replace(record, seed=record.seed + 1), record.plan))
     return again

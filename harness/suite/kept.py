@@ -77,6 +77,8 @@ class KeptItem(_EntryItem):
                 f'It has stopped failing. {message} Set status = "fixed" in {self.nodeid.partition("::")[0]}.'
             )
         self.user_properties.append((SUMMARY, _clean(f"{self.name} ({entry.status}): {message}")))
+        if entry.is_open and proof.result == "unsupported":
+            raise pytest.skip.Exception(_clean(message), _use_item_location=True)
         if entry.is_open and proof.result in ("returned", "gone", "too few runs"):
             pytest.xfail(
                 _clean(entry.reason if proof.result == "returned" else f"{message} ({entry.reason})")
