@@ -124,10 +124,8 @@ class StoreCleaner:
             if ownership.is_temporary(path) and ownership.is_own_file(path) and _is_abandoned(path):
                 self._delete(path, [path])
         link = directory / ownership.LATEST
-        if ownership.is_own_file(link):
-            target = directory / os.readlink(link)
-            if not ownership.is_run(target) and not ownership.is_night(target):
-                self._remove(link, [link])
+        if ownership.is_own_file(link) and not os.path.exists(link):
+            self._remove(link, [link])
         if directory != self._root and not file_locks.is_held(directory / LOCK):
             has_lock = directory == self._root / ownership.PLACES or directory.match("kept/keep-*")
             entries = ownership.list_entries(directory)
@@ -163,7 +161,13 @@ class StoreCleaner:
 
     def _delete(self, path: Path, files: Sequence[Path]) -> None:
         """Delete `files`, which are splitbrain's part of `path`, and report that."""
-        if not self._remove(path, files):
+        links = []
+        if ownership.is_run(path) or ownership.is_night(path):
+            for parent in path.parents[:2]:
+                ownership.remove_copied_link(parent)
+                if ownership.is_own_file(link := parent / ownership.LATEST) and _points_to(link, path):
+                    links.append(link)
+        if not self._remove(path, [*links, *files]):
             return
         if not files and (ownership.is_run(path) or ownership.is_night(path)):
             ownership.remove_empty_directories(path, self._root)
@@ -188,6 +192,10 @@ def _read_records(nights: Iterable[Path]) -> Iterator[night.NightRecord]:
     for directory in nights:
         with suppress(StoreError, FileNotFoundError):
             yield from [night.read(directory), *night.read_hunts(directory)]
+
+
+def _points_to(link: Path, directory: Path) -> bool:
+    return os.path.realpath(link) == os.path.realpath(directory)
 
 
 def _is_bookkeeping(path: Path, *, has_lock: bool) -> bool:

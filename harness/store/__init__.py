@@ -15,6 +15,9 @@
         lock             exists, and is locked, while the run is in progress
     store/<test name>/latest -> <timestamp>
     store/latest -> <test name>/<timestamp>
+    store/splitbrain-store.txt, store/.gitignore    see `marking`
+
+A store may have foreign files. `ownership` says what may be replaced or deleted, and lists a run's files.
 
 test.json is written before the first operation, and history.jsonl grows during the run. So a run that is
 killed at any moment can still be checked with `splitbrain check STORE`.

@@ -91,6 +91,8 @@ def _has_foreign_ignore_rules(root: Path) -> bool:
 def _hide_from_git(directory: Path, patterns: Sequence[str]) -> None:
     if os.path.lexists(directory / GITIGNORE):
         return
+    for parent in (directory, *ownership.list_directories(directory)):
+        ownership.remove_copied_link(parent)
     lines = [f"/{pattern}" for pattern in (GITIGNORE, *patterns)]
     for path in (path for pattern in patterns for path in sorted(directory.glob(pattern))):
         if not (ownership.may_write(path) or ownership.is_run(path) or ownership.is_night(path)):

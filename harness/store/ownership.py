@@ -53,6 +53,12 @@ RUN_FILES = (
 NIGHT_FILES = ("night.json", "lock")
 """The files of a night, besides its pages, its hunts and its workers' output."""
 
+_WORLD_FILES = (
+    *("clients.log", "compose.log", "docker.log", "netns.log", "ssh.log"),
+    *("hosts", "hosts-*", "isolation.txt", "options.json"),
+)
+"""The files in a run's `nodes`. Each directory there belongs to a node, which may write any name."""
+
 _HEAD_BYTES = 256 << 10
 _STAMP = re.compile(r"[0-9]{8}T[0-9]{6}(-[0-9]+)?")
 _LINK_TARGET = re.compile(rf"((?!\.\./)[^/]+/)?{_STAMP.pattern}")
@@ -75,6 +81,7 @@ _CONTENTS = {
     "history.jsonl": r'\A\{"index":0,"time":-?\d+,"type":"',
     "report.html": _PAGE_HEAD,
     "night.json": _match_keys("started", "plan", "budget_seconds"),
+    "test_*.py": r"(?m)^from (splitbrain\.)?harness\..*^    scenario = Scenario\(",
     "survey.json": _match_keys("system", "known"),
     "survey.md": r"\A\| system \| known result \|[^\n]*\n(\|[^\n]*\n?)*\Z",
     "*-????????.json": _match_keys("trials", "places"),
@@ -145,11 +152,19 @@ def write_page(path: Path, text: str) -> bool:
 
 def point_latest_link(directory: Path, target: str) -> None:
     """Point `directory/latest` at the target, atomically, unless it is foreign. Raises OSError."""
+    remove_copied_link(directory)
     link = directory / LATEST
     if not os.path.lexists(link) or is_own_file(link):
         temporary = paths.choose_temporary_path(link)
         temporary.symlink_to(target)
         temporary.replace(link)
+
+
+def remove_copied_link(directory: Path) -> None:
+    """Delete `directory/latest` if a tool has replaced the link by a copy of its target."""
+    if _is_copied_link(copy := directory / LATEST):
+        with suppress(OSError):  # a parallel run may be deleting it too
+            remove(list_night_files(copy) if directory.name == NIGHTS else list_run_files(copy), directory)
 
 
 def remove_file(path: Path) -> None:
@@ -172,9 +187,27 @@ def _get_final_name(path: Path) -> str:
 
 def _is_own_link(path: Path) -> bool:
     try:
-        return _LINK_TARGET.fullmatch(os.readlink(path)) is not None
+        text = os.readlink(path)
     except OSError:
         return False
+    if not _LINK_TARGET.fullmatch(text):
+        return False
+    target = path.parent / text
+    if not os.path.lexists(target) or _is_empty(target / "lock") or is_marked(target.parent.parent):
+        return True
+    return is_run(target) or is_night(target)
+
+
+def _is_copied_link(path: Path) -> bool:
+    """Return whether `latest` is a copy of a run or a night in the store, as after an artifact's upload."""
+    if path.name != LATEST or not _is_directory(path):
+        return False
+    for name in ("test.json", "night.json", "report.html", "index.html"):
+        if is_own_file(path / name):
+            content = _read_ends(path / name)
+            originals = [*path.parent.glob(f"[0-9]*/{name}"), *path.parent.glob(f"*/[0-9]*/{name}")]
+            return any(_read_ends(original) == content for original in originals)
+    return False
 
 
 def _get_regular_size(path: Path) -> int | None:
@@ -253,6 +286,9 @@ def list_inner_stores(root: Path) -> list[Path]:
 def list_run_files(run: Path) -> list[Path]:
     """Return the files and whole directories that splitbrain made in a run's directory."""
     found = [*_list_named(run, RUN_FILES), *_list_issues(run)]
+    if list_entries(nodes := run / "nodes", follow=False):
+        found.remove(nodes)
+        found += sorted({*list_directories(nodes), *_list_named(nodes, _WORLD_FILES)})
     if _is_directory(run / "portability"):
         found += list_run_files(run / "portability")
     return found
@@ -330,8 +366,7 @@ def is_shared(root: Path) -> bool:
         if path.name.startswith(".") or path.name == "lost+found":
             continue
         if _is_directory(path):
-            is_copied_link = path.name == LATEST and is_own_file(path / "report.html")
-            if not (is_run(path) or is_night(path) or is_copied_link) and is_shared(path):
+            if not (is_run(path) or is_night(path) or _is_copied_link(path)) and is_shared(path):
                 return True
         elif not is_own_file(path) and not (path.name in ("lock", RUN_SUMMARIES[0]) and _is_empty(path)):
             return True
