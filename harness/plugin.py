@@ -48,7 +48,7 @@ from splitbrain.harness.options.parsing import write_options
 from splitbrain.harness.secrecy import Secrets, hide_recent_secrets
 from splitbrain.harness.store import location
 from splitbrain.harness.store.fallback import format_fallback_notices
-from splitbrain.harness.suite.gate import read_gate
+from splitbrain.harness.suite.gate import list_stale_warnings, read_gate
 from splitbrain.harness.suite.run import FALLBACK, OUTCOME, PromiseTestRun
 from splitbrain.harness.terminal import indent_line, make_printable
 from splitbrain.harness.worlds import SetupError
@@ -500,6 +500,8 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
         for report in terminalreporter.stats.get("skipped", [])
         if "::test_promise[" in report.nodeid
     ]
+    for line in list_stale_warnings(terminalreporter.config):
+        terminalreporter.write_line(line, yellow=True)
     if not outcomes and not skipped:
         return
     terminalreporter.section("splitbrain")

@@ -124,7 +124,7 @@ class StoreCleaner:
             if ownership.is_temporary(path) and ownership.is_own_file(path) and _is_abandoned(path):
                 self._delete(path, [path])
         link = directory / ownership.LATEST
-        if ownership.is_own_file(link) and not os.path.exists(link):
+        if (target := ownership.read_link_target(link)) and not os.path.lexists(target):
             self._remove(link, [link])
         if directory != self._root and not file_locks.is_held(directory / LOCK):
             has_lock = directory == self._root / ownership.PLACES or directory.match("kept/keep-*")
@@ -165,7 +165,7 @@ class StoreCleaner:
         if ownership.is_run(path) or ownership.is_night(path):
             for parent in path.parents[:2]:
                 ownership.remove_copied_link(parent)
-                if ownership.is_own_file(link := parent / ownership.LATEST) and _points_to(link, path):
+                if ownership.read_link_target(link := parent / ownership.LATEST) == path:
                     links.append(link)
         if not self._remove(path, [*links, *files]):
             return
@@ -192,10 +192,6 @@ def _read_records(nights: Iterable[Path]) -> Iterator[night.NightRecord]:
     for directory in nights:
         with suppress(StoreError, FileNotFoundError):
             yield from [night.read(directory), *night.read_hunts(directory)]
-
-
-def _points_to(link: Path, directory: Path) -> bool:
-    return os.path.realpath(link) == os.path.realpath(directory)
 
 
 def _is_bookkeeping(path: Path, *, has_lock: bool) -> bool:

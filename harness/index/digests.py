@@ -271,7 +271,7 @@ def open_locked_summary_file(root: Path) -> Iterator[RunSummaryFile]:
     StoreError.
     """
     path = _find_file(root)
-    if not ownership.may_write(path.resolve()) and path.lstat().st_size:
+    if os.path.isfile(path) and path.stat().st_size and not ownership.may_write(path.resolve()):
         raise StoreError(f"{path}: splitbrain did not make this file; move it, or use another store")
     try:
         file = path.open("a+b")

@@ -87,8 +87,11 @@ class ListedFailure:
             return f"{source}: {standing.reason}"
         if standing.status == "back again":
             return f"It is back again: {standing.name} is marked as fixed."
+        if standing.mismatch:
+            return standing.mismatch
         for entry in kept:
-            if entry.status == "open" and entry.system == self.system and self.main.key in entry.keys:
+            is_open = entry.applies and entry.status == "open"
+            if is_open and entry.system == self.system and self.main.key in entry.keys:
                 return (
                     f"The open failure {entry.name} has this key, but needs other faults. "
                     f"If this is another route to it, keep it with `--into={shlex.quote(entry.name)}`."

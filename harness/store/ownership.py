@@ -160,6 +160,15 @@ def point_latest_link(directory: Path, target: str) -> None:
         temporary.replace(link)
 
 
+def read_link_target(link: Path) -> Path | None:
+    """Return the dated directory that a link names. git and zip may turn a link into a file with its text."""
+    try:
+        text = os.readlink(link)
+    except OSError:
+        text = _read_ends(link)[0].decode(errors="replace")
+    return link.parent / text if _LINK_TARGET.fullmatch(text) else None
+
+
 def remove_copied_link(directory: Path) -> None:
     """Delete `directory/latest` if a tool has replaced the link by a copy of its target."""
     if _is_copied_link(copy := directory / LATEST):
@@ -174,9 +183,9 @@ def remove_file(path: Path) -> None:
 
 
 def find_run_summaries(root: Path) -> Path:
-    """Return the path of the index's data, which need not exist."""
+    """Return the path of the index's data, which need not exist. Opening it fails if it is a directory."""
     usual, other = (root / name for name in RUN_SUMMARIES)
-    is_usable = may_write(usual) or is_own_file(Path(os.path.realpath(usual)))
+    is_usable = may_write(usual) or _is_directory(usual) or is_own_file(Path(os.path.realpath(usual)))
     return usual if is_usable and not is_own_file(other) else other
 
 
@@ -186,13 +195,8 @@ def _get_final_name(path: Path) -> str:
 
 
 def _is_own_link(path: Path) -> bool:
-    try:
-        text = os.readlink(path)
-    except OSError:
+    if (target := read_link_target(path)) is None:
         return False
-    if not _LINK_TARGET.fullmatch(text):
-        return False
-    target = path.parent / text
     if not os.path.lexists(target) or _is_empty(target / "lock") or is_marked(target.parent.parent):
         return True
     return is_run(target) or is_night(target)

@@ -177,6 +177,12 @@ def test_a_projects_own_link_to_a_dated_directory_stays():
     assert (STORE / "latest/a.sql").samefile(STORE / "dumps/latest/a.sql")
 
 
+def test_a_link_that_became_a_text_file_is_replaced():
+    shutil.copytree(RUNS["ba1630d"], STORE / "set-none" / STAMP)
+    plant(STORE, "latest", text=f"set-none/{STAMP}")
+    assert add_run(STORE).samefile(STORE / "latest")
+
+
 def test_the_alternative_may_be_taken_too():
     plant(Path(), "store/a.go", "splitbrain-store/a.go")
     assert find_default_store() == Path("splitbrain-store-2")
@@ -197,7 +203,7 @@ def test_a_directory_with_only_hidden_files_is_used():
     assert [path.read_text() for path in planted] == ["", ""]
 
 
-@pytest.mark.parametrize("earlier", [[], ["index.html", "my docs/latest/a.md", f"dumps/{STAMP}/a.sql"]])
+@pytest.mark.parametrize("earlier", [[], ["index.html", "my site/latest/a.md", f"dumps/{STAMP}/a.sql"]])
 def test_git_sees_exactly_the_foreign_files(earlier):
     planted = plant(STORE, *earlier)
     add_run(STORE)
