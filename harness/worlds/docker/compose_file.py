@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Iterable, Mapping, Sequence
@@ -135,8 +136,15 @@ class Project:
         return Isolation(self.file, self.directory, self.model, self.share, is_closed=self.is_closed)
 
     def list_warnings(self) -> list[str]:
-        """Return a sentence for each host outside the project that a service's variables name."""
-        return warn_of_outside_hosts(self.model, is_closed=self.is_closed)
+        """Return a sentence for each host outside the project that a service's variables name, and for
+        each hook that this machine's Compose skips."""
+        skipped_hooks = [
+            f"{name}: `{hook}` does not run, because it needs Docker Compose 2.30 or later"
+            for name, service in self.services.items()
+            for hook in ("post_start", "pre_stop")
+            if service.get(hook) and not _has_hooks()
+        ]
+        return [*warn_of_outside_hosts(self.model, is_closed=self.is_closed), *skipped_hooks]
 
     def list_outside_storage(self) -> list[str]:
         """Return the paths and the names of volumes outside the project to which its services can write."""
@@ -231,6 +239,13 @@ def _find_compose_command(path: str) -> Sequence[str]:
         "--compose needs Docker Compose 2 or later: install Docker's docker-compose-plugin, or put "
         "conda-forge's docker-compose on PATH"
     )
+
+
+def _has_hooks() -> bool:
+    """Return whether Compose runs lifecycle hooks. Debian's 2.26 accepts their keys, and ignores them."""
+    done = subprocess.run([*find_compose_command(), "version", "--short"], capture_output=True, check=False)
+    version = re.match(rb"v?(\d+)\.(\d+)", done.stdout)
+    return version is None or (int(version[1]), int(version[2])) >= (2, 30)
 
 
 def read_project(

@@ -220,3 +220,12 @@ def test_the_remedy_for_denied_egress_keeps_what_is_already_shared():
     project = read("extra_hosts: ['h:host-gateway'], volumes: ['./d:/d']", share="./d", egress="deny")
     with pytest.raises(SetupError, match=r"--egress=allow --share=\./d,a\.extra_hosts$"):
         project.isolate()
+
+
+@pytest.mark.parametrize(("version", "count"), [("2.26.1-4", 1), ("2.30.0", 0), ("v5.5.1", 0)])
+def test_a_hook_that_an_old_compose_skips_gets_a_warning(tmp_path, monkeypatch, version, count):
+    project = read("post_start: [{command: 'true'}]")
+    (tmp_path / "docker-compose").write_text(f"#!/bin/sh\necho {version}\n")
+    (tmp_path / "docker-compose").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert sum("`post_start` does not run" in warning for warning in project.list_warnings()) == count
