@@ -15,6 +15,10 @@ UNSEEN_SYNCS = (
     "`sync` and `syncfs`: seeing them needs a seccomp listener, and Linux 5.19 on x86-64 or aarch64. "
     "A system that relies on them loses more data in a power cut here than on a real disk."
 )
+_UNSEEN_SYNC_RANGES = (
+    "The range of `msync`: a file was changed through both `write` and `mmap`, and the harness's disk cannot "
+    "tell `msync` from `fdatasync`. A real power cut can also lose the writes outside that range."
+)
 
 
 async def report_disk_limits(
@@ -32,6 +36,8 @@ async def report_disk_limits(
             problems.add("untested", message, at, code=REFUSED_CALL, node=node, detail=call)
     if not all(disk.sees_syncs for disk in disks):
         problems.add("untested", UNSEEN_SYNCS, code="unseen-syncs")
+    if not all(disk.sees_sync_ranges for disk in disks):
+        problems.add("untested", _UNSEEN_SYNC_RANGES, code="unseen-sync-ranges")
 
 
 async def _read_limits(cluster: ClusterWithDiskLimits, node: str) -> DiskLimits:

@@ -416,6 +416,8 @@ class DiskLimits:
     """The calls that it does not support, each with the real seconds since its first refusal."""
     sees_syncs: bool = True
     """Whether sync(2) and syncfs(2) make data durable."""
+    sees_sync_ranges: bool = True
+    """False if a sync that may have been an msync(2) of some pages has flushed the whole file."""
 
 
 @runtime_checkable

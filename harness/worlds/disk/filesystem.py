@@ -20,9 +20,10 @@ from random import Random
 
 from splitbrain.harness.worlds.disk import backing, fuse
 from splitbrain.harness.worlds.disk.fuse import Request
-from splitbrain.harness.worlds.disk.inodes import DescriptorCache, Inode
-from splitbrain.harness.worlds.disk.journal import Journal, Kind
+from splitbrain.harness.worlds.disk.inodes import DescriptorCache, Inode, WriteMethod
+from splitbrain.harness.worlds.disk.journal import Journal, Kind, SyncScope
 from splitbrain.harness.worlds.disk.refusals import RefusedCalls
+from splitbrain.harness.worlds.disk.sync_ranges import SyncRanges
 from splitbrain.harness.worlds.disk.unsynced import DirectoryJournal
 from splitbrain.harness.worlds.losses import Change, LossTally
 
@@ -37,7 +38,7 @@ _LINK = struct.Struct("<Q")
 _HANDLE = struct.Struct("<Q")
 _OPENED = struct.Struct("<QII")
 _READ = struct.Struct("<QQI")
-_WRITE = struct.Struct("<8xQII16x")
+_WRITE = struct.Struct("<8xQII8xI4x")
 _FROM_PAGE_CACHE = 1
 """FUSE_WRITE_CACHE. Without a write-back cache, only mapped pages are written this way."""
 _WRITTEN = struct.Struct("<II")
@@ -60,6 +61,7 @@ class FileSystem:
         self.journal: Journal | None = None
         """Gets every change, in a run that records for crash images."""
         self.refused = RefusedCalls()
+        self.sync_ranges = SyncRanges()
         self.mapped_writes = 0
         self._descriptors = DescriptorCache()
         self._hidden_names = itertools.count(1)
@@ -115,6 +117,7 @@ class FileSystem:
             file.opened = 0
             self._release_if_closed(file)
         self._listings.clear()
+        self.sync_ranges.forget_threads()
 
     def lose_unsynced_changes(self, random: Random, tally: LossTally | None = None) -> None:
         """Roll the directory back to a state that a power cut could leave, and add the losses to `tally`.
@@ -152,18 +155,26 @@ class FileSystem:
         self._names.sync(self._names.number)
         self._invalidate_node_ids()
 
-    def sync_file(self, inode: int, written_up_to: float, is_data_only: bool = False) -> None:
+    def begin_sync(self, request: Request) -> Callable[[], None]:
+        """Return the function that completes an FSYNC request, for the writes up to now."""
+        file, is_data_only = self._get_file(request.inode), fuse.is_data_sync(request)
+        span = self.sync_ranges.take_range(request.thread, file, is_data_only=is_data_only)
+        return partial(self.sync_file, request.inode, time.monotonic(), is_data_only, span)
+
+    def sync_file(
+        self, inode: int, written_up_to: float, is_data_only: bool = False, span: range | None = None
+    ) -> None:
         """Make a file's writes up to the time `written_up_to` durable, as fsync does. `inode` is the file's
-        FUSE node id.
+        FUSE node id, and `span` limits the sync to the pages with those offsets.
 
         Its creation becomes durable too, and unless `is_data_only`, so do operations such as its renaming.
         """
         file = self._get_file(inode)
         if is_data_only and file.first != file.last:  # a directory's entries are its data
             is_data_only = stat.S_ISREG(self._descriptors.read_status(file).st_mode)
-        self._names.sync_file(file.content, written_up_to, file.first if is_data_only else file.last)
+        self._names.sync_file(file.content, written_up_to, file.first if is_data_only else file.last, span)
         began_ns = round(min(written_up_to, time.monotonic()) * 1e9)
-        self._log(Kind.SYNC, file, began_ns, b"data" if is_data_only else b"")
+        self._log(Kind.SYNC, file, began_ns, SyncScope(is_data_only, span).encode())
 
     def sync_all_files(self, written_up_to: float) -> None:
         """Make all writes up to that time and all directory operations durable, as syncfs does."""
@@ -437,7 +448,7 @@ class FileSystem:
     def write(self, request: Request, bytes_max: int | None = None) -> bytes:
         """Handle a WRITE request. `bytes_max` limits the bytes written, to simulate a short write on a full
         disk."""
-        offset, size, flags = _WRITE.unpack_from(request.body)
+        offset, size, flags, open_flags = _WRITE.unpack_from(request.body)
         size = size if bytes_max is None else min(size, bytes_max)
         file = self._get_file(request.inode)
         handle, data = self._descriptors.open(file), request.body[_WRITE.size : _WRITE.size + size]
@@ -447,8 +458,11 @@ class FileSystem:
         self._log(Kind.MAPPED_WRITE if is_mapped else Kind.WRITE, file, offset, data[:written])
         if is_mapped:
             self.mapped_writes += 1
+            file.unsynced_methods.add(WriteMethod.MAPPED)
             if self.journal is not None:
                 self.journal.note_mapped_write(file.get_visible_path())
+        else:
+            self.sync_ranges.note_write(request.thread, file, range(offset, offset + written), open_flags)
         return _WRITTEN.pack(written, 0)
 
     def _fallocate(self, request: Request) -> bytes:
@@ -475,7 +489,8 @@ class FileSystem:
         self._log(Kind.RESIZE, file, size)
 
     def _handle_fsync(self, request: Request) -> bytes:
-        self.sync_file(request.inode, time.monotonic(), fuse.is_data_sync(request))
+        sync = self.begin_sync(request)
+        sync()
         return b""
 
     # --- Attributes

@@ -101,6 +101,8 @@ class Request(NamedTuple):
     gid: int
     body: memoryview
     """A view of the read buffer, valid only until the handler returns."""
+    thread: int = 0
+    """The caller's thread ID, or 0 if it is outside the mount's PID namespace."""
 
 
 class DelayedResponse(NamedTuple):
@@ -149,7 +151,7 @@ class Session:
             length = os.readv(self.device, [self._buffer])
         except OSError as error:
             return error.errno in (errno.ENOENT, errno.EAGAIN, errno.EINTR)  # no request, or it was aborted
-        _, opcode, request_id, inode, uid, gid, _, _, _ = _REQUEST.unpack_from(self._buffer)
+        _, opcode, request_id, inode, uid, gid, thread, _, _ = _REQUEST.unpack_from(self._buffer)
         if opcode in _UNANSWERED:
             return True
         body = memoryview(self._buffer)[_REQUEST.size : length]
@@ -159,7 +161,7 @@ class Session:
         elif opcode == _INIT:
             self._respond(request_id, lambda: _encode_init_response(body))
         elif opcode in self._handlers:
-            self._respond(request_id, partial(self._handlers[opcode], Request(inode, uid, gid, body)))
+            self._respond(request_id, partial(self._handlers[opcode], Request(inode, uid, gid, body, thread)))
         else:
             self._send(request_id, b"", errno.ENOSYS)
         return True

@@ -7,11 +7,20 @@ import fcntl
 import os
 import stat
 from contextlib import suppress
+from enum import Enum, auto
 
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.disk.unsynced import UnsyncedWrites
 
 _DESCRIPTORS_MAX = 128
+
+
+class WriteMethod(Enum):
+    """How a program has written to a file."""
+
+    BUFFERED = auto()
+    DIRECT = auto()
+    MAPPED = auto()
 
 
 class Inode:
@@ -28,6 +37,7 @@ class Inode:
         "number",
         "opened",
         "pin",
+        "unsynced_methods",
     )
 
     def __init__(self, number: int, inode: int = 0) -> None:
@@ -44,6 +54,8 @@ class Inode:
         """The path of the link that was removed last."""
         self.opened = 0
         self.content = UnsyncedWrites()
+        self.unsynced_methods: set[WriteMethod] = set()
+        """The methods of the writes since the last sync of the whole file."""
         self.first = 0
         """The number of the directory operation that created this file."""
         self.last = 0

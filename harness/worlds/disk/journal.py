@@ -51,7 +51,7 @@ class Kind(IntEnum):
     RESIZE = 7
     CHMOD = 8
     SYNC = 9
-    """`number` is the time at which the sync began. `data` is not empty for a file's fdatasync."""
+    """`number` is the time at which the sync began. `data` is an encoded `SyncScope`."""
     EXCHANGE = 10
     """`path` and the path in `data` swap their files, in one step."""
     PUNCH = 11
@@ -76,6 +76,23 @@ class Record(NamedTuple):
     number: int
     path: str
     data: bytes
+
+
+class SyncScope(NamedTuple):
+    """What the sync of one file covers."""
+
+    is_data_only: bool
+    span: range | None
+    """The offsets of a synchronous write, or None for the whole file."""
+
+    def encode(self) -> bytes:
+        call = b"data" if self.is_data_only else b""
+        return call if self.span is None else b"%s %d %d" % (call, self.span.start, self.span.stop)
+
+    @classmethod
+    def decode(cls, data: bytes) -> SyncScope:
+        call, *bounds = data.split(b" ")
+        return cls(bool(call), range(*map(int, bounds)) if bounds else None)
 
 
 class BrokenJournal(Exception):

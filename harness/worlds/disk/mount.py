@@ -102,6 +102,7 @@ class Disk:
         self._mounted = False
         self._filesystem = FileSystem()
         self.refused = self._filesystem.refused
+        self.sync_ranges = self._filesystem.sync_ranges
         self._handlers = {
             **{opcode: self._make_fault_injecting_handler(opcode) for opcode in self._filesystem.handlers},
             fuse.STATFS: lambda request: fuse.encode_statfs(
@@ -367,12 +368,10 @@ class Disk:
         return self._filesystem.write(request, room)
 
     def _handle_fsync(self, request: Request) -> bytes | DelayedResponse:
+        sync = self._filesystem.begin_sync(request)
         if self._condition == "failing":
             self._filesystem.record_failed_fsync(request.inode)
             raise OSError(errno.EIO, "the disk has failed to write")
-        sync = partial(
-            self._filesystem.sync_file, request.inode, time.monotonic(), fuse.is_data_sync(request)
-        )
         flush = self._plan_flush(request.inode, sync)
         if self._condition == "stalled":
             return flush._replace(seconds=math.inf)

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds.disk import backing
 from splitbrain.harness.worlds.disk.cuts import Cut, FileCut, Loss, PowerCut, Remnant, UnsyncedFile, plan_cut
-from splitbrain.harness.worlds.disk.journal import BrokenJournal, Kind, Record, iter_extents
+from splitbrain.harness.worlds.disk.journal import BrokenJournal, Kind, Record, SyncScope, iter_extents
 from splitbrain.harness.worlds.disk.unsynced import WRITTEN_BACK_SECONDS, UnsyncedWrites, roll_back
 from splitbrain.harness.worlds.disk.writeback import Keep, MetadataLog
 
@@ -103,8 +103,8 @@ class RebuiltDisk:
             case Kind.WRITE | Kind.RESIZE | Kind.PUNCH:
                 self._change_content(self._files[inode], record)
             case Kind.SYNC:
-                file = self._files[inode]
-                self._sync([file], number / 1e9, file.first if data else file.last)
+                file, scope = self._files[inode], SyncScope.decode(data)
+                self._sync([file], number / 1e9, file.first if scope.is_data_only else file.last, scope.span)
             case Kind.SYNCFS:
                 self._sync(self._files.values(), number / 1e9, self._counter)
             case Kind.CREATE:
@@ -154,10 +154,12 @@ class RebuiltDisk:
             file.content.record_punch(descriptor, record.number, int(record.data))
             backing.punch_hole(descriptor, record.number, int(record.data))
 
-    def _sync(self, files: Iterable[_File], began: float, last_operation: int) -> None:
+    def _sync(
+        self, files: Iterable[_File], began: float, last_operation: int, span: range | None = None
+    ) -> None:
         self._log.note_sync(began)
         for file in files:
-            self._log.commit(file.content.sync(began))
+            self._log.commit(file.content.sync(began, span))
         self._commit_names(last_operation)
 
     def _make_file(self, mode: int, target: bytes = b"") -> _File:

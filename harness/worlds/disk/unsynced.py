@@ -52,7 +52,7 @@ class LostContent(NamedTuple):
 class UnsyncedWrites:
     """The unsynced changes to the contents of one file."""
 
-    __slots__ = ("_changes", "_dropped", "_now", "_written_end")
+    __slots__ = ("_changes", "_dropped", "_now", "_synced_size", "_written_end")
 
     def __init__(self, now: Callable[[], float] = lambda: time.monotonic()) -> None:
         self._now = now
@@ -60,12 +60,14 @@ class UnsyncedWrites:
         self._dropped: list[FileChange] = []
         """The writes that a failed fsync has dropped."""
         self._written_end: int | None = None
+        self._synced_size = 0
+        """The size that syncs of ranges have saved, although earlier appends may be unsynced."""
 
     def copy(self) -> UnsyncedWrites:
         """Return the same changes, for a power cut of a copy of the file."""
         other = UnsyncedWrites(self._now)
         other._changes, other._dropped = self._changes.copy(), self._dropped.copy()
-        other._written_end = self._written_end
+        other._written_end, other._synced_size = self._written_end, self._synced_size
         return other
 
     def record_write(self, descriptor: int, offset: int, length: int) -> None:
@@ -110,19 +112,52 @@ class UnsyncedWrites:
     def list_changes(self) -> list[FileChange]:
         """Return the changes that a power cut could take now, the oldest first."""
         self._write_back_old_changes(self._now())
-        return [*self._changes]
+        changes, size = [], self._synced_size
+        for change in self._changes:
+            if change.new_size < change.old_size:
+                size = 0  # the truncation came after those syncs
+            if change.old_size >= size:
+                changes.append(change)
+            else:
+                changes.append(change._replace(old_size=size, new_size=max(size, change.new_size)))
+        return changes
 
     def _write_back_old_changes(self, now: float) -> None:
         while self._changes and now - self._changes[0].at > WRITTEN_BACK_SECONDS:
             self._commit_oldest_change()
 
-    def sync(self, until: float) -> float:
-        """Make all changes up to the time `until` durable. Return the time of the last one with metadata."""
+    def sync(self, until: float, span: range | None = None) -> float:
+        """Make the changes up to the time `until` durable. Return the time of the last one with metadata.
+
+        With a `span`, the writes to other pages stay unsynced.
+        """
+        if span is not None:
+            return self._sync_pages(until, span.start - span.start % PAGE_BYTES, round_up_to_page(span.stop))
         committed = -math.inf
         while self._changes and self._changes[0].at <= until:
             if self._changes[0].changes_metadata:
                 committed = self._changes[0].at
             self._commit_oldest_change()
+        return committed
+
+    def _sync_pages(self, until: float, start: int, stop: int) -> float:
+        # The undo records before a truncation or a hole depend on it, so they become durable with it.
+        freed = [change.at for change in self._changes if not change.is_write and change.span]
+        committed = self.sync(max((at for at in freed if at <= until), default=-math.inf))
+        changes, self._changes = self._changes, deque()
+        for change in changes:
+            span = change.span
+            if change.at > until or (change.is_write and (span.stop <= start or stop <= span.start)):
+                self._changes.append(change)
+                continue
+            if change.changes_metadata:
+                committed = change.at
+            size = min(stop, change.new_size) if change.is_write else change.new_size
+            self._synced_size = max(self._synced_size, size)
+            if change.is_write:
+                self._forget_dropped_writes(change.clip(start, stop).span)
+                outside = change.clip(span.start, start), change.clip(stop, span.stop)
+                self._changes.extend(part for part in outside if part.span)
         return committed
 
     def _commit_oldest_change(self) -> None:
@@ -131,7 +166,10 @@ class UnsyncedWrites:
         This also drops the undo records of earlier writes to the same bytes whose fsync failed. Otherwise a
         power cut would undo those writes, and thereby overwrite this durable change.
         """
-        self._forget_dropped_writes(self._changes.popleft().span)
+        change = self._changes.popleft()
+        self._forget_dropped_writes(change.span)
+        if change.new_size < change.old_size:
+            self._synced_size = 0
 
     def _forget_dropped_writes(self, span: range) -> None:
         if self._dropped:
@@ -146,6 +184,7 @@ class UnsyncedWrites:
         self._write_back_old_changes(self._now())
         self._dropped += [change for change in self._changes if change.is_write]
         self._changes.clear()
+        self._synced_size = 0
 
     def __bool__(self) -> bool:
         return bool(self._changes or self._dropped)
@@ -182,7 +221,7 @@ class UnsyncedWrites:
             _restore(descriptor, change, lost[-1])
         self._changes.clear()
         self._dropped.clear()
-        self._written_end = None
+        self._written_end, self._synced_size = None, 0
         return LostContent(_measure_union(lost), was_resized)
 
 
@@ -271,10 +310,10 @@ class DirectoryJournal:
         while self._steps and self._steps[0].number <= until:
             self._commit_oldest_change()
 
-    def sync_file(self, content: UnsyncedWrites, began: float, last: int) -> None:
+    def sync_file(self, content: UnsyncedWrites, began: float, last: int, span: range | None = None) -> None:
         """Make a file durable with its operation `last`, and with all metadata that precedes its own."""
         self._log.note_sync(began)
-        self._log.commit(content.sync(began))
+        self._log.commit(content.sync(began, span))
         self.sync(last)
         while self._steps and self._steps[0].at <= self._log.committed:
             self._commit_oldest_change()

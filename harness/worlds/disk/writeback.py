@@ -75,6 +75,12 @@ class FileChange(NamedTuple):
         is_new_page = self.span.stop > round_up_to_page(self.written_end)
         return not self.is_write or self.new_size != self.old_size or is_new_page
 
+    def clip(self, start: int, stop: int) -> FileChange:
+        """Return the part of a write that lies between these offsets. Its span may be empty."""
+        span = range(max(start, self.span.start), min(stop, self.span.stop))
+        before = [(span.start, data[span.start - offset :][: len(span)]) for offset, data in self.before]
+        return self._replace(span=span, before=before)
+
 
 class Horizon(NamedTuple):
     """How far the log of metadata has reached the disk. The fields are times."""

@@ -301,6 +301,7 @@ class _InitProcess:
                 return {
                     "refused": self._disk.refused.measure_ages(),
                     "sees_syncs": not self._seccomp_obstacle,
+                    "sees_sync_ranges": not self._disk.sync_ranges.has_guessed,
                 }
             case "goroutines":
                 return self._get_or_start_goroutine_tracer().handle_request(request)

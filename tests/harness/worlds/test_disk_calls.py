@@ -202,6 +202,45 @@ os.write(file, b"later")
     assert node.read_durable_files() == ({"file": b"ba"} if is_durable else {})
 
 
+def test_a_synchronous_write_flushes_only_its_pages(node):
+    node.run_python("""
+def begin(name, flags=0):
+    file = os.open(name, os.O_RDWR | os.O_CREAT)
+    os.ftruncate(file, 1 << 20), os.fsync(file)
+    record = mmap.mmap(-1, 4096)
+    record[:1] = b"r"
+    os.pwrite(os.open(name, os.O_RDWR | flags), record, 1 << 19)
+    return file, os.open(name, os.O_RDWR | os.O_DSYNC)
+
+os.pwrite(begin("dsync")[1], b"h", 0)
+os.pwritev(begin("per call")[0], [b"h"], 0, os.RWF_SYNC)
+os.pwrite(begin("long")[1], b"h" * 300_000, 5)
+os.pwrite(begin("same page")[1], b"h", (1 << 19) + 100)
+os.pwrite(begin("direct", os.O_DIRECT)[1], b"h", 0)
+_, header = begin("then fdatasync")
+os.pwrite(header, b"h", 0), os.fdatasync(header)
+""")
+    assert node.wait(node.cluster.read_disk_limits("n1")).sees_sync_ranges
+    left = {name: (data.count(b"r"), data.count(b"h")) for name, data in node.read_durable_files().items()}
+    assert left == {
+        "file": (0, 0),
+        "dsync": (0, 1),
+        "per call": (0, 1),
+        "long": (0, 300_000),
+        "same page": (1, 1),
+        "direct": (1, 1),
+        "then fdatasync": (1, 1),
+    }
+
+
+def test_an_msync_that_saves_an_ordinary_write_is_reported(node):
+    flush_page = "page = mmap.mmap(file, 4096); page[:1] = b'h'; page.flush(0, 4096)"
+    node.run_python(f"os.pwrite(file, b'r', 8192); os.fdatasync(file); {flush_page}")
+    assert node.wait(node.cluster.read_disk_limits("n1")).sees_sync_ranges
+    node.run_python(f"os.pwrite(file, b'r', 8192); {flush_page}")
+    assert not node.wait(node.cluster.read_disk_limits("n1")).sees_sync_ranges
+
+
 def test_syncs_share_the_filter_of_faults_at_system_calls(tmp_path):
     script = "echo kept > data/file; sync; mkdir data/refused; sync; echo > done; sleep 600"
     with open_node(tmp_path, CAPABILITY_BY_CALL["mkdir"]) as node:

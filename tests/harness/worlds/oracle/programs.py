@@ -23,6 +23,8 @@ def make_call(number, call, path, *arguments):
     file = os.open(path, os.O_RDONLY if path == "." else os.O_RDWR | os.O_CREAT)
     if call == "write":
         os.pwrite(file, bytes([number]) * arguments[1], arguments[0])
+    elif call == "dsync":
+        os.pwritev(file, [bytes([number]) * arguments[1]], arguments[0], os.RWF_DSYNC)
     elif call == "writeback":  # what the kernel may do by itself at any time
         assert libc.sync_file_range(file, *map(ctypes.c_long, arguments), _WRITE_AND_WAIT) == 0
     elif call == "punch":

@@ -14,6 +14,8 @@ BY_RULE = {
     "a truncation follows a rename": [_RENAME, ("ftruncate", "a", 0), ("fsync", "a")],
     "a size without its data": [("write", "b", 100, 16), *_COMMIT],
     "a hole in the tail": [("write", "a", 5000, 8000), ("writeback", "a", 12288, 4096), *_COMMIT],
+    "a synchronous write saves no other page": [("write", "a", 4096, 16), ("dsync", "a", 0, 16), *_COMMIT],
+    "a synchronous append leaves a hole": [("write", "a", 5000, 8000), ("dsync", "a", 13000, 16), *_COMMIT],
     "a rename without its data": [("write", "c", 0, 16), ("rename", "c", "b"), ("fsync", ".")],
 }
 
