@@ -32,8 +32,16 @@ def read_available_memory_bytes() -> float:
         free = int(lines.get("MemAvailable", "").split()[0]) * 1024 if "MemAvailable" in lines else free
     with suppress(OSError, ValueError):
         limit, used = ((CGROUP / name).read_text() for name in ("memory.max", "memory.current"))
-        free = min(free, max(int(limit) - int(used), 0))
+        free = min(free, max(int(limit) - int(used) + _read_idle_cache_bytes(), 0))
     return free
+
+
+def _read_idle_cache_bytes() -> int:
+    """Return the page cache that the cgroup counts as used, although the kernel frees it on demand."""
+    with suppress(OSError, ValueError):
+        counters = dict(line.split() for line in (CGROUP / "memory.stat").read_text().splitlines())
+        return int(counters.get("inactive_file", 0))
+    return 0
 
 
 def count_parallel_runs(per_core: int = 1) -> int:

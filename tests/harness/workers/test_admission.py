@@ -119,6 +119,15 @@ def test_a_given_number_of_jobs_may_all_be_in_their_setup(machine):
     assert machine.fill(jobs=9, seconds=1) == 9
 
 
+def test_a_full_page_cache_leaves_a_container_its_memory(tmp_path, monkeypatch):
+    monkeypatch.setattr(capacity, "CGROUP", tmp_path)
+    (tmp_path / "memory.max").write_text("4000\n")
+    (tmp_path / "memory.current").write_text("3900\n")
+    assert capacity.read_available_memory_bytes() == 100
+    (tmp_path / "memory.stat").write_text("anon 800\nactive_file 100\ninactive_file 3000\n")
+    assert capacity.read_available_memory_bytes() == 3100
+
+
 @only_linux
 def test_the_load_is_that_of_the_allowed_cores_or_of_the_quota(tmp_path, monkeypatch):
     monkeypatch.setattr(load, "STAT", tmp_path / "stat")
