@@ -32,6 +32,9 @@ jobs:
           persist-credentials: false
       - name: Allow user namespaces
         run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Install micromamba, for actionlint and the other programs that Debian lacks
+        run: |
+          "$CONDA/bin/conda" create -q -y -p "$RUNNER_TEMP/micromamba" --override-channels -c conda-forge micromamba
       # .ci/run installs Debian 12's packages. The container is privileged because the tests create namespaces,
       # mount FUSE and start their own Docker engine, whose files in /tmp cannot be on an overlay. Debian 12 lacks
       # Compose 2, so the container gets the runner's plugin.
@@ -40,4 +43,5 @@ jobs:
           docker run --rm --init --privileged --shm-size=2g --env CI --env NIGHTLY --env LANG=C.UTF-8 \
             --volume /tmp --volume "$PWD:/source:ro" \
             --volume /usr/libexec/docker/cli-plugins/docker-compose:/usr/local/lib/docker/cli-plugins/docker-compose:ro \
+            --volume "$RUNNER_TEMP/micromamba/bin/micromamba:/usr/local/bin/micromamba:ro" \
             buildpack-deps:bookworm-scm bash -ec 'cp -R /source /checkout; /checkout/.ci/run $NIGHTLY'
