@@ -248,6 +248,7 @@ class PhaseRunner:
         self._restarts.report()
         if test.nemesis.rotations and not problems.is_fatal():
             rotations.report_unfinished_rotations(test, self.injector.build_history(), problems)
+        self._report_untried_actions()
         if test.options.client and (
             why := await client_program.find_breakage(test.options.client, self.cluster)
         ):
@@ -264,6 +265,14 @@ class PhaseRunner:
             problems.add("client", why, code="client-frozen")
         if test.options.assertions:
             await self.driver.run_generator(gen.nemesis(Operation(COLLECT_ASSERTIONS)))
+
+    def _report_untried_actions(self) -> None:
+        """Note the actions of a system file that never ran. Replays and crash images need not try all."""
+        test = self.test
+        describe = getattr(test.system, "describe_untried_actions", None)
+        if describe and test.script is None and test.resumption is None and not self.problems.is_fatal():
+            for sentence in describe(self.cluster, test.options):
+                self.problems.add("untested", sentence, code="untried-actions")
 
     async def _run_main_phase(self) -> Generator | None:
         """Run the clients and the nemesis together. Return a generator of the clients' remaining work."""

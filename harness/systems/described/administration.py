@@ -8,13 +8,14 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.systems.described.action_reader import Role, read_actions
+from splitbrain.harness.systems.described.action_reader import OK_STATUSES, Role, read_actions
 from splitbrain.harness.systems.described.actions import Action
 from splitbrain.harness.systems.described.commands import COMMAND_PLACEHOLDERS, split_command
 from splitbrain.harness.systems.described.deployment import Deployment
 from splitbrain.harness.systems.described.reading import Reader
 
-_CHANGE = Role(values=("member", "member_address"), has_result=False)
+_MAINTENANCE = Role(ok=(*OK_STATUSES, 202))
+_CHANGE = Role(values=("member", "member_address"), has_result=False, ok=_MAINTENANCE.ok)
 
 
 class AdministrationKeys(msgspec.Struct):
@@ -62,7 +63,7 @@ def read_administration(reader: Reader, deployment: Deployment) -> Administratio
         else read_actions(reader, top.leader, "leader", Role(keys=("equals",))),
         version=() if top.version is None else read_actions(reader, top.version, "version"),
         maintenance={
-            name: read_actions(reader, given, f"maintenance.{name}")
+            name: read_actions(reader, given, f"maintenance.{name}", _MAINTENANCE)
             for name, given in top.maintenance.items()
         },
         membership=None if top.membership is None else _read_membership(reader, top.membership, deployment),

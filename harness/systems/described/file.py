@@ -31,6 +31,7 @@ from splitbrain.harness.systems.described.templates import PLACEHOLDER as PLACEH
 from splitbrain.harness.systems.described.templates import format_value as format_value
 from splitbrain.harness.systems.described.traffic import ARGUMENTS as ARGUMENTS
 from splitbrain.harness.systems.described.traffic import TrafficKeys, list_traffic_options, read_traffic
+from splitbrain.harness.systems.described.unused import warn_of_idle_keys
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
 
@@ -72,6 +73,7 @@ def _read_parts(reader: Reader) -> Description:
     top = reader.read_top(_OwnKeys)
     deployment, traffic = read_deployment(reader), read_traffic(reader)
     parts = (deployment, traffic, read_guarantees(reader, traffic), read_administration(reader, deployment))
+    warn_of_idle_keys(reader, traffic)
     hunt = reader.convert(top.hunt, HuntTable, "hunt.")
     limits.NODES.check(max(hunt.nodes, default=0), f"{reader.file}: hunt.nodes")
     options = {

@@ -371,7 +371,8 @@ def _convert_reply(name: str, reply: Reply) -> Any:
         return None
     if name == "cas" and (meaning == "mismatch" or (action.value is None and not isinstance(action, Call))):
         return meaning == "ok" and reply.response.text() != "false"  # some systems answer `false` with 200
-    value = MISSING if meaning == "missing" else reply.extract_value()
+    extract = reply.extract_rows if name == "scan" else reply.extract_value
+    value = MISSING if meaning == "missing" else extract()
     if value is MISSING or value is None:
         if name in _EMPTY_RESULTS and not (name == "cas" and action.value is None):
             return _EMPTY_RESULTS[name]

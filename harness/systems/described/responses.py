@@ -202,6 +202,8 @@ class Reply:
             body = self.response.text()
         try:
             return follow_path(body, split_path(path))
+        except UnexpectedResponse as error:
+            raise self.doubt(f"{error} in {self.describe()}; correct the path `{path}`") from error
         except (LookupError, TypeError, ValueError):
             if path.endswith("?") and not remedy:
                 return MISSING
