@@ -5,8 +5,7 @@ says what is running.
 
 Rules
 -----
-1. A rerun without a verdict uses up an attempt, and counts neither for nor against the failure. One that
-   another failure kept from completing its checks has no verdict on this one.
+1. A rerun without a verdict uses up an attempt, and counts neither for nor against the failure.
 2. Until a rerun shows the failure, the first candidates are due. Then only those smaller than the best are.
 3. The best candidate is the first that has failed with the fewest faults. A pass rules nothing out.
 4. Candidates take turns, and none runs twice at once, because one failure is enough to choose it.
@@ -49,8 +48,7 @@ def has_symptom(run: RunRecord, symptom: str) -> bool:
 
 def judge_run(run: RunRecord, symptom: str) -> RerunResult:
     """Return what a hunt's rerun says about a symptom."""
-    is_complete = run.outcome in KEPT or not (run.trial and run.trial.problems)
-    return judge_rerun(run.outcome, has_key=has_symptom(run, symptom), is_complete=is_complete)
+    return judge_rerun(run.outcome, has_key=has_symptom(run, symptom))
 
 
 def judge_control(run: RunRecord, symptom: str) -> ControlResult:

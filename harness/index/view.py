@@ -105,10 +105,6 @@ class NightView:
         planned = (cause for one in self.records for cause in one.list_fallbacks())
         return format_fallback_notices([*planned, *(run.fallback for run in self.runs)])
 
-    def find_failure_group(self, system: str, symptom: str) -> FailureGroup | None:
-        """Return the trials of the night's hunts that have this cause, or None if there are none."""
-        return next(iter(self.list_failure_groups(system, symptom)), None)
-
     def list_failure_groups(self, system: str, symptom: str) -> list[FailureGroup]:
         """Return all groups with this cause. They differ by their workloads, or by their images' signs."""
         problems = (problem for summary in self.hunts for problem in summary.failures)

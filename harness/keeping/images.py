@@ -125,14 +125,12 @@ class ImageExperiment:
         ):
             return directory, write_results_and_report(directory, checked.results)
         try:
-            recording = recorder.build_recording(checked, directory)
-            checks = self._check_images(recording, root)
-            if (last := next(checks, None)) is None:
-                raise NoImages("no recovery of a new run could be crashed again at the same place")
-            while last[1].outcome in store.KEPT and time.monotonic() <= deadline:
-                if (following := next(checks, None)) is None:
+            last = None
+            for last in self._check_images(recorder.build_recording(checked, directory), root):
+                if last[1].outcome not in store.KEPT or time.monotonic() > deadline:
                     break
-                last = following
+            if last is None:
+                raise NoImages("no recovery of a new run could be crashed again at the same place")
             return last
         finally:
             shutil.rmtree(directory, ignore_errors=True)

@@ -1,4 +1,4 @@
-"""Reruns a hunt's failed trial, to find out which of its faults matter.
+"""Reruns a failure of a hunt or a night in its own worker, to find out which of its faults matter.
 
 Rules
 -----
@@ -11,13 +11,17 @@ Rules
 4. If no script can express a trial, its seed is rerun until it fails, with all its faults.
 5. A rerun that has missed a fault is tried once more without waiting for it. What it waited for, such as a
    line in a log, may have come from the faults that were left out.
+6. A control repeats the trial without faults, because a mistake in the system's description looks like a bug.
+   It comes first, unless it would leave the reruns no time.
+7. A night has other entries waiting, so it only repeats the seed once.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import cached_property
 from itertools import chain
 from pathlib import Path
 
@@ -25,9 +29,11 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.harness import store
-from splitbrain.harness.confirmation import Narrowing, count_repeats, judge_run
+from splitbrain.harness.confirmation import Narrowing, add_result, count_repeats, judge_rerun, judge_run
+from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.night import causes
+from splitbrain.harness.night.runs import EntryRuns, RunRequest
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.shrinking.idle_faults import list_idle_faults
 from splitbrain.harness.shrinking.narrowing import list_subsets
@@ -35,14 +41,16 @@ from splitbrain.harness.shrinking.repeat_records import RepeatedFailure, identif
 from splitbrain.harness.shrinking.script_extraction import extract_script
 from splitbrain.harness.shrinking.script_runs import can_inject_script_faults
 from splitbrain.harness.shrinking.subsets import Rerun, RerunBuilder, ScriptBuilder, SimulationBuilder
-from splitbrain.harness.store import TestRecord, calls
-from splitbrain.harness.store.night import RERUNS, EntryRecord, RunRecord
+from splitbrain.harness.store import TestRecord, calls, night, repeats
+from splitbrain.harness.store.night import RERUNS, RunRecord
 from splitbrain.harness.store.redaction import has_named_secret
 from splitbrain.harness.store.repeats import SEED, FaultSet
-from splitbrain.harness.worlds.catalogue import get_world_traits
+from splitbrain.harness.store.signatures import list_keys
 
 BUDGET_SHARE = 0.2
 _RESERVE = 1 / 3
+_LATE_TRIALS = 3
+"""With time left for fewer trials than this, the reruns go before the control."""
 _RUNS_MAX = 20
 """The most reruns for one cause. A long hunt's share would allow hundreds, which is the job of `shrink`."""
 
@@ -65,27 +73,62 @@ class RerunBudget:
         return min(left, self.hunt_left)
 
 
-@dataclass
-class FaultSearch:
-    """The reruns of one failed trial. Its causes share them."""
+class Confirmation:
+    """The control and the reruns of one failed trial. Its causes share them."""
 
-    entry: EntryRecord
-    root: Path
-    record: TestRecord
-    """The trial's options, with their secrets."""
-    run: Callable[[scenario.Scenario | None, FaultSet], RunRecord]
-    """Runs a scenario, or the trial's seed, and adds the run to `entry`."""
-    read_budget: Callable[[], RerunBudget]
-    _done: list[tuple[Rerun, RunRecord]] = field(default_factory=list)
+    def __init__(self, runs: EntryRuns, read_budget: Callable[[], RerunBudget]) -> None:
+        self.runs, self.read_budget = runs, read_budget
+        self._entry, self._root = runs.entry, runs.root
+        self._done: list[tuple[Rerun, RunRecord]] = []
 
-    def narrow(self, cause: str) -> bool:
+    @cached_property
+    def _record(self) -> TestRecord:
+        return self.runs.build_record(RunRequest())
+
+    def confirm(self, keys: Sequence[str]) -> None:
+        """Confirm these failures, and write their counts into the reports. Raises the errors of a run."""
+        entry = self._entry
+        first = entry.trial_runs[0]
+        entry.fault_count = sum(first.trial.faults.values()) if first.trial else 0
+        entry.unfinished_causes = [*keys]
+        steps = [self._run_control, self._narrow_all]
+        if self.runs.seconds_left < _LATE_TRIALS * (first.seconds or 0.0):
+            steps.reverse()
+        try:
+            for step in steps:
+                if not self.runs.is_stopped and entry.runs[-1].trial is not None:
+                    step()
+        except Exception:
+            entry.unfinished_causes = []  # the entry's reason names the error; time was not lacking
+            raise
+        finally:
+            for key in keys:
+                record, smallest = count_repeats(entry, key)
+                directory = self._root / str(smallest.folder) if smallest else None
+                RepeatedFailure(record, self._root / str(first.folder), directory).write()
+
+    def _run_control(self) -> None:
+        entry = self._entry
+        seconds = min(run.seconds or 0.0 for run in entry.trial_runs)
+        if not night.read_plan(entry).is_empty and seconds < self.runs.seconds_left:
+            control = self.runs.perform(RunRequest("control"))
+            entry.unfinished_causes = [
+                key for key in entry.unfinished_causes if judge_run(control, key) != "failed"
+            ]
+
+    def _narrow_all(self) -> None:
+        for cause in [*self._entry.unfinished_causes]:
+            if self._narrow(cause):
+                self._entry.unfinished_causes.remove(cause)
+
+    def _narrow(self, cause: str) -> bool:
         """Rerun the trial with ever fewer faults. Return False if the time ran out first."""
         builder, retries = self._create_builder(cause), list[Rerun]()
-        narrowing, spent_before = self._create_narrowing(builder), self.entry.rerun_seconds
+        narrowing, spent_before = self._create_narrowing(builder), self._entry.rerun_seconds
         for rerun, run in self._done:
             narrowing.learn(rerun, judge_run(run, cause))
         for _ in range(_RUNS_MAX):
-            spent, is_finished = self.entry.rerun_seconds, True
+            spent, is_finished = self._entry.rerun_seconds, True
             limit = self.read_budget().compute_limit(spent, spent - spent_before)
             for rerun in filter(self._can_run, chain(retries, narrowing.iter_due())):
                 if self._estimate_seconds(rerun) < limit:
@@ -93,7 +136,8 @@ class FaultSearch:
                 is_finished = False
             else:
                 return is_finished
-            self._done.append((rerun, run := self.run(rerun.scenario, self._describe_faults(rerun))))
+            run = self.runs.perform(RunRequest(script=rerun.scenario, faults=self._describe_faults(rerun)))
+            self._done.append((rerun, run))
             if run.trial is None:
                 break
             narrowing.learn(rerun, judge_run(run, cause))
@@ -103,19 +147,15 @@ class FaultSearch:
     def _list_retries(self, builder: RerunBuilder | None, rerun: Rerun, run: RunRecord) -> list[Rerun]:
         if isinstance(builder, ScriptBuilder) and rerun.scenario and run.outcome == "unknown":
             with suppress(OSError, BrokenHistory):
-                history = History.read(self.root / str(run.folder) / "history.jsonl")
+                history = History.read(self._root / str(run.folder) / "history.jsonl")
                 if retry := builder.build_retry(rerun, list_idle_faults(rerun.scenario, history)):
                     return [retry]
         return []
 
-    @property
-    def _is_simulated(self) -> bool:
-        return get_world_traits(self.entry.world).is_simulated
-
     def _create_narrowing(self, builder: RerunBuilder | None) -> Narrowing[Rerun]:
         if builder is None:
-            return Narrowing([Rerun((), None, attempts_max=1 if self._is_simulated else RERUNS)])
-        self.entry.fault_count = len(builder.suspects)
+            return Narrowing([Rerun((), None, attempts_max=1 if self.runs.is_simulated else RERUNS)])
+        self._entry.fault_count = len(builder.suspects)
 
         def iter_smaller(failed: Rerun) -> Iterator[Rerun]:
             ranked = tuple(fault for fault in builder.suspects if fault in failed.faults)
@@ -126,43 +166,43 @@ class FaultSearch:
         return narrowing
 
     def _can_run(self, rerun: Rerun) -> bool:
-        if rerun.scenario is None or self._is_simulated:
+        if rerun.scenario is None or self.runs.is_simulated:
             return True
         try:
-            scenario.validate(rerun.scenario, self.root)
+            scenario.validate(rerun.scenario, self._root)
         except scenario.BrokenScenario:
             return False
         return can_inject_script_faults(rerun.scenario)
 
     def _estimate_seconds(self, rerun: Rerun) -> float:
         """Estimate a rerun's time from the latest run. The first one may also have compiled and measured."""
-        latest = self.entry.runs[-1].seconds or 0.0
-        if self._is_simulated:
+        latest = self._entry.runs[-1].seconds or 0.0
+        if self.runs.is_simulated:
             return latest
         before = self._done[-1][0].scenario if self._done else None
         past, planned = (
-            one.time_limit / one.speed for one in (before or self.record, rerun.scenario or self.record)
+            one.time_limit / one.speed for one in (before or self._record, rerun.scenario or self._record)
         )
         return max(0.0, latest - past) + planned
 
     def _describe_faults(self, rerun: Rerun) -> FaultSet:
         if rerun.scenario is None:
-            return FaultSet(size=self.entry.fault_count, key=SEED)
+            return FaultSet(size=self._entry.fault_count, key=SEED)
         return replace(identify_fault_set(rerun.scenario), size=len(rerun.faults))  # a long script has copies
 
     def _create_builder(self, cause: str) -> RerunBuilder | None:
         """Return None if only the seed can repeat the trial."""
-        first = self.entry.trial_runs[0]
+        first = self._entry.trial_runs[0]
         assert first.trial is not None
         failure = next((one for one in first.trial.failures if one.symptom == cause), None)
-        has_secrets = any(map(has_named_secret, self.entry.options))  # a script would store them
-        if failure is None or has_secrets or self.record.has_existing_nodes:
+        has_secrets = any(map(has_named_secret, self._entry.options))  # a script would store them
+        if failure is None or has_secrets or self._record.has_existing_nodes:
             return None
-        directory = self.root / str(first.folder)
+        directory = self._root / str(first.folder)
         try:
-            if self._is_simulated:
+            if self.runs.is_simulated:
                 return SimulationBuilder(scenario.read(directory / "scenario.json"), failure)
-            record = replace(self.record, judging=store.read_test_record(directory).judging)
+            record = replace(self._record, judging=store.read_test_record(directory).judging)
             history = History.read(directory / "history.jsonl")
             base, recorded = extract_script(record, history, cause, directory)
             builder = ScriptBuilder(base, recorded, failure, _find_hit_time(directory, history, cause))
@@ -179,9 +219,22 @@ def _find_hit_time(directory: Path, history: History, cause: str) -> float | Non
     return None
 
 
-def write_repeats(entry: EntryRecord, symptoms: Sequence[str], root: Path) -> None:
-    """Write the results of a trial's reruns into its runs, and rebuild their reports. Raises StoreError."""
-    original = root / str(entry.trial_runs[0].folder)
-    for symptom in symptoms:
-        record, smallest = count_repeats(entry, symptom)
-        RepeatedFailure(record, original, root / str(smallest.folder) if smallest else None).write()
+def repeat_seed(runs: EntryRuns, first: RunRecord) -> None:
+    """Repeat a night's run, and record whether its failure has returned."""
+    again, original = runs.cross_check(runs.perform(RunRequest())), runs.root / str(first.folder)
+    # A crash image has counted its own reruns.
+    if not first.is_red or repeats.read(original):
+        return
+    key = _read_red_keys(runs, first)[0]
+    count = len(list_effective_faults(History.read(original / "history.jsonl")))
+    result = judge_rerun(again.outcome, has_key=again.is_red and key in _read_red_keys(runs, again))
+    record = repeats.Repeats(symptom=key, fault_count=count)
+    record = add_result(record, FaultSet(size=count, key=SEED), result)
+    if record.sets:
+        RepeatedFailure(record, original).write()
+
+
+def _read_red_keys(runs: EntryRuns, run: RunRecord) -> list[str]:
+    return [
+        key for key in list_keys(store.read_results(runs.root / str(run.folder))) if key not in run.open_keys
+    ]

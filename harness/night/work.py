@@ -4,8 +4,7 @@ Rules
 -----
 1. A night repeats a failed run with its seed, to show whether the failure is flaky. The same goes for a
    run that passes after it failed in the last night, because one pass does not prove a fix.
-2. A hunt's trial is one run in any world. A cause that is new to the hunt is confirmed
-   (`harness.night.confirmation`).
+2. A hunt's trial is one run in any world. A new cause is confirmed (`harness.night.reruns`).
 3. An open failure gets only its cross-check (`harness.night.cross_check`).
 """
 
@@ -28,7 +27,6 @@ from splitbrain.harness.execution import (
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.night import plan, reruns, transfer
-from splitbrain.harness.night.confirmation import Confirmation, repeat_seed
 from splitbrain.harness.night.context import TrialContext as TrialContext
 from splitbrain.harness.night.gate import Gate
 from splitbrain.harness.night.runs import EntryRuns, RunRequest
@@ -173,14 +171,14 @@ class EntryRunner:
         first = runs.cross_check(runs.perform(RunRequest()))
         may_be_fixed = self.entry.priority == night.FAILED_BEFORE and not first.is_open
         if first.outcome is not None and (self.entry.failures or may_be_fixed) and runs.seconds_left > 0:
-            repeat_seed(runs, first)
+            reruns.repeat_seed(runs, first)
 
     def _run_trial(self, runs: TrialRuns) -> None:
         first = runs.cross_check(runs.perform_first())
         if self.entry.failed_image:  # it has had its control and its reruns
             return
         if (new := runs.list_new_causes(first)) and not runs.is_stopped:
-            Confirmation(runs, partial(self._read_rerun_budget, runs)).confirm(new)
+            reruns.Confirmation(runs, partial(self._read_rerun_budget, runs)).confirm(new)
 
     def _read_rerun_budget(self, runs: TrialRuns) -> reruns.RerunBudget:
         known = runs.context.read_latest(before=self.entry.trial_runs[0].folder)

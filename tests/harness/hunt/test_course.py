@@ -495,3 +495,16 @@ def test_all_causes_share_a_fifth_of_the_budget(script, tmp_path, timed, capsys)
     assert main([*HUNT, "--trials=3"]) == 1
     assert [entry.rerun_seconds for entry in last(tmp_path).entries] == [400, 200, 0]
     assert capsys.readouterr().out.count("The time for reruns ran out") == 3
+
+
+@pytest.mark.parametrize(
+    ("reruns", "sentence"),
+    [
+        ([DOUBT] * 3, "Its rate was not measured: 3 reruns had no verdict."),
+        ([DOUBT, VALID, LOST], "It repeated in 1 of 2 reruns. A further 1 rerun had no verdict."),
+    ],
+)
+def test_a_rerun_without_a_verdict_is_not_in_the_rate(script, capfd, reruns, sentence):
+    script += [LOST, *reruns]
+    assert main([*HUNT, "--trials=1"]) == 1
+    assert sentence in " ".join("".join(capfd.readouterr()).split())

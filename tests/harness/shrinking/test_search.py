@@ -228,3 +228,13 @@ def test_a_fault_that_only_just_outlasts_a_timeout_is_made_longer() -> None:
     search = ScriptSearch(list_initial_candidate_scripts(BASE, run, (4.9, 4.9)))
     run_search(search, FakeRunner(bug, 0), 600.0)
     assert search.best is not None and bug(search.best.scenario) == 1.0
+
+
+@pytest.mark.parametrize(("has_verdict", "runs"), [(True, 2), (False, 1)])
+def test_a_scripts_rate_counts_only_trials_with_a_verdict(has_verdict: bool, runs: int) -> None:
+    search = ScriptSearch(list_initial_candidate_scripts(BASE, RUN, None))
+    for has_symptom in (True, False):
+        script = search.choose_next_script(only_best=True)
+        assert script is not None
+        search.record_trial(TrialResult(script, has_symptom, 20.0, has_verdict=has_symptom or has_verdict))
+    assert search.best is not None and (search.best.failures, search.best.runs) == (1, runs)
