@@ -188,7 +188,7 @@ def shrink_to_script(options: argparse.Namespace, source: Path) -> int:
 
 def _explain_fruitless_search(trials: Sequence[TrialResult], jobs: int) -> tuple[str, str, int]:
     """Return what happened in a search that never saw the failure, what to try next, and the exit code."""
-    judged = sum(trial.has_started and trial.has_verdict for trial in trials)
+    judged = sum(trial.result != "no verdict" for trial in trials)
     fewer = "try --jobs=1, and a larger --budget" if jobs > 1 else "try a larger --budget"
     if judged:
         what = f"the failure did not return in {judged} trials"

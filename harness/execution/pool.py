@@ -8,7 +8,7 @@ import shutil
 import textwrap
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -64,6 +64,7 @@ class Observation:
     """For the key of each red failure, the names of the script's faults that had not fired before it."""
     has_symptom: bool = False
     """Whether it shows the symptom that its script names, which may be an allowed anomaly."""
+    has_untried_images: bool = False
     losses: Mapping[str, Loss] = field(default_factory=dict)
     """For the key of each red failure that has lost writes, their times."""
     doubt: str = ""
@@ -93,10 +94,12 @@ class Observation:
     def has_verdict(self) -> bool:
         return self.outcome in store.KEPT | store.FAILED
 
-    def judge(self, *, has_key: bool, needs: Iterable[Collection[str]] = ((),)) -> RerunResult:
-        """Return what the run says about a failure. It passes only after all faults of one of the `needs`."""
-        is_provoked = any(are_needs_met(needed, self.faults) for needed in needs)
-        return judge_rerun(self.outcome, has_key=has_key, is_complete=self.is_complete and is_provoked)
+    def judge(self, *, has_key: bool, needs: Sequence[Collection[str]] | None = None) -> RerunResult:
+        """Return what the run says about a failure. For a proof, it must be complete and meet the `needs`."""
+        counts = not self.has_untried_images
+        if needs is not None:
+            counts &= self.is_complete and any(are_needs_met(needed, self.faults) for needed in needs)
+        return judge_rerun(self.outcome, has_key=has_key, is_complete=counts)
 
     def describe(self) -> str:
         if self.outcome in store.KEPT:

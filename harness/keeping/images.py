@@ -105,7 +105,8 @@ class ImageExperiment:
 
     def observe(self, directory: Path, results: Results) -> Observation:
         """Like `Observation.of_run`. A failure leaves the other images untried, so it rules out no key."""
-        return replace(Observation.of_run(directory, results), is_complete=results.outcome in store.KEPT)
+        seen = Observation.of_run(directory, results)
+        return replace(seen, has_untried_images=bool(seen.labels))
 
     def run(self, root: Path, *, is_known: bool, deadline: float = math.inf) -> tuple[Path, Results]:
         """Return the first run that does not pass, or else the last. Raises NoImages, MissingDependency.

@@ -23,7 +23,6 @@ from __future__ import annotations
 import io
 import itertools
 import math
-import selectors
 import shutil
 import statistics
 import sys
@@ -31,6 +30,7 @@ import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from multiprocessing import connection
 from pathlib import Path
 from typing import TextIO
 
@@ -119,7 +119,6 @@ class Scheduler:
         """How many runs each entry had before the night was resumed."""
         self._workers: dict[int, Worker[EntryRecord]] = {}
         """The running workers, by the number of their entry."""
-        self._selector = selectors.DefaultSelector()
         self._spent_before = self.record.spent_seconds
         self._began = time.monotonic()
         self._overtime_seconds = math.inf
@@ -234,8 +233,7 @@ class Scheduler:
             try:
                 output.parent.mkdir(exist_ok=True)
                 with defer_ctrl_c():
-                    worker = self._workers[number] = self._machines.start_worker(job, output)
-                    self._selector.register(worker.stdout, selectors.EVENT_READ, number)
+                    self._workers[number] = self._machines.start_worker(job, output)
             except OSError as error:
                 entry.state = "planned"
                 raise store.make_unwritable_error(output, error) from error
@@ -344,9 +342,9 @@ class Scheduler:
 
         Yield (entry index, worker) for each message, or (entry index, None) if the worker has exited.
         """
-        for key, _ in self._selector.select(None if self.record.hunt is None else _POLL_SECONDS):
-            number: int = key.data
-            worker = self._workers[number]
+        workers = {worker.stdout: (number, worker) for number, worker in self._workers.items()}
+        for stream in connection.wait(workers, None if self.record.hunt is None else _POLL_SECONDS):
+            number, worker = workers[stream]
             entry = worker.receive_update()
             if entry is not None:
                 if entry.trial_runs:
@@ -358,7 +356,6 @@ class Scheduler:
                     self.record.rename_crashes(run)
                 yield number, worker
                 continue
-            self._selector.unregister(worker.stdout)
             del self._workers[number]
             entry, death = self.record.entries[number], worker.wait_for_exit()
             if entry.state == "running" and isinstance(death, Stall) and not is_stopping:

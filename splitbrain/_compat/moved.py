@@ -45,6 +45,7 @@ MOVED = {
     "harness.hunt.script_injection": "harness.shrinking.script_injection",
     "harness.hunt.script_runs": "harness.shrinking.script_runs",
     "harness.index.reruns": "harness.confirmation",
+    "harness.keeping.pool": "harness.execution.pool",
     "harness.night.confirmation": "harness.night.reruns",
     "harness.index": "harness.index.updates",
     "harness.index.command_line": "harness.cli.index",

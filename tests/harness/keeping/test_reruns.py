@@ -75,7 +75,7 @@ def keep(tmp_path, monkeypatch, capsys):
     [
         (["unknown"], "not measured"),
         (["injection failed"], "not measured"),
-        (["crashed", replace(EXIT, status="another")], "not measured"),
+        (["crashed", replace(EXIT, status="another")], "0 of 2 reruns"),
         (["valid"], "0 of 2 reruns"),
         (["crashed", EXIT], "2 of 2 reruns"),
     ],
