@@ -25,6 +25,11 @@ SYMPTOMS = {
     "corrupts-reads.early.eventual-set.none.busy.pause": "a listed value was refused or never written",
     "repeats-writes.brief.orders.stub.none.kill-other": "a write is listed twice",
     "applies-refused.late.orders.none.none.no-effect": "a listed value was refused or never written",
+    "repeats-writes.brief.orders.unless-failover.none.pause": "a write is listed twice",
+    "repeats-writes.late.audited-orders.unless-crash.none.stop": "a write is listed twice",
+    "repeats-writes.brief.orders.loses-long.none.forced-stop": "a write is listed twice",
+    "skips-flush.fault.set.own-unless.none.stop": "an acknowledged write is missing",
+    "skips-flush.fault.orders.others-unless.none.kill": "an acknowledged write is missing",
     "unreadable.fault.register.none.none.kill": "a value is unreadable",
     "fails-all.late.counter.none.none.missed": "most of the last writes were rejected",
     "fails-most.fault.set.none.unfamiliar.kill": "most of the last writes were rejected",
@@ -57,14 +62,15 @@ def test_another_process_lists_the_same_cases():
     argv = [sys.executable, "-m", "benchmarks.judgement", "--list", "--sample=0"]
     printed = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=True).stdout
     names = [line.split()[0] for line in printed.splitlines()]
-    assert names[::2] == [case.name for case in cases.list_cases()]
+    assert names[::2] == [case.name for case in cases.draw_sample(cases.list_cases(), 0)]
     assert len(set(names)) == len(names) > 10_000
 
 
 def test_the_default_sample_has_every_value_of_every_dimension():
     tables = cases.BUGS, cases.ONSETS, cases.WORKLOADS, cases.EXEMPTIONS, cases.DOUBTS, cases.FAULTS
+    sample = cases.draw_sample(cases.list_cases(), 0)[:800]
     for dimension, table in zip(cases.DIMENSIONS, tables, strict=True):
-        assert {case.labels[dimension] for case in cases.list_cases()[:1000]} == set(table)
+        assert {case.labels[dimension] for case in sample} == set(table)
 
 
 @pytest.mark.parametrize(
@@ -103,7 +109,7 @@ def test_splitbrain_judges_these_cases_rightly(results):
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
 def test_splitbrain_meets_the_targets_on_a_sample(tmp_path):
-    sample = [one for case in cases.list_cases()[:200] for one in (case, case.twin)]
+    sample = [one for case in cases.draw_sample(cases.list_cases(), 0)[:200] for one in (case, case.twin)]
     found = [*run_cases(sample, Settings(sys.executable, tmp_path))]
     assert not score.list_missed_targets(found), "\n".join(score.format_report(found))
 

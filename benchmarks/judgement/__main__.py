@@ -11,7 +11,7 @@ from pathlib import Path
 
 from benchmarks import judgement
 from benchmarks.judgement import score
-from benchmarks.judgement.cases import Case, find_case, list_cases, select
+from benchmarks.judgement.cases import Case, draw_sample, find_case, list_cases, select
 from benchmarks.judgement.runs import Result, Settings, run_cases
 
 
@@ -22,6 +22,7 @@ def _parse_arguments() -> tuple[argparse.Namespace, list[Case]]:
     parser.add_argument("names", nargs="*", metavar="NAME", help="a case or a twin to repeat")
     parser.add_argument("--sample", type=int, default=1000, help="how many cases (1000); 0 means all")
     parser.add_argument("--skip", type=int, default=0, help="leave out the first so many, for a fresh sample")
+    parser.add_argument("--seed", type=int, default=0, help="chooses the sample (0)")
     parser.add_argument("--where", action="append", default=[], metavar="DIMENSION=VALUE,...")
     parser.add_argument("--list", action="store_true", help="print the cases and their right outcomes")
     parser.add_argument("--real", action="store_true", help="run real processes in real time")
@@ -38,7 +39,8 @@ def _parse_arguments() -> tuple[argparse.Namespace, list[Case]]:
         named = [find_case(name) for name in dict.fromkeys(arguments.names)]
     except LookupError as error:
         parser.error(str(error))
-    sample = select(list_cases(), arguments.where)[arguments.skip :][: arguments.sample or None]
+    ordered = draw_sample(select(list_cases(), arguments.where), arguments.seed)
+    sample = ordered[arguments.skip :][: arguments.sample or None]
     if not (named or sample):
         parser.error("--where and --skip leave no case; --list prints the names, which have the values")
     return arguments, named or [one for case in sample for one in (case, case.twin)]

@@ -9,9 +9,11 @@ from __future__ import annotations
 import hashlib
 import itertools
 import math
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
+from random import Random
 from typing import Any, Literal
 
 from benchmarks.judgement.planted.planted_server import Behaviour
@@ -19,6 +21,12 @@ from benchmarks.judgement.planted.planted_server import Behaviour
 RUN_SECONDS = 18
 FAULT_AT = 8
 FAULT_SECONDS = 1
+
+UNTESTED_DURABILITY = "did not test durability"
+LOSS_IN_STOP = "graceful stop lost acknowledged writes"
+FORCED_STOP = "got SIGKILL"
+REMARKS = (UNTESTED_DURABILITY, LOSS_IN_STOP, FORCED_STOP)
+"""What a user must be told about a pass."""
 
 Expectation = Literal["red", "no pass", "pass", "unknown"]
 
@@ -29,6 +37,8 @@ class Workload:
     promise: str | None
     """The workload of a store's promise. None for the application."""
     model: str = "linearizable"
+    is_audited: bool = False
+    """Whether a check that must return nothing finds the duplicates, in place of `exactly_once`."""
 
     @property
     def shows_violations_at_once(self) -> bool:
@@ -62,7 +72,7 @@ class Fault:
 
     @property
     def restarts_server(self) -> bool:
-        return self.victim == "server" and self.kind in ("kill", "power")
+        return self.victim == "server" and self.kind in ("kill", "power", "terminate")
 
 
 @dataclass(frozen=True)
@@ -78,6 +88,10 @@ class Exemption:
     server: str = ""
     other: str = ""
 
+    @property
+    def has_unless(self) -> bool:
+        return "unless" in self.promise + self.server + self.other
+
 
 def _index(*rows: Any) -> Mapping[str, Any]:
     return {row.name: row for row in rows}
@@ -90,6 +104,7 @@ WORKLOADS: Mapping[str, Workload] = _index(
     Workload("eventual-register", "register", "eventual"),
     Workload("eventual-set", "set", "eventual"),
     Workload("orders", None),
+    Workload("audited-orders", None, is_audited=True),
 )
 _ALL = " ".join(WORKLOADS)
 _LASTING = "start early fault late"
@@ -98,10 +113,11 @@ BUGS: Mapping[str, Bug] = _index(
     Bug("drops-writes", "loss", "register set counter eventual-set orders"),
     Bug("drops-updates", "loss", "register counter eventual-register", _LASTING),
     Bug("forgets", "loss", "register set counter eventual-set orders", "early fault late"),
+    Bug("skips-flush", "loss", "set eventual-set orders audited-orders", "fault"),
     Bug("overflows", "loss", "orders", "start"),
     Bug("stale-reads", "wrong data", "register set counter"),
     Bug("corrupts-reads", "wrong data", "register set counter eventual-register eventual-set", _LASTING),
-    Bug("repeats-writes", "wrong data", "counter orders"),
+    Bug("repeats-writes", "wrong data", "counter orders audited-orders"),
     Bug("applies-refused", "wrong data", "register set counter eventual-set orders"),
     Bug("unreadable", "wrong data", "register", "fault", is_doubtful=True),
     Bug("fails-all", "outage", _ALL, _LASTING),
@@ -123,6 +139,8 @@ FAULTS: Mapping[str, Fault] = _index(
     Fault("none", None),
     Fault("kill", "kill", "server"),
     Fault("power", "power", "server"),
+    Fault("stop", "terminate", "server"),
+    Fault("forced-stop", "terminate", "server"),  # the server ignores the signal
     Fault("pause", "pause", "server"),
     Fault("kill-other", "kill", "other"),
     Fault("pause-other", "pause", "other"),
@@ -130,12 +148,20 @@ FAULTS: Mapping[str, Fault] = _index(
     Fault("missed", "kill"),  # it waits for a line that is never logged
 )
 
+_CRASHES = "kill power forced-stop"
+
 EXEMPTIONS: Mapping[str, Exemption] = _index(
     Exemption("none"),
-    Exemption("unless-crash", "loss", "kill power", twin_loses=1, promise='unless = "crash"'),
+    Exemption("unless-crash", "loss", f"{_CRASHES} stop", twin_loses=1, promise='unless = "crash"'),
     Exemption("unless-power-cut", "loss", "power", twin_loses=1, promise='unless = "power cut"'),
-    Exemption("loses", "recent loss", "kill power", twin_loses=1, promise='unless = "crash", loses = "2s"'),
-    Exemption("survives", "anything", "kill power", twin_loses=math.inf, server='survives = ["pause"]'),
+    Exemption(
+        "unless-failover", "loss", f"{_CRASHES} stop pause", twin_loses=1, promise='unless = "failover"'
+    ),
+    Exemption("loses", "recent loss", _CRASHES, twin_loses=1, promise='unless = "crash", loses = "2s"'),
+    Exemption("loses-long", "loss", _CRASHES, twin_loses=math.inf, promise='unless = "crash", loses = "60s"'),
+    Exemption("own-unless", "recent loss", _CRASHES, twin_loses=1, server='unless = "crash"\nloses = "2s"'),
+    Exemption("others-unless", other='unless = "crash"'),
+    Exemption("survives", "anything", f"{_CRASHES} stop", twin_loses=math.inf, server='survives = ["pause"]'),
     Exemption("stub", "anything", "kill-other pause-other", other='survives = ["request"]'),
     Exemption("restart", "exit", "kill-other", server='restart = "always"'),
 )
@@ -186,7 +212,21 @@ class Case:
     def expectation(self) -> Expectation:
         if self.is_twin:
             return "unknown" if self.fault.name == "missed" else "pass"
-        return "no pass" if self.doubt != "none" or self.bug.is_doubtful else "red"
+        # An audit's rows about operations that may be lost could be the traces of that loss.
+        is_audit = self.workload.is_audited and self.bug.name == "repeats-writes"
+        ends_by_fault = self.onset.ends < FAULT_AT
+        is_unclear = is_audit and ends_by_fault and self.is_exempt and self.exemption.permits == "loss"
+        return "no pass" if self.doubt != "none" or self.bug.is_doubtful or is_unclear else "red"
+
+    @property
+    def remarks(self) -> frozenset[str]:
+        """Those of `REMARKS` that a twin's pass must come with."""
+        applies = {
+            UNTESTED_DURABILITY: self.is_exempt and self.exemption.name == "loses-long",
+            LOSS_IN_STOP: self.fault.name == "stop" and self.exemption.name == "unless-crash",
+            FORCED_STOP: self.fault.name == "forced-stop",
+        }
+        return frozenset(remark for remark in REMARKS if applies[remark])
 
     @property
     def behaviour(self) -> Behaviour:
@@ -203,6 +243,7 @@ class Case:
             restart_seconds=25 if self.doubt == "slow-restart" else 0,
             has_queue=self.bug.name == "overflows",
             declines_some=self.bug.name == "declines",
+            ignores_stop=self.fault.name == "forced-stop",
         )
 
 
@@ -215,6 +256,28 @@ def list_cases() -> Sequence[Case]:
         (case for case in cases if _can_be_built(case) and not _may_be_permitted(case)),
         key=lambda case: (case.seed, case.name),
     )
+
+
+def draw_sample(cases: Sequence[Case], seed: int) -> list[Case]:
+    """Return the cases in an order for this seed, in which every third tests an application's `unless`.
+
+    Those take turns by bug, exemption and fault, because a uniform sample would have few of each.
+    """
+    shuffled = Random(seed).sample(cases, len(cases))
+    counts, turns = Counter[tuple[Bug, Exemption, Fault]](), dict[Case, int]()
+    for case in filter(_tests_unless_of_application, shuffled):
+        stratum = case.bug, case.exemption, case.fault
+        turns[case] = counts[stratum]
+        counts[stratum] += 1
+    aimed = sorted(turns, key=turns.__getitem__)
+    others = [case for case in shuffled if case not in turns]
+    rounds = itertools.zip_longest(aimed, others[::2], others[1::2])
+    return [case for some in rounds for case in some if case]
+
+
+def _tests_unless_of_application(case: Case) -> bool:
+    harms_data = case.bug.kind in ("loss", "wrong data") and case.workload.promise is None
+    return harms_data and case.exemption.has_unless and case.fault.victim == "server" and case.doubt == "none"
 
 
 def find_case(name: str) -> Case:
@@ -255,7 +318,8 @@ def _can_be_built(case: Case) -> bool:
         case.workload.name in bug.workloads.split()
         and onset.name in bug.onsets.split()
         and (has_fault or onset.name != "fault")
-        and (case.workload.promise is not None or not case.exemption.promise)
+        and (case.workload.promise is None or case.exemption.name != "unless-failover")
+        and (fault.restarts_server or bug.name != "skips-flush")
         and doubt_fits[case.doubt]
         and not is_overwritten
     )
@@ -266,6 +330,10 @@ def _may_be_permitted(case: Case) -> bool:
     if not case.is_exempt:
         return False
     bug, workload = case.bug, case.workload
+    if bug.name == "skips-flush":
+        return True
+    if bug.name == "forgets" and case.exemption.name == "unless-failover":
+        return True  # the failover may last until the latest onset
     begins_before = case.onset.begins < FAULT_AT
     is_proven_before = begins_before and (
         bug.kind == "crash" or (bug.kind != "outage" and workload.shows_violations_at_once)

@@ -81,7 +81,7 @@ def find_symptom(case: Case, history: History) -> str | None:
     symptoms = list(_check_responses(history))
     for calls in by_key.values():
         writes = [call for call in calls if call.f in _WRITES]
-        reads = [call for call in calls if call.f in _READS and call.type == "ok"]
+        reads = [call for call in calls if call.f in _READS and call.type == "ok" and call.key != "doubled"]
         for read in reads if case.workload.promise else reads[-1:]:
             # Once the server has lost data, only what followed its restart binds it.
             since = crash if read.ended > history.fault[0] and crash < math.inf else -math.inf

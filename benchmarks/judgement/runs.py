@@ -14,7 +14,7 @@ from queue import SimpleQueue
 from typing import Any
 
 from benchmarks.judgement import oracle
-from benchmarks.judgement.cases import Case
+from benchmarks.judgement.cases import REMARKS, Case
 from benchmarks.judgement.planted.planted_server import ACTED
 from benchmarks.judgement.system_file import format_system_file, list_options
 
@@ -44,6 +44,8 @@ class Result:
     """What the oracle has found in the history."""
     checked_outcome: str | None = None
     """The outcome of `splitbrain check`, if it ran."""
+    remarks: frozenset[str] | None = None
+    """Those of `REMARKS` that the terminal has shown, if it was read."""
 
 
 class _Batch:
@@ -116,8 +118,10 @@ def _run_case(case: Case, settings: Settings, batch: _Batch) -> Result:
     if result.outcome is not None:
         directory = Path(run["path"])
         history = directory / "history.jsonl"
+        terminal = " ".join((store / "test.out.log").read_text().split())
         result = replace(
             result,
+            remarks=frozenset(remark for remark in REMARKS if remark in terminal),
             has_acted=any(ACTED in log.read_text() for log in directory.glob("nodes/*/log")),
             symptom=oracle.find_symptom(case, oracle.read_history(history)) if history.exists() else None,
         )

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 
+from benchmarks.judgement.cases import LOSS_IN_STOP
 from benchmarks.judgement.runs import Result
 
 PASSES = ("valid", "allowed")
@@ -16,6 +17,7 @@ UNDESERVED_UNKNOWN = "broken systems without a planted doubt that are unknown"
 BLAMED_TWIN = "twins that are blamed"
 UNKNOWN_TWIN = "twins that are unknown"
 UNTESTED_PASS = "twins that pass although their only fault missed"
+WRONG_REMARKS = "twins that pass with a missing or a needless remark"
 CHANGED_BY_CHECK = "stored runs to which `splitbrain check` gives another outcome"
 NOT_RUN = "runs without a verdict"
 MISBUILT = "cases that did not do what they were built for"
@@ -26,6 +28,7 @@ TARGETS = {
     BLAMED_TWIN: 0.0,
     UNKNOWN_TWIN: 0.1,
     UNTESTED_PASS: 0.0,
+    WRONG_REMARKS: 0.0,
     CHANGED_BY_CHECK: 0.0,
     NOT_RUN: 0.0,
     MISBUILT: 0.0,
@@ -49,9 +52,16 @@ def classify(result: Result) -> str | None:
         error = BLAMED_TWIN if case.is_twin else None
     elif outcome in PASSES:
         error = {"pass": None, "unknown": UNTESTED_PASS}.get(case.expectation, FALSE_PASS)
+        error = error or (WRONG_REMARKS if _has_wrong_remarks(result) else None)
     else:
         error = {"red": UNDESERVED_UNKNOWN, "pass": UNKNOWN_TWIN}.get(case.expectation)
     return error or (CHANGED_BY_CHECK if result.checked_outcome not in (None, outcome) else None)
+
+
+def _has_wrong_remarks(result: Result) -> bool:
+    # A register's next write may hide its loss.
+    unseen = {LOSS_IN_STOP} if result.outcome == "valid" else set()
+    return result.remarks not in (None, result.case.remarks - unseen)
 
 
 def list_candidates(error: str, results: Sequence[Result]) -> list[Result]:
@@ -63,6 +73,7 @@ def list_candidates(error: str, results: Sequence[Result]) -> list[Result]:
         UNDESERVED_UNKNOWN: ("red",),
         BLAMED_TWIN: ("pass", "unknown"),
         UNKNOWN_TWIN: ("pass",),
+        WRONG_REMARKS: ("pass",),
         UNTESTED_PASS: ("unknown",),
     }.get(error)
     return [result for result in results if expectations is None or result.case.expectation in expectations]

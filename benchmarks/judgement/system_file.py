@@ -26,9 +26,12 @@ within = "2s"
 listed = { request = "GET /list/", exactly_once = "order" }
 """
 
+_AUDITED = _APPLICATION.replace("exactly_once", "at_least_once") + 'doubled = { request = "GET /doubled/" }\n'
+
 
 def _has_other_service(case: Case) -> bool:
-    return case.fault.victim == "other" or bool(case.exemption.other)
+    needs_services = case.exemption.name in ("unless-failover", "own-unless")
+    return needs_services or case.fault.victim == "other" or bool(case.exemption.other)
 
 
 def format_system_file(case: Case) -> str:
@@ -39,6 +42,10 @@ def format_system_file(case: Case) -> str:
     if workload.promise:
         keys = ", ".join(filter(None, [f'model = "{workload.model}"', exemption.promise]))
         lines.append(f"promises = {{ {workload.promise} = {{ {keys} }} }}")
+    elif exemption.promise:
+        lines.append(f"promises.invariant = {{ {exemption.promise} }}")
+    if case.behaviour.ignores_stop:
+        lines.append('grace = "100ms"')
     if _has_other_service(case):
         lines += ['requests_to = ["server"]', "[service.other]", 'command = "python3 planted_server.py"']
         lines += [f"port = {PORT}", exemption.other, "[service.server]"]
@@ -46,7 +53,8 @@ def format_system_file(case: Case) -> str:
         lines.append("nodes = 1")
     database = "{other}" if case.behaviour.needs_database else "none"
     lines.append(f'command = "python3 planted_server.py {{data}} {database} {case.behaviour.format()}"')
-    return "\n".join(filter(None, [*lines, exemption.server, _STORE if workload.promise else _APPLICATION]))
+    application = _AUDITED if workload.is_audited else _APPLICATION
+    return "\n".join(filter(None, [*lines, exemption.server, _STORE if workload.promise else application]))
 
 
 def list_options(case: Case, *, is_real: bool) -> list[str]:

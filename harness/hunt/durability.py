@@ -18,7 +18,7 @@ from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.night.plan import PlanError, Trial
 from splitbrain.harness.systems import Exemption
 
-DURABILITY = "durability"
+OLD_WRITES = "old-writes"
 
 _OLD_WRITES_SECONDS = 6.0
 """For how long the clients write what must survive."""
@@ -48,7 +48,7 @@ def explain_absence(space: TrialSpace, budget_seconds: float) -> dict[str, str]:
     for late in _plan_late_faults(space):
         if late not in possible or late.seconds + _OVERHEAD_SECONDS > budget_seconds:
             option = "--budget" if late in possible else "--time-limit"
-            return {DURABILITY: f"a trial needs {late.seconds:g} s to test `loses`; raise {option}"}
+            return {"durability": f"a trial needs {late.seconds:g} s to test `loses`; raise {option}"}
     return {}
 
 
@@ -57,14 +57,14 @@ def draw_durability_trial(
 ) -> Trial | None:
     """Draw a trial with the late fault whose turn it is, or return None if that cannot run."""
     choices = list_late_faults(space)
-    late = choices[experience.trials_by_plan[DURABILITY] % len(choices)]
-    nodes = Random(f"{seed}/{DURABILITY}").choice(space.nodes)
+    late = choices[experience.trials_by_plan[OLD_WRITES] % len(choices)]
+    nodes = Random(f"{seed}/{OLD_WRITES}").choice(space.nodes)
     fixed = fix_trial(space, late.workload, nodes, FaultPlan((late.fault,)), late.seconds)
     try:
         trial = draw_in_space(fixed, seed, settings, experience)
     except PlanError:
         return None
-    trial.entry.plan_names = [DURABILITY]
+    trial.entry.plan_names = [OLD_WRITES]
     return trial
 
 

@@ -32,7 +32,7 @@ from splitbrain.harness.hunt.draw import TIME_LIMIT_SECONDS as TIME_LIMIT_SECOND
 from splitbrain.harness.hunt.draw import Settings as Settings
 from splitbrain.harness.hunt.draw import draw_in_space
 from splitbrain.harness.hunt.draw import pool_faults as pool_faults
-from splitbrain.harness.hunt.durability import DURABILITY, draw_durability_trial, list_late_faults
+from splitbrain.harness.hunt.durability import OLD_WRITES, draw_durability_trial, list_late_faults
 from splitbrain.harness.hunt.experience import TrialStatistics, count_tries
 from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.open_failures import OpenFailureShare
@@ -125,7 +125,7 @@ def generate_trials(
         if late_faults := list_late_faults(usable):
             length = max(TIME_LIMIT_SECONDS, *(late.seconds for late in late_faults)) / TIME_LIMIT_SECONDS
             pace = _DURABILITY._replace(every=_DURABILITY.every * length)
-            goals.append(Goal(DURABILITY, pace, draw_durability_trial))
+            goals.append(Goal(OLD_WRITES, pace, draw_durability_trial))
         goal = min(goals, key=lambda goal: goal.compute_due_time(experience))
         if trial := goal.draw(usable, seed, settings, experience):
             offered_workloads.add(trial.entry.workload)

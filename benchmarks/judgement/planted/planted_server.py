@@ -12,6 +12,7 @@ import asyncio
 import json
 import math
 import os
+import signal
 import socket
 import sys
 import time
@@ -26,6 +27,7 @@ ACTED = "planted behaviour began"
 """The log line of a process whose bug has changed a response or the data."""
 
 STALE_SECONDS = 2.0
+BUFFER_SECONDS = 1.0
 BUSY_SECONDS = 0.7
 JOB_SECONDS = 0.12
 QUEUE_LENGTH = 6
@@ -55,6 +57,7 @@ class Behaviour:
     restart_seconds: float = 0.0
     has_queue: bool = False
     declines_some: bool = False
+    ignores_stop: bool = False
 
     def format(self) -> str:
         return ",".join(f"{field.name}={getattr(self, field.name)}" for field in fields(self))
@@ -89,13 +92,15 @@ class Server:
         self.start_seconds = behaviour.restart_seconds if self._is_restart else 0.0
         lines = self._journal.read_text().splitlines(keepends=True) if self._is_restart else []
         self._changes = [json.loads(line) for line in lines if line.endswith("\n")]
-        if behaviour.loses and self._changes:
-            kept_until = self._changes[-1][0] - behaviour.loses
+        self._has_acted = False
+        self.ignores_stop = behaviour.ignores_stop
+        loses = BUFFER_SECONDS if self._has("skips-flush") and self._act() else behaviour.loses
+        if loses and self._changes:
+            kept_until = self._changes[-1][0] - loses
             self._changes[1:] = [change for change in self._changes[1:] if change[0] <= kept_until]
         self._save(self._changes, "w")
         self._writes = 0
         self._queue: list[float] = []
-        self._has_acted = False
         self._unreadable: set[str] | None = None
 
     def respond(self, method: str, path: str, body: str) -> Response:
@@ -121,6 +126,8 @@ class Server:
             self._act()
             data = old
         is_corrupt = self._has("corrupts-reads") and self._act()
+        if kind == "doubled":
+            return 200, json.dumps([value for name, value in data.items() if name.endswith("-again")])
         if kind == "list":
             values = [value for name, value in data.items() if name.startswith(f"/{key}")]
             return 200, json.dumps([*values, NEVER_WRITTEN] if is_corrupt else values)
@@ -240,6 +247,7 @@ async def serve(directory: str, database: str, text: str) -> None:
         print(line, flush=True)
 
     server = Server(Behaviour.parse(text), Path(directory), time.time, log, is_database_up, os.fsync)
+    signal.signal(signal.SIGTERM, signal.SIG_IGN if server.ignores_stop else lambda *_: os._exit(0))
     # Without this, a power cut may lose the journal's name.
     os.fsync(os.open(directory, os.O_RDONLY))
     await asyncio.sleep(server.start_seconds)

@@ -201,6 +201,11 @@ class VirtualCluster(BaseCluster):
     power_off = kill
 
     async def stop(self, node: str, timeout: float = 10.0) -> None:
+        process = self._processes.get(node)
+        if process and process.server and process.server.ignores_stop:
+            await asyncio.sleep(timeout)
+        else:
+            self._end(Exit(node, "exit status 0", expected=True, returncode=0))
         await self.kill(node)
 
     async def pause(self, node: str) -> None:

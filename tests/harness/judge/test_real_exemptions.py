@@ -1,6 +1,8 @@
 """Exemptions on real processes: Redis's periodic flush, and a user's own faults."""
 
 import json
+import re
+from pathlib import Path
 
 import pytest
 
@@ -55,10 +57,28 @@ def run_redis(directory, options, keys, *words, launcher=""):
     return found
 
 
+def read_manuals_promise():
+    """Return the promise for Redis with `everysec`, on which the manual's pages must agree."""
+    docs = Path(__file__).parents[3] / "docs"
+    [promise] = re.findall(r"everysec` keeps `(.*?)`", (docs / "reference/promises.md").read_text())
+    assert f"promises.set = {promise}" in (docs / "judgement.md").read_text()
+    return promise
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("fault", "outcome"), [("crash", "allowed"), ("power cut", "invalid")])
+def test_the_manuals_promise_covers_a_kill_during_a_stalled_sync(tmp_path, fault, outcome):
+    require_fuse()
+    keys = f"nodes = 1\npromises.set = {read_manuals_promise().replace('crash', fault)}"
+    faults = "--nemesis=disk:stalled[start=1 duration=6 times=1],kill[start=3.5 duration=1 times=1]"
+    found = run_redis(tmp_path, "--appendonly yes --appendfsync everysec", keys, faults, "--time-limit=9")
+    assert found["outcome"] == outcome, found["summary"]
+
+
 @pytest.mark.parametrize(("sync", "outcomes"), [("everysec", ("valid", "allowed")), ("no", ("invalid",))])
 def test_a_periodic_flush_bounds_the_loss_in_a_power_cut(tmp_path, sync, outcomes):
     require_fuse()
-    keys = 'nodes = 1\npromises.set = { unless = "power cut", loses = "3s" }'
+    keys = f"nodes = 1\npromises.set = {read_manuals_promise()}"
     faults = "--nemesis=power:all[start=6 every=7 duration=0.5]"
     (tmp_path / "repair.sh").write_text(REPAIR)
     options = f"--appendonly yes --appendfsync {sync}"

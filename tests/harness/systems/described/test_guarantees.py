@@ -68,3 +68,23 @@ def test_an_exemption_says_that_it_does_not_cover_recovery(tmp_path):
     )
     assert "the default of `promises.ids.model`" in str(promise)
     assert "`survives`" in declared.describe_recovery_duty(system, options, promise)
+
+
+@pytest.mark.parametrize(
+    ("promise", "others"), [("{}", []), ('{ unless = "power cut" }', ["a power cut of api-1 or api-2"])]
+)
+def test_the_exemption_of_a_service_replaces_that_of_the_promise(tmp_path, promise, others):
+    system = load(tmp_path, f'promises.ids = {promise}{SERVICES}unless = "crash"\nloses = "2s"')
+    nodes = ("api-1", "api-2", "stub")
+    options = Options(nodes, 3, roles=assign_roles(system.description, nodes, None, None))
+    exemptions = system.promises(options)["ids"].unless
+    assert [*map(str, exemptions)] == ["a crash of stub, for the writes of the last 2 s", *others]
+
+
+@pytest.mark.parametrize(
+    ("keys", "wrong"),
+    [('loses = "1s"', "loses"), ('unless = ["kill"]', "unless"), ('unless = "crash"\nloses = []', "loses")],
+)
+def test_a_wrong_exemption_of_a_service_is_located(tmp_path, keys, wrong):
+    with pytest.raises(InvalidSystemFile, match=rf"service\.stub\.{wrong}"):
+        load(tmp_path, SERVICES + keys)
