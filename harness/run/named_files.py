@@ -57,6 +57,13 @@ def collect_named_files(project: Path, commands: Iterable[str]) -> dict[str, str
     return found
 
 
+def list_named_paths(source: str | Path, project: Path) -> list[Path]:
+    """Return the paths that a command, or the file at a path, may name directly. They need not exist."""
+    if isinstance(source, str):
+        return [*_list_references(source, [project])]
+    return [*_follow(source, _read_text(source), [source.parent, project])]
+
+
 def _follow(path: Path, text: str, roots: list[Path]) -> Iterator[Path]:
     text = "\n".join(_list_python_names(text)) if path.suffix == ".py" else _COMMENT.sub("", text)
     for other in _list_references(text, roots, path.suffix):
