@@ -26,7 +26,7 @@ Rules
    apply to the same run.
 2. A mistake is reported before anything runs, in one sentence that names the file, the table and the key.
 3. A file's run that is impossible here stays in the plan, and is reported as skipped with the reason. The
-   built-in plan leaves such runs out.
+   built-in plan leaves such runs out. A table without `workload` has only those that its system promises.
 4. A fault plan's file is relative to this file. Entries store its text, so resuming needs neither file.
 """
 
@@ -276,22 +276,37 @@ def _build_entries_from_table(
     `override_arguments` has the command line's options, which override the table's. Raises PlanError,
     WrongOption or UnknownName.
     """
-    from splitbrain import workloads
-
     seeds = _get_count(table, "seeds") or 1
     for options in _expand_table(table, ["seeds"], override_arguments, directory, "test"):
         validate.validate_options(options)
         simulated = get_world_traits(options.world).is_simulated
         if seeds > 1 and not simulated and not _includes_simulated_world(table):
             raise PlanError(f'seeds: only the simulator sweeps seeds; add world = "{SIMULATED_WORLD}"')
-        for workload in workloads.named(options.workload or "all"):
+        entries = []
+        for workload in _list_workloads(options):
             if simulated:
                 entry = _build_simulated_entry(options, workload, seed, seeds)
             else:
                 entry = build_entry(options, workload, seed)
+            if options.workload or entry.state != "skipped" or _is_promised(options, workload, seed):
+                entries.append(entry)
             if options.workload in (None, "all"):
                 _skip_if_too_short(entry, options)
-            yield entry
+        yield from entries or [entry]  # its reason says that the system promises nothing
+
+
+def _list_workloads(options: RunOptions) -> list[str]:
+    from splitbrain import workloads
+
+    description = None if options.workload else resolve.read_system_file(options)
+    if description is not None and description.promises:
+        return [*description.promises]
+    return workloads.named(options.workload or "all")
+
+
+def _is_promised(options: RunOptions, workload: str, seed: int) -> bool:
+    record = resolve.build_test_record(replace(options, seed=seed, moment=""), workload, "none")
+    return assembly.build_test(record).promise is not None
 
 
 def _skip_if_too_short(entry: EntryRecord, options: RunOptions) -> None:
