@@ -13,6 +13,8 @@ and command line (`pytest_configure_node`), and receives each outcome in the tes
 
 from __future__ import annotations
 
+import os
+import shlex
 import shutil
 import sys
 import zlib
@@ -46,7 +48,7 @@ from splitbrain.harness.options import (
 from splitbrain.harness.options.fault_plans import format_plan_id
 from splitbrain.harness.options.parsing import write_options
 from splitbrain.harness.secrecy import Secrets, hide_recent_secrets
-from splitbrain.harness.store import location
+from splitbrain.harness.store import StoreError, location
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.suite.gate import list_stale_warnings, read_gate
 from splitbrain.harness.suite.run import FALLBACK, OUTCOME, PromiseTestRun
@@ -75,6 +77,19 @@ __getattr__ = forward_names(__name__)
 def pytest_addoption(parser: pytest.Parser) -> None:
     title = "splitbrain: distributed systems under faults (`splitbrain test --help` groups these options)"
     add_options(parser.getgroup("splitbrain", title).addoption)
+
+
+def pytest_plugin_registered(plugin: object) -> None:
+    """Announce a night before pytest parses its options, which may be wrong."""
+    if not isinstance(plugin, pytest.Config):
+        return
+    arguments = [*map(str, plugin.invocation_params.args)]
+    with suppress(ValueError):  # a plugin that is passed to `pytest.main` comes before the configuration
+        arguments[:0] = [*plugin.getini("addopts"), *shlex.split(os.environ.get("PYTEST_ADDOPTS", ""))]
+    if "--nightly" in arguments:
+        from splitbrain.harness.night.start import announce_night
+
+        announce_night(arguments)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -114,10 +129,18 @@ def _add_stored_options(options: RunOptions, cleanup: ExitStack) -> RunOptions:
         if options.trust:
             raise WrongOption("--trust: it has no effect without --again")
         return options
+    from splitbrain.harness.execution.restoration import restore_run
     from splitbrain.harness.options import stored
     from splitbrain.harness.trust.search_path import allow_imports_near_file
 
-    directory = stored.find_run(options.again, options.store)
+    try:
+        directory = stored.find_run(options.again, options.store)
+    except WrongOption:
+        try:
+            restored = restore_run(Path(os.path.expanduser(options.again)))
+        except StoreError as error:
+            raise WrongOption(f"--again: {error}") from error
+        directory = stored.find_run(str(restored), options.store)
     cleanup.enter_context(allow_imports_near_file(directory, is_trusted=options.trust))
     # A worker of pytest-xdist reads the run too, and the link `latest` moves with the first new run.
     return replace(stored.add_options_of_run(options, directory), again=str(directory))

@@ -34,7 +34,7 @@ jobs:
       - name: Restore earlier nights
         uses: actions/cache/restore@v5
         with:
-          path: store
+          path: splitbrain-night
           key: night-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: night-
       - name: Night
@@ -42,32 +42,33 @@ jobs:
         env:
           OPTIONS: ${{ inputs.options }}
         run: |
-          rm -f store/index.html store/summary.md store/junit.xml # they are the last night's
           read -ra options <<< "$OPTIONS"
-          exec splitbrain night "${options[@]}"
+          exec splitbrain night --store=splitbrain-night "${options[@]}"
       - name: Publish the summary
         if: always()
-        run: (cat store/summary.md || echo "The night has no results. See the job's log.") >> "$GITHUB_STEP_SUMMARY"
+        run: (cat splitbrain-night/summary.md || echo "The night has no results. See the job's log.") >> "$GITHUB_STEP_SUMMARY"
       - name: Publish the index and the reports
         if: always()
         uses: actions/upload-artifact@v6
         with:
-          name: night
+          name: splitbrain-night # `gh run download` unpacks it where the summary's commands expect it
           retention-days: 14
           path: | # Other files are raw, and may have secrets. [0-9] leaves out the links named `latest`.
-            store/index.html
-            store/summary.md
-            store/junit.xml
-            store/nights/[0-9]*/index.html
-            store/*/[0-9]*/report.html
-            store/*/[0-9]*/issue.md
-            store/*/[0-9]*/issues/*/issue.md
+            splitbrain-night/index.html
+            splitbrain-night/summary.md
+            splitbrain-night/junit.xml
+            splitbrain-night/nights/[0-9]*/index.html
+            splitbrain-night/*/[0-9]*/report.html
+            splitbrain-night/*/[0-9]*/portability/report.html
+            splitbrain-night/*/[0-9]*/portability/issue.md
+            splitbrain-night/*/[0-9]*/issue.md
+            splitbrain-night/*/[0-9]*/issues/*/issue.md
       - name: Delete all but the last runs of each test
         if: always()
-        run: splitbrain clean --keep=3 store
+        run: splitbrain clean --keep=3 --max-size=2GB splitbrain-night
       - name: Save the store for the next night
         if: always()
         uses: actions/cache/save@v5
         with:
-          path: store
+          path: splitbrain-night
           key: night-${{ github.run_id }}-${{ github.run_attempt }}

@@ -234,7 +234,7 @@ def _find_histories(path: Path) -> list[Path]:
     """Return the runs or history files at a path, which may be a store."""
     if not path.is_dir() or (path / "history.jsonl").exists():
         return [path]
-    return files.runs_in(path)
+    return files.runs_in(path) or [*path.glob("report.html")]
 
 
 def _build_checker(

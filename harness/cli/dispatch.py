@@ -59,6 +59,10 @@ def _dispatch(arguments: Sequence[str] | None) -> int:
         from splitbrain.harness.cli.pytest_session import run_test_command
 
         return run_test_command(words[1:])
+    if words[:1] == ["night"]:
+        from splitbrain.harness.night.start import announce_night
+
+        announce_night(words[1:])
     if arguments is None and words[:1] == ["check"]:
         tune_process_for_checking()
     options = _build_parser(is_check=words[:1] == ["check"]).parse_args(words)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import argparse
+import dataclasses
 import sys
 import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 from msgspec.structs import replace
 
@@ -15,22 +17,26 @@ from splitbrain.harness.cli import scripts
 from splitbrain.harness.cli._output import BROKEN_INPUT, CommandError, print_lines
 from splitbrain.harness.crash_images import image, thorough
 from splitbrain.harness.crash_images.adapter_state import find_state_problem
-from splitbrain.harness.execution import find_missing_run_dependency
+from splitbrain.harness.crash_images.recording import NoImages
+from splitbrain.harness.execution import MissingDependency, find_missing_run_dependency
 from splitbrain.harness.execution.images import write_repeats
 from splitbrain.harness.faults.kinds.images import CrashImageRecord
 from splitbrain.harness.faults.kinds.narration import Narration
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.keeping.images import ImageExperiment
 from splitbrain.harness.night.trial import delete_node_data
 from splitbrain.harness.options import WrongOption
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.checking import pick_most_severe_outcome
-from splitbrain.harness.store import Results, formats, redaction
-from splitbrain.harness.store.errors import UnwritableStore, make_unwritable_error
+from splitbrain.harness.store import Results, formats, marking, redaction
+from splitbrain.harness.store.errors import UnwritableStore
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.store.signatures import shows_symptom
 from splitbrain.harness.trust import TrustRequired
+
+_Run = tuple[Path, Results]
 
 _RUNS = 3
 """How often an image is tried without `--budget`. A failure may depend on which node is elected."""
@@ -42,9 +48,11 @@ def replay_image(options: argparse.Namespace) -> int:
     if not options.trust:
         raise TrustRequired(file, "crash image", file.name, "holds the nodes' files, which can name commands")
     source = file.resolve()  # the first run moves the link in store/latest/crash.image
-    with _create_scratch_directory(options.store) as scratch:
+    with marking.open_scratch_directory(options.store) as scratch:
         unpacked = Path(scratch, "image").resolve()
         header = _apply_options(options, _unpack(file, unpacked))
+        if not header.has_files:
+            return _replay_place(options, source, header)
         run = thorough.build_run(unpacked, header)
         if (problem := find_state_problem(run.test.system, header.adapter_state)) is not None:
             raise CommandError(f"{file}: its adapter's state is damaged: {problem}", BROKEN_INPUT)
@@ -56,33 +64,51 @@ def replay_image(options: argparse.Namespace) -> int:
                 print_lines(
                     f"At {fault.begin_ns / 1e9:.3f} s, {fault.record.narrate(Narration(run.test.nodes))}."
                 )
-        runs = _run_until_failure(options, unpacked, header)
+        runs = _run_until_failure(options, header, partial(_start_on_image, options.store, unpacked, header))
         directory, results = runs[-1]
-        judged = sum(one.outcome in store.KEPT | store.FAILED for _, one in runs)
         if _has_symptom(results, header):
             image.copy_image(source, directory / CRASH_IMAGE)
-            write_repeats(directory, history, header.symptom, judged, 1)
-            print_lines(f"the failure returned: {format_title(header.symptom)}")
-        else:
-            worst = pick_most_severe_outcome(one.outcome for _, one in runs)
-            directory, results = next(one for one in runs if one[1].outcome == worst)
-            what = "the failure did not return" if judged else "it is unknown whether the failure returns"
-            print_lines(f"{what}: {format_title(header.symptom)}")
-            scripts.print_other_failures(one for _, one in runs)
+    return _report_run(options, *_conclude(runs, header))
+
+
+def _replay_place(options: argparse.Namespace, file: Path, header: image.Header) -> int:
+    """Crash new recordings at the place of an image that lacks the nodes' files."""
+    scripts.require_secrets(header.record, file)
+    print_lines("A report does not carry the nodes' files, so a new run is crashed at the same place.")
+    experiment = dataclasses.replace(ImageExperiment.read(file), spec=header.record)
+    try:
+        runs = _run_until_failure(options, header, partial(experiment.run, options.store, is_known=True))
+    except MissingDependency as error:
+        raise WrongOption(str(error)) from error
+    except NoImages as error:
+        message = f"it is unknown whether the failure returns: {error}"
+        raise CommandError(message, store.EXIT_CODES["unknown"]) from error
+    return _report_run(options, *_conclude(runs, header))
+
+
+def _conclude(runs: list[_Run], header: image.Header) -> _Run:
+    """Say whether the failure has returned, and return the most telling run."""
+    directory, results = runs[-1]
+    judged = sum(one.outcome in store.KEPT | store.FAILED for _, one in runs)
+    if _has_symptom(results, header):
+        if (directory / CRASH_IMAGE).exists():  # a new recording may fail before any crash
+            write_repeats(directory, History.read(directory / "history.jsonl"), header.symptom, judged, 1)
+        print_lines(f"the failure returned: {format_title(header.symptom)}")
+        return directory, results
+    what = "the failure did not return" if judged else "it is unknown whether the failure returns"
+    print_lines(f"{what}: {format_title(header.symptom)}")
+    scripts.print_other_failures(one for _, one in runs)
+    worst = pick_most_severe_outcome(one.outcome for _, one in runs)
+    return next(one for one in runs if one[1].outcome == worst)
+
+
+def _report_run(options: argparse.Namespace, directory: Path, results: Results) -> int:
     results = write_results_and_report(directory, results)
     index.update_or_print_error(options.store, sys.stderr)
     if (directory / "issue.md").exists():
         print_lines(f"issue:  {directory / 'issue.md'}")
     print_lines(f"report: {directory / 'report.html'}")
     return store.EXIT_CODES[results.outcome]
-
-
-def _create_scratch_directory(root: Path) -> TemporaryDirectory[str]:
-    try:
-        root.mkdir(parents=True, exist_ok=True)
-        return TemporaryDirectory(prefix=".image-", dir=root)
-    except OSError as error:
-        raise make_unwritable_error(root, error) from error
 
 
 def _unpack(file: Path, directory: Path) -> image.Header:
@@ -107,15 +133,20 @@ def _apply_options(options: argparse.Namespace, header: image.Header) -> image.H
     return replace(header, record=replace(record, command=command), symptom=options.symptom or header.symptom)
 
 
+def _start_on_image(root: Path, unpacked: Path, header: image.Header) -> _Run:
+    directory = store.create_run_directory(root, header.record.name).resolve()
+    with store.hold_run_lock(directory):
+        results = thorough.check_cluster(unpacked, header, directory)
+        store.write_results(directory, results)
+    return directory, results
+
+
 def _run_until_failure(
-    options: argparse.Namespace, unpacked: Path, header: image.Header
-) -> list[tuple[Path, Results]]:
+    options: argparse.Namespace, header: image.Header, run: Callable[[], _Run]
+) -> list[_Run]:
     deadline, runs = time.monotonic() + scripts.parse_budget(options, 0.0), []
     while True:
-        directory = store.create_run_directory(options.store, header.record.name).resolve()
-        with store.hold_run_lock(directory):
-            results = thorough.check_cluster(unpacked, header, directory)
-            store.write_results(directory, results)
+        directory, results = run()
         runs.append((directory, results))
         why = f": {results.summary}" * (results.outcome != "valid")
         print_lines(f"run {len(runs)}: {results.outcome}{why}")

@@ -56,5 +56,7 @@ def add_keep_command(commands: Any) -> None:
 
 def _run_keep(options: argparse.Namespace) -> int:
     from splitbrain.harness.cli._keeping import keep_run
+    from splitbrain.harness.execution.restoration import restore_run
 
+    options.source = restore_run(options.source)
     return keep_run(options)

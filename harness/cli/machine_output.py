@@ -62,6 +62,7 @@ def add_results(document: Document, path: Path, results: Results) -> None:
     """Add the results of one run or history file."""
     import msgspec
 
+    from splitbrain.harness.store.coverage import collect_findings
     from splitbrain.harness.store.fallback import read_fallback
     from splitbrain.harness.store.former_names import get_symptom_name, map_symptom_names
     from splitbrain.harness.store.signatures import (
@@ -92,6 +93,7 @@ def add_results(document: Document, path: Path, results: Results) -> None:
             "symptoms": list_failure_signatures(results),
             "keys": list_keys(results) if names else [],
             "allowed_keys": list_allowed_keys(results),
+            "findings": collect_findings(results.verdicts),
             **fields,
         }
     )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import shlex
 import signal
+from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, ExitStack, closing, nullcontext, suppress
 from dataclasses import replace
@@ -16,6 +17,8 @@ from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.store.location import find_default_store
 
 from splitbrain.harness import trust
 from splitbrain.harness.cli import machine_output
@@ -26,6 +29,7 @@ from splitbrain.harness.night import plan
 from splitbrain.harness.night.creation import create_night_record
 from splitbrain.harness.night.creation import plan_night as plan_night
 from splitbrain.harness.night.plan import PlanError
+from splitbrain.harness.night.start import explain_failed_start, publish_night
 from splitbrain.harness.options import RunOptions, add_option_groups, read_options, resolve, stored
 from splitbrain.harness.options.fault_plans import describe_with_plan_line
 from splitbrain.harness.options.numbers import parse_count
@@ -111,7 +115,6 @@ def _run_night_command(options: argparse.Namespace) -> int:
 
 def _list_or_run_night(options: argparse.Namespace, resources: ExitStack) -> int:
     from splitbrain.harness.hunt import nightly
-    from splitbrain.harness.night.scheduler import Scheduler
 
     run = read_options(options)
     root = Path(run.store)
@@ -126,19 +129,9 @@ def _list_or_run_night(options: argparse.Namespace, resources: ExitStack) -> int
                 )
             _print_fallback_notices([night, *hunts])
             return 0
-        machines = resources.enter_context(open_worker_pool(options))
-        if options.resume:
-            writer = _open_night_to_resume(root, options)
-        else:
-            writer = record.create_night(root, *_plan_night_and_hunts(run, options.plan))
-        try:
-            if options.resume and not options.trust:
-                _check_night_is_trusted(writer)
-            scheduler = Scheduler(writer, root, machines)
-            print_world_warnings([*writer.record.entries, *nightly.iter_remaining_hunt_trials(writer)], root)
-        except BaseException:
-            writer.close()
-            raise
+        with explain_failed_start(root):
+            machines = resources.enter_context(open_worker_pool(options))
+            writer, scheduler = _open_night(options, root, machines)
     except (StoreError, TrustRequired) as error:
         raise CommandError(str(error)) from error
     signal.signal(signal.SIGTERM, interrupt_on_sigterm)
@@ -149,12 +142,35 @@ def _list_or_run_night(options: argparse.Namespace, resources: ExitStack) -> int
         return _run_night_and_print_outcomes(scheduler, writer, root, run_hunts)
     finally:
         writer.close()
+        if writer.record.finished is None:  # a hunt's last update shows the night as running
+            publish_night(root)
         for one in (
             [*map(record.read, record.list_hunts(writer.folder)), writer.record] if options.json else ()
         ):
             machine_output.add_night(options.document, one, root)
         if options.json:
             add_failures(options.document, root, writer.folder)
+
+
+def _open_night(
+    options: argparse.Namespace, root: Path, machines: WorkerPool
+) -> tuple[NightRecordWriter, Scheduler]:
+    from splitbrain.harness.hunt import nightly
+    from splitbrain.harness.night.scheduler import Scheduler
+
+    if options.resume:
+        writer = _open_night_to_resume(root, options)
+    else:
+        writer = record.create_night(root, *_plan_night_and_hunts(read_options(options), options.plan))
+    try:
+        if options.resume and not options.trust:
+            _check_night_is_trusted(writer)
+        scheduler = Scheduler(writer, root, machines)
+        print_world_warnings([*writer.record.entries, *nightly.iter_remaining_hunt_trials(writer)], root)
+    except BaseException:
+        writer.close()
+        raise
+    return writer, scheduler
 
 
 def print_world_warnings(entries: Iterable[EntryRecord], root: Path) -> None:
@@ -232,7 +248,7 @@ def format_resume_hint(command: str, root: Path, run_trust_checks: Callable[[], 
 
     The hint includes `--trust` if calling `run_trust_checks` raises TrustRequired.
     """
-    place = [] if root == Path("store") else [f"--store={root}"]
+    place = [] if root == find_default_store() else [f"--store={root}"]
     flag = trust.list_trust_flag_if_required(run_trust_checks)
     return f"continue it with {shlex.join(['splitbrain', command, '--resume', *place, *flag])}"
 
@@ -257,6 +273,7 @@ def _run_night_and_print_outcomes(
     print_line(f"{planned}, {scheduler.compute_remaining_seconds() / 60:.0f} min: {writer.folder}")
     _print_fallback_notices([scheduler.record])
     try:
+        publish_night(root)
         of_hunts = run_hunts()
         for entry in scheduler.run_entries():
             # The summary counts these, which may be hundreds.
@@ -335,8 +352,11 @@ def format_entry_outcome(entry: EntryRecord) -> str:
         return f"{entry.outcome}: {_format_entry_name(entry)}"
     if entry.known is not None and not entry.failures:
         return f"{entry.outcome}, a known result: {_format_entry_name(entry)}: {entry.known.sentence}"
-    failed, done = sum(outcome not in KEPT for outcome in entry.outcomes), len(entry.outcomes)
-    often = f" in {failed} of {done} runs" if done > 1 else ""
+    runs = [run for run in entry.runs if run.outcome is not None]
+    alike = [run for run in runs if run.outcome == entry.outcome]
+    often = f" in {len(alike)} of {len(runs)} runs" if len(runs) > 1 else ""
+    others = Counter(run.outcome for run in runs if run.outcome not in (entry.outcome, *KEPT))
+    often += "".join(f", {outcome} in {count}" for outcome, count in others.items())
     often += format_standings([standing for run in entry.runs for standing in run.standings])
     return f"{entry.outcome}{often}: {_format_entry_name(entry)}: {entry.summary}"
 

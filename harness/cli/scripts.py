@@ -6,6 +6,7 @@ The functions raise the errors that `harness.cli.dispatch` reports.
 from __future__ import annotations
 
 import argparse
+import itertools
 import re
 import shlex
 import sys
@@ -34,6 +35,7 @@ from splitbrain.harness.keeping.changes import apply_agent_and_settings as apply
 from splitbrain.harness.night.plan import PlanError, parse_duration
 from splitbrain.harness.night.trial import delete_node_data
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.report.embedded_run import is_restored
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.responses import format_response_lines
 from splitbrain.harness.results import write_results_and_report
@@ -59,11 +61,12 @@ from splitbrain.harness.shrinking.search import (
     TrialsCannotRun,
     run_search,
 )
-from splitbrain.harness.store import night, paths, redaction
+from splitbrain.harness.store import marking, night, ownership, paths, redaction
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.failures import list_all_failures
 from splitbrain.harness.store.former_names import list_matching_keys, map_symptom_names, translate_name
 from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.store.spec import BaseSpec
 from splitbrain.harness.trust import search_path
 from splitbrain.harness.verdict import LATE
 from splitbrain.harness.worlds.catalogue import get_world_traits
@@ -98,6 +101,15 @@ def parse_budget(options: argparse.Namespace, default: float) -> float:
         return default if options.budget is None else parse_duration(options.budget)
     except PlanError as error:
         raise WrongOption(f"--{error}") from error
+
+
+def require_secrets(spec: BaseSpec, file: Path) -> None:
+    """Raise WrongOption if a file that came from a report would run with a placeholder for a secret."""
+    if is_restored(file.parent) and (option := redaction.name_hidden_option(spec)):
+        remedy = f"give {option} to `splitbrain replay`"
+        if not option.startswith(("--setting", "--agent")):
+            remedy = f"give {option} to `splitbrain test --again`"
+        raise WrongOption(f"{file}: a report carries no secrets; {remedy}")
 
 
 def _require_dependencies(script: Scenario) -> None:
@@ -223,6 +235,7 @@ def _load_script_with_variants(options: argparse.Namespace, path: Path) -> list[
     script = scenario.read(path)
     if not options.trust:
         scenario.check_trust(script, path)
+    require_secrets(script, path)
     recorded = candidates.get_script(script)
     _choose_symptom(options.symptom, [recorded.symptom], path, {})
     script = msgspec.structs.replace(script, script=msgspec.structs.replace(recorded, runs=0, failures=0))
@@ -281,15 +294,17 @@ def _choose_symptom(
 
 
 def _get_generated_test_path(out: Path) -> Path:
-    return out.with_name(
-        night.TEST if out.name == night.SMALL else "test_" + re.sub(r"\W", "_", out.stem) + ".py"
-    )
+    """Return a path beside `out` that no test of the user's has."""
+    stem = Path(night.TEST).stem if out.name == night.SMALL else "test_" + re.sub(r"\W", "_", out.stem)
+    names = chain([f"{stem}.py"], (f"{stem}_{number}.py" for number in itertools.count(2)))
+    return next(filter(ownership.may_write, map(out.with_name, names)))
 
 
 def _save_script(script: Scenario, out: Path) -> None:
     scenario.write(script, out)
     test = _get_generated_test_path(out)
     paths.write_atomically(test, format_script_as_pytest_test(script, test).encode())
+    marking.hide_from_pytest(test.parent)
 
 
 class _SearchProgressReporter:

@@ -182,6 +182,11 @@ def add_simulation_commands(commands: Any) -> None:
 
 
 def _run_with_scenario_import_path(command: Command, options: argparse.Namespace) -> int:
+    from splitbrain.harness.execution.restoration import restore_run
+
+    if not str(options.scenario).isdecimal():
+        found = restore_run(Path(options.scenario))
+        options.scenario = found if isinstance(options.scenario, Path) else str(found)
     with search_path.allow_imports_near_file(Path(options.scenario), is_trusted=options.trust):
         try:
             return command(options)
@@ -356,6 +361,7 @@ def _run_replay(options: argparse.Namespace) -> int:
         if not options.trust:
             check_trust(scenario, options.scenario, options.world)
         scenario = scripts.apply_replay_options(options, scenario)
+        scripts.require_secrets(scenario, options.scenario)
         world = options.world or scenario.world
         if scenario.script is not None:
             return scripts.replay_script(options, scenario, world)
@@ -408,7 +414,7 @@ def _run_shrink(options: argparse.Namespace) -> int:
 
 
 def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
-    from splitbrain.harness.cli import _repeats
+    from splitbrain.harness.cli import _repeats, scripts
     from splitbrain.harness.scenarios import formatting
     from splitbrain.harness.scenarios.names import make_file_stem
     from splitbrain.harness.scenarios.scenario import check_trust, read, simulate, suggest_trust_flag, write
@@ -448,6 +454,7 @@ def _shrink_operations(options: argparse.Namespace, path: Path) -> int:
                 raise WrongOption(f"--operations: {path} is a fault script, which has none")
             if not options.trust:
                 check_trust(scenario, path)
+            scripts.require_secrets(scenario, path)
     except ValueError as error:
         raise CommandError(str(error)) from error
     out = options.out or path.with_suffix(".small.json")

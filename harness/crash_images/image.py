@@ -55,6 +55,8 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     writes: list[Write] = []
     """What an image of 0.4.0 has in place of `life`."""
     life: Life | None = None
+    has_files: bool = True
+    """False if the image was restored from a report. No cluster can start on it."""
 
 
 def save_node(recording: Recording, disk: RebuiltDisk, node: str, point: Point, home: Path) -> list[str]:

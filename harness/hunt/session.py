@@ -12,13 +12,15 @@ from splitbrain.harness import index, report, store
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
-from splitbrain.harness.hunt import trials
+from splitbrain.harness.hunt import durability, trials
 from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.places import PlaceSearch
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
+from splitbrain.harness.index.failures import FailureGroup
 from splitbrain.harness.index.problems import list_problems
+from splitbrain.harness.keeping.sightings import publish_sightings
 from splitbrain.harness.night.creation import read_kept_failures
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.work import create_trial_pool
@@ -100,6 +102,15 @@ def run_hunt(
                 indexed = time.monotonic()
 
 
+def _list_runs_without_report(group: FailureGroup, root: Path) -> list[Path]:
+    """Return the runs that a failure's commands may name, and that an artifact would lack."""
+    names = [group.smallest_run_directory, group.example_run_directory]
+    if group.control is not None and group.fails_without_faults:
+        names.append(group.control.folder)
+    runs = (root / name for name in dict.fromkeys(names) if name)
+    return [run for run in runs if (run / "history.jsonl").exists() and not (run / "report.html").exists()]
+
+
 def _write_issues(record: NightRecord, root: Path, print_line: Callable[[str], None]) -> None:
     """Give each problem's best run a report and an issue, even if it looked like a repeat when it ended."""
     has_new_reports = False
@@ -109,11 +120,14 @@ def _write_issues(record: NightRecord, root: Path, print_line: Callable[[str], N
             if not (directory / "history.jsonl").exists():  # `splitbrain clean` has deleted it
                 continue
             try:
-                if not (directory / "report.html").exists():
-                    report.write(directory)
+                for run in _list_runs_without_report(group, root):
+                    report.write(run)
                     has_new_reports = True
+                directory = group.find_best_run(root)
                 if group.variants or find_issue(directory, group.name) is None:
                     write_issue(directory, group.name, [*group.keys])
+                if group is problem and problem.standing.status != "open":
+                    publish_sightings(record, problem, root)
             except Exception as error:  # no error may hide the hunt's result
                 print_line(f"{directory}: no issue: {describe_exception(error)}")
     if has_new_reports:
@@ -131,6 +145,7 @@ def _record_choices(record: NightRecord, space: TrialSpace, images: ImageShare) 
             "a majority served nothing during such faults; set `failover` to the time that it needs"
         )
     futile |= images.explain_absence()
+    futile |= durability.explain_absence(space, record.budget_seconds)
     news = {kind: why for kind, why in futile.items() if kind not in hunt.left_out}
     hunt.features, hunt.left_out = space.choices_by_category, {**space.left_out, **futile}
     hunt.features["faults"] = [one for one in hunt.features["faults"] if one not in futile]

@@ -49,10 +49,12 @@ def build_sections(view: NightView) -> dict[str, list[Card]]:
     for failure in view.failures:
         sections[HEADINGS[failure.status]].append(_build_failure_card(view, failure))
     for tally in view.kept:
-        if not tally.failed:
+        if tally.kept.stale:
+            sections[NO_VERDICT].append(_build_kept_card(tally))
+        elif not tally.failed:
             heading = FIXED if tally.kept.status == "fixed" else HEADINGS["open"]
             sections[heading].append(_build_kept_card(tally))
-    sections[NO_VERDICT] = [_build_doubt_card(view, bug) for bug in view.doubts]
+    sections[NO_VERDICT] += [_build_doubt_card(view, bug) for bug in view.doubts]
     for bug in view.absent_failures:
         if not is_old_fix(view, bug):
             sections[FIXED if bug.status == "fixed" else NOT_SEEN].append(_build_absent_card(view, bug))
@@ -105,9 +107,12 @@ def _describe_blind_spots(view: NightView, failure: ListedFailure) -> Iterator[s
 
 def _build_kept_card(tally: KeptTally) -> Card:
     kept = tally.kept
+    badge = (
+        "may have stopped failing" if kept_notes.has_stopped_failing(tally) else f"marked as {kept.status}"
+    )
     return Card(
         format_title(next(iter(kept.keys), kept.name)),
-        "may have stopped failing" if kept_notes.has_stopped_failing(tally) else f"marked as {kept.status}",
+        "stale" if kept.stale else badge,
         paragraphs=[
             f"Kept as {kept.name}: {kept.reason}",
             kept_notes.describe_results(tally),

@@ -22,6 +22,7 @@ from splitbrain.harness.index.failures import FailureGroup as FailureGroup
 from splitbrain.harness.index.failures import format_duration as format_duration
 from splitbrain.harness.index.listing import build_hunt_failure, list_portability_findings
 from splitbrain.harness.index.problems import list_problems
+from splitbrain.harness.index.remarks import list_remarks
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
@@ -325,6 +326,8 @@ def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) 
         for group in summary.red_failures
     ]
     topics = [terminal.list_kept_notes(summary.kept), *list_terminal_topics(summary, root)]
+    remarks = list_remarks(root, summary.run_directories, {*summary.run_directories})
+    topics.insert(1, [remark.format_note() for remark in remarks])
     findings = list_portability_findings(root, summary.run_directories)
     topics.append(terminal.list_portability_notes(root, findings))
     return terminal.format_screen(summary.format_head(), blocks, topics)

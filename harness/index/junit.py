@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator
+from datetime import datetime
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element, SubElement
 
@@ -49,9 +50,21 @@ def format_junit(view: NightView) -> str:
     coverage = [f"{heading}: {text}" for one in view.hunts for heading, text in one.coverage_sections]
     if lines := [*view.fallback_notices, *coverage]:
         SubElement(suite, "system-out").text = _sanitize_for_xml("\n".join(lines))
+    return _format_suite(suite, sum(run.seconds for run in view.runs))
+
+
+def format_error(message: str, time: datetime) -> str:
+    """Return the contents of junit.xml for a night that did not start."""
+    suite = Element("testsuite", name="splitbrain", timestamp=f"{time:%Y-%m-%dT%H:%M:%S}")
+    case = SubElement(suite, "testcase", classname="splitbrain", name="night")
+    SubElement(case, "error", type="setup failed", message=_sanitize_for_xml(message))
+    return _format_suite(suite, 0.0)
+
+
+def _format_suite(suite: Element, seconds: float) -> str:
     for attribute, tag in _COUNTS.items():
         suite.set(attribute, str(sum(1 for _ in suite.iter(tag))))
-    suite.set("time", f"{sum(run.seconds for run in view.runs):.3f}")
+    suite.set("time", f"{seconds:.3f}")
     suites = Element("testsuites")
     suites.append(suite)
     ElementTree.indent(suites)
@@ -95,6 +108,7 @@ def _add_test_case(
             if one not in run.list_causes() and how == "failure"
         ]
         lines += filter(None, (failure.describe_standing(()) for failure in problems))
+        lines += [kept.mismatch for kept in run.standings if kept.mismatch not in "\n".join(lines)]
         report = f"{run.run}/report.html"
         lines.append(run.run if run.causes and not (view.store.root / report).exists() else report)
         element.text = _sanitize_for_xml("\n".join(lines))
@@ -104,6 +118,8 @@ def _add_test_case(
 
 def _list_missing_verdicts(view: NightView) -> Iterator[tuple[str, str]]:
     """Yield a name and a message for each reason, other than a run's outcome, why the night is no pass."""
+    if view.is_running:
+        yield "night", words.NOT_ENDED
     if (missing := find_missing_world(view.records)) is not None:
         yield "real processes", missing.reason
     elif view.has_ended and not view.runs:

@@ -26,7 +26,7 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.index import digests
 from splitbrain.harness.index.digests import RunSummary, RunSummaryFile
-from splitbrain.harness.store import NewerFormat, StoreError, TestRecord, file_locks, paths
+from splitbrain.harness.store import NewerFormat, StoreError, TestRecord, file_locks, ownership, paths
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import FOLDER as FOLDER
 from splitbrain.harness.store.night import NightRecord
@@ -176,7 +176,8 @@ def _read_new_runs(
     """
     new: list[RunSummary] = []
     unjudged: list[UncheckedRun] = []
-    unread = sorted(directories - indexed.keys(), key=lambda run: run.rpartition("/")[2])
+    unread = [run for run in directories - indexed.keys() if _is_local_run(root / run)]
+    unread.sort(key=lambda run: run.rpartition("/")[2])
     find_night = _make_run_to_night_lookup(root, indexed.values()) if unread else None
     for run in unread:
         assert find_night is not None
@@ -195,6 +196,12 @@ def _read_new_runs(
         except StoreError as error:
             unjudged.append(UncheckedRun(run, "damaged", str(error), test))
     return new, unjudged
+
+
+def _is_local_run(directory: Path) -> bool:
+    """Return False for a foreign directory, and for a run of which only the report was downloaded."""
+    has_data = any(os.path.lexists(directory / name) for name in ("test.json", "history.jsonl"))
+    return ownership.is_run(directory) and (has_data or not os.path.exists(directory / "report.html"))
 
 
 def _revise_standings(

@@ -26,9 +26,15 @@ def format_markdown(view: NightView) -> str:
 
 def _format_markdown_lines(view: NightView) -> Iterator[str]:
     word, tone, why = words.build_headline(view)
-    yield f"### {_MARKS[tone]} {word}"
+    mark = "⏳" if view.is_running and tone == "good" else _MARKS[tone]
+    yield f"### {mark} {word}"
     yield ""
     yield " ".join(map(escape_markdown, [why, *words.describe_plan_progress(view)]))
+    if view.nights:
+        noun = "Hunt" if view.hunt else "Night" if view.planned else "Runs"
+        yield f"\n{noun} of {words.format_date_and_time(view.nights[-1].name)}."
+    if view.is_running:
+        yield words.NOT_ENDED
     for notice in view.fallback_notices:
         yield f"\n⚠️ {escape_markdown(notice)}"
     if view.claims:
@@ -41,6 +47,8 @@ def _format_markdown_lines(view: NightView) -> Iterator[str]:
         yield f"\n#### {heading}"
         for card in cards:
             yield from _format_card(card)
+    for remark in view.remarks:
+        yield f"\n**{remark.heading}:** {_format_prose(remark.sentence)}"
     for finding in view.log_findings:
         place = escape_markdown(f"{finding.log}:{finding.error.line}")
         yield f"\n**Logged: {escape_markdown(finding.error.title)}.** {finding.description} {place}"

@@ -86,14 +86,20 @@ def format_failure(
 
 
 def list_kept_notes(tallies: Sequence[KeptTally]) -> list[Note]:
-    """Return a note for each open failure. Those that call for action come first."""
+    """Return a note for each open or stale failure. Those that call for action come first."""
     ordered = sorted(
-        (tally for tally in tallies if tally.kept.status == "open"),
-        key=lambda tally: (not kept_notes.has_stopped_failing(tally), not tally.unchecked, not tally.failed),
+        (tally for tally in tallies if tally.kept.status == "open" or tally.kept.stale),
+        key=lambda tally: (
+            not tally.kept.stale,
+            not kept_notes.has_stopped_failing(tally),
+            not tally.unchecked,
+            not tally.failed,
+        ),
     )
     return [
         wrap(
-            f"OPEN: {tally.kept.name}. {kept_notes.describe_results(tally)} "
+            f"{'STALE' if tally.kept.stale else 'OPEN'}: {tally.kept.name}. "
+            f"{kept_notes.describe_results(tally)} "
             f"{kept_notes.describe_blind_spot(tally)}",
             3,
         )

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
 from splitbrain.harness import store
-from splitbrain.harness.index import digests, nights
+from splitbrain.harness.index import digests, nights, unstarted
 from splitbrain.harness.store import StoreError, formats, marking, ownership, paths
 from splitbrain.harness.store.errors import format_error_without_store_hint
 
@@ -119,7 +119,8 @@ def _write_pages(snapshot: StoreSnapshot, names: Sequence[str]) -> None:
     last = build_night_view(snapshot)
     for folder in folders[-1:]:
         _write_night_files(folder, last, is_night_directory=True)
-    _write_night_files(snapshot.root, last, is_night_directory=False)
+    if not unstarted.has_notice(snapshot.root):
+        _write_night_files(snapshot.root, last, is_night_directory=False)
 
 
 def _write_night_files(folder: Path, view: NightView, *, is_night_directory: bool) -> None:

@@ -24,20 +24,23 @@ from splitbrain.harness.index.listing import (
     list_portability_findings,
 )
 from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedRun
+from splitbrain.harness.index.remarks import Remark, list_remarks
 from splitbrain.harness.report.trust_advice import TRUST_ADVICE, advise_on_trust, may_need_trust_flag
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store.commands import format_short_command
+from splitbrain.harness.store.commands import format_published_command
 from splitbrain.harness.store.commands import shorten_path as shorten_path
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
-from splitbrain.harness.store.night import TEST, NightRecord
+from splitbrain.harness.store.night import SMALL, TEST, NightRecord
 from splitbrain.harness.store.signatures import LACKS_EVIDENCE
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 SCENARIO = "scenario.json"
 """The name of the scenario file in the directory of a simulated run."""
+_RECENT_RUNS = 50
+"""How many runs are searched for remarks while each new run rewrites the page."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +71,7 @@ class NightView:
     """The problems that the night's runs have shown."""
     kept: Sequence[KeptTally] = ()
     claims: Sequence[ClaimResult] = ()
+    remarks: Sequence[Remark] = ()
 
     @property
     def has_ended(self) -> bool:
@@ -171,11 +175,13 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         (tally.kept.system, key) for tally in kept for key in tally.kept.keys if tally.kept.status == "open"
     }
     histories = [bug for bug in bugs if (bug.system, bug.symptom) not in shared]
+    is_running = planned is not None and record.is_running(directory / begins)
+    remarked = runs if planned is not None and not is_running else runs[-_RECENT_RUNS:]
     return NightView(
         store=snapshot,
         nights=shown,
         planned=planned,
-        is_running=planned is not None and record.is_running(snapshot.root / record.FOLDER / begins),
+        is_running=is_running,
         bugs=[bug for bug in bugs if not (bug.runs and unproven.issuperset(run.run for run in bug.runs))],
         grids=grid.build_grids(comparable, planned),
         lines=figures.collect_metric_series(comparable[-figures.SHOWN :]) if comparable else {},
@@ -186,6 +192,7 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         unproven_trials=unproven,
         failures=list_night_failures(snapshot.root, runs, groups, histories),
         kept=kept,
+        remarks=list_remarks(snapshot.root, (run.run for run in remarked), trials),
         claims=list_claim_results(planned),
     )
 
@@ -205,7 +212,7 @@ class SuggestedCommand(NamedTuple):
 def suggest_command(root: Path, bug: Bug, group: FailureGroup | None = None) -> SuggestedCommand | None:
     """Return the most useful command for investigating a bug, or None if all its runs were deleted.
 
-    In order of preference, the command runs the bug's regression test, replays the script with which a hunt
+    In order of preference, the command replays the bug's shrunk scenario or the script with which a hunt
     repeated it (`group`), shrinks its scenario, or repeats its run.
     """
     return _suggest_rerun(root, [*bug.runs, bug.last], group)
@@ -225,6 +232,7 @@ def _suggest_rerun(
 ) -> SuggestedCommand | None:
     """Return the command of `suggest_command` for a failure that these runs show."""
     there = [root / run.run for run in runs if (root / run.run).is_dir()]
+    there = [folder for folder in there if (folder / "report.html").exists()] or there  # CI publishes these
     replay = group.format_replay_command(root) if group else None
     if group and get_world_traits(group.example.world).is_simulated:  # its operations can be shrunk too
         there, replay = [root / str(group.smallest_run_directory), *there] if replay else there, None
@@ -233,6 +241,7 @@ def _suggest_rerun(
         how = "" if is_system_file(group.example.system) else " with --agent=PROGRAM"
         return SuggestedCommand(f"Repeat it, or check a fix{how}{advice}", replay)
     for name, title, words in (
+        (SMALL, "Repeat the smallest run that shows it", ["splitbrain", "replay"]),
         (TEST, "The smallest run that shows it, as a test", ["pytest"]),
         (SCENARIO, "Find the smallest run that shows it", ["splitbrain", "shrink"]),
     ):
@@ -240,12 +249,12 @@ def _suggest_rerun(
             continue
         for folder in there:
             if (folder / name).exists():
-                if name == SCENARIO and may_need_trust_flag(folder):
+                if name != TEST and may_need_trust_flag(folder):
                     title += TRUST_ADVICE
                 return SuggestedCommand(title, shlex.join([*words, shorten_path(folder / name)]))
     for folder in there:
         try:
-            command = format_short_command(store.read_test_record(folder).command, folder)
+            command = format_published_command(store.read_test_record(folder), folder)
             return SuggestedCommand(f"Run it again{advise_on_trust(command, folder)}", command)
         except (StoreError, FileNotFoundError):
             continue

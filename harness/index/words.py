@@ -48,6 +48,8 @@ _OUTCOMES: Mapping[Outcome, str] = {
 
 SYMBOLS: Mapping[Tone, str] = {"good": "✓", "kept": "✓", "bad": "✗", "doubt": "?"}
 
+NOT_ENDED = "It had not ended when this was written. If it no longer runs, it was killed."
+
 NOTHING_TESTED = "Nothing was tested"
 """The headline of a night in which no client operation was attempted."""
 
@@ -96,6 +98,8 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
         word, tone = f"No new failure, {len(view.failures)} open", "good"
     elif view.claims:
         word, tone = "All tested claims held", "good"
+    elif allowed := sum(run.outcome == "allowed" for run in runs):
+        word, tone = f"Nothing failed, but {pluralize(allowed, 'run')} had allowed anomalies", "good"
     elif view.planned is not None and any(entry.state == "skipped" for entry in view.planned.entries):
         word, tone = "All runs kept their promises", "good"
     else:

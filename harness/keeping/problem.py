@@ -14,7 +14,8 @@ from splitbrain.harness.faults.kinds import FaultRecord, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.timeline import SCRIPT, list_injected_faults
 from splitbrain.harness.history import BrokenHistory, History
-from splitbrain.harness.index.problems import find_problem, list_problems
+from splitbrain.harness.index.problems import find_problem
+from splitbrain.harness.keeping.sightings import Sightings, collect_sightings, read_sightings
 from splitbrain.harness.kept.entries import KeptFailure, Route
 from splitbrain.harness.kept.extent import Loss, measure_extent
 from splitbrain.harness.kept.matching import match_run
@@ -259,27 +260,29 @@ def _add_reruns(problem: Problem, repeated: RepeatedFailure) -> None:
 
 def _add_hunt(problem: Problem, directories: Sequence[Path]) -> None:
     """Add the keys and the faults of the trials that a hunt has listed as the same problem."""
-    if not is_in_store(problem.directory):
+    found = _find_in_hunts(problem, directories) or read_sightings(problem.directory, problem.key)
+    if found is None:
         return
+    problem.followers |= {*found.keys} - {*problem.keys, *found.causes}
+    problem.add_keys(found.keys)
+    problem.symptoms += found.keys
+    problem.foreign_keys |= {*found.keys_of_hunt} - {*problem.keys}
+    for seen in (run.to_observation() for run in found.runs):
+        # One trial is too little to accept a failure without any fault, which would hide all others.
+        if labels := problem.find_labels(seen):
+            problem.add_related_keys(seen)
+            problem.sightings.append(labels)
+
+
+def _find_in_hunts(problem: Problem, directories: Sequence[Path]) -> Sightings | None:
+    if not is_in_store(problem.directory):
+        return None
     root = problem.directory.parents[1]
     for hunt in _read_hunts(root):
-        groups = (find_problem(hunt, str(run.relative_to(root)), problem.key) for run in directories)
-        if (group := next(filter(None, groups), None)) is None:
-            continue
-        causes = {group.name, *(variant.name for variant in group.variants)}
-        problem.followers |= {*group.keys} - {*problem.keys} - causes
-        problem.add_keys(group.keys)
-        problem.symptoms += group.keys
-        problem.foreign_keys |= {key for other in list_problems(hunt) for key in other.keys} - {*problem.keys}
-        for run in group.list_runs():
-            seen = (
-                _read_observation(root / run.folder) if run.folder and run.outcome in store.FAILED else None
-            )
-            # One trial is too little to accept a failure without any fault, which would hide all others.
-            if seen and (labels := problem.find_labels(seen)):
-                problem.add_related_keys(seen)
-                problem.sightings.append(labels)
-        return
+        for run in directories:
+            if group := find_problem(hunt, str(run.relative_to(root)), problem.key):
+                return collect_sightings(hunt, group, root)
+    return None
 
 
 def _read_hunts(root: Path) -> Iterator[night.NightRecord]:

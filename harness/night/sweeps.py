@@ -24,6 +24,7 @@ from splitbrain.harness.night.cross_check import JudgedRun, NoRerun, cross_check
 from splitbrain.harness.night.gate import Gate
 from splitbrain.harness.night.runs import EntryRuns, RunRequest
 from splitbrain.harness.options import rerun
+from splitbrain.harness.report.embedded_run import refresh_archive
 from splitbrain.harness.scenarios import formatting, scenario
 from splitbrain.harness.shrinking import shrink
 from splitbrain.harness.simulation import sweep
@@ -144,3 +145,4 @@ def _shrink_failed_run(runs: EntryRuns, folder: Path) -> None:
     (folder / night.SCRIPT).write_text(formatting.format_timeline(smallest) + "\n")
     (folder / night.TEST).write_text(formatting.format_as_pytest_test(smallest, folder / night.TEST))
     marking.hide_from_pytest(folder)
+    refresh_archive(folder)

@@ -1,9 +1,9 @@
-"""Embeds a run's files in its report, so that the page alone is enough to check the run again.
+"""Embeds a run's files in its report, so that the page alone is enough to check or repeat the run.
 
     splitbrain check report.html
 
 The files are stored as a gzipped tar archive in base64. A page may be untrusted, so only the names in `FILES`
-are extracted, and none of them is executed.
+and `SCENARIOS` are extracted, and none of them is executed.
 """
 
 from __future__ import annotations
@@ -11,25 +11,32 @@ from __future__ import annotations
 import base64
 import gzip
 import io
+import os
 import re
 import shutil
 import tarfile
 import zlib
+from collections.abc import Mapping
 from pathlib import Path
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import files
+from splitbrain.harness.report.embedded_scenarios import SCENARIOS, read_public_scenarios
 from splitbrain.harness.store import (
     ADAPTER,
     WORKLOAD,
     StoreError,
     calls,
     formats,
+    paths,
     protocol_trace,
     repeats,
     setup_record,
 )
 from splitbrain.harness.store.public_files import PublicFiles
+
+SIGHTINGS = "sightings.json"
+"""What a hunt's other runs have shown of the run's problem (`harness.keeping.sightings`)."""
 
 FILES = (
     "test.json",
@@ -41,10 +48,16 @@ FILES = (
     calls.FILE,
     setup_record.FILE,
     repeats.FILE,
+    SIGHTINGS,
 )
+
+REPORT = "report.html"
+RESTORED = "restored"
+"""The name of an empty file in a run that was restored from its report (`harness.execution.restoration`)."""
 
 PACKED_MAX = 16 << 20
 """The size limit of the archive in bytes. Issue trackers accept attachments of up to 25 MB."""
+_ARCHIVE = re.compile(rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>')
 _ENTRIES_MAX = 1000
 _FORMAT_FILE = "format.json"
 _FORMAT_BYTES_MAX = 1 << 16
@@ -52,6 +65,10 @@ _FORMAT_BYTES_MAX = 1 << 16
 
 class NoEmbeddedRun(Exception):
     """An error for a page that has no usable embedded run. The message says why."""
+
+
+def is_restored(directory: Path) -> bool:
+    return os.path.isfile(directory / RESTORED) and os.path.isfile(directory / REPORT)
 
 
 def pack_run_files(directory: Path) -> str:
@@ -65,6 +82,12 @@ def pack_run_files(directory: Path) -> str:
 
 def pack_public_files(public: PublicFiles) -> str:
     """Do what `pack_run_files` does, for a run that is loaded already."""
+    scenarios = read_public_scenarios(public)
+    packed = _pack(public, scenarios)
+    return _pack(public, {}) if scenarios and not packed else packed
+
+
+def _pack(public: PublicFiles, scenarios: Mapping[str, bytes]) -> str:
     packed = io.BytesIO()
     with (
         gzip.GzipFile(fileobj=packed, mode="wb", compresslevel=6, mtime=0) as compressed,
@@ -77,7 +100,17 @@ def pack_public_files(public: PublicFiles) -> str:
             except (OSError, StoreError):
                 continue  # the page reports missing files
             _add_file(archive, name, data)
+        for name, data in scenarios.items():
+            _add_file(archive, name, data)
     return base64.b64encode(packed.getvalue()).decode() if packed.tell() <= PACKED_MAX else ""
+
+
+def refresh_archive(directory: Path) -> None:
+    """Put the run's present files into its report, if it has one. Raises OSError and StoreError."""
+    page = paths.require_safe_path(directory / REPORT)
+    text = page.read_bytes() if page.exists() else b""
+    if (found := _ARCHIVE.search(text)) and (packed := pack_run_files(directory)):
+        paths.write_atomically(page, text[: found.start(1)] + packed.encode() + text[found.end(1) :])
 
 
 def _add_file(archive: tarfile.TarFile, name: str, data: bytes) -> None:
@@ -91,9 +124,7 @@ def unpack_run_files(page: Path, directory: Path) -> None:
 
     Raises NoEmbeddedRun, NewerFormat, LimitExceeded or OSError.
     """
-    found = re.search(
-        rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.read_decompressed(page)
-    )
+    found = _ARCHIVE.search(files.read_decompressed(page))
     if found is None:
         raise NoEmbeddedRun("this is not a run's report, or it is from an older splitbrain")
     if not found[1]:
@@ -111,7 +142,7 @@ def unpack_run_files(page: Path, directory: Path) -> None:
                 data = archive.extractfile(entry) if entry.isfile() else None
                 if data is not None and entry.name == _FORMAT_FILE:
                     formats.reject_newer_format(page, data.read(_FORMAT_BYTES_MAX), formats.EMBEDDED_RUN)
-                elif data is not None and entry.name in FILES:
+                elif data is not None and entry.name in (*FILES, *SCENARIOS):
                     with (directory / entry.name).open("wb") as file:
                         shutil.copyfileobj(data, file)
     except (tarfile.TarError, EOFError, ValueError, RecursionError, gzip.BadGzipFile, zlib.error) as error:

@@ -9,7 +9,6 @@ Rules
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -19,8 +18,8 @@ from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report import pages, run_files
 from splitbrain.harness.report.expectations import describe_load
 from splitbrain.harness.report.formatting import format_seconds, pluralize
-from splitbrain.harness.report.issue_files import DIRECTORY, map_issue_paths
 from splitbrain.harness.report.issue_files import FILE as FILE
+from splitbrain.harness.report.issue_files import map_issue_paths
 from splitbrain.harness.report.key_log_lines import choose_key_lines
 from splitbrain.harness.report.markdown import Document
 from splitbrain.harness.report.operation_table import OperationRow, list_nearest_rows
@@ -28,7 +27,15 @@ from splitbrain.harness.report.reproduction import describe_client, list_injecti
 from splitbrain.harness.report.run_files import StoredRun, read_config_files
 from splitbrain.harness.report.services import FailedService, find_failed_service
 from splitbrain.harness.report.story import Analysis, Story, analyze, describe_restart
-from splitbrain.harness.store import FAILED, Results, StoreError, TestRecord, read_results, redaction
+from splitbrain.harness.store import (
+    FAILED,
+    Results,
+    StoreError,
+    TestRecord,
+    ownership,
+    read_results,
+    redaction,
+)
 from splitbrain.harness.store.failure_kinds import format_title, is_key
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.former_names import list_matching_keys
@@ -79,7 +86,7 @@ def write_issue(directory: Path, key: str, variants: Sequence[str] = ()) -> Path
 def write_issues(analysis: Analysis) -> None:
     """Replace the run's issues with one for each of its failures. Raises OSError."""
     run = analysis.run
-    shutil.rmtree(run.directory / DIRECTORY, ignore_errors=True)
+    ownership.remove_issues(run.directory)
     if run.test is None or run.results is None or run.results.outcome not in FAILED:
         (run.directory / FILE).unlink(missing_ok=True)  # a new check may have changed the verdict
         return

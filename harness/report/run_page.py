@@ -19,8 +19,8 @@ from splitbrain.harness.report.run_files import (
 )
 from splitbrain.harness.report.trust_advice import advise_on_trust
 from splitbrain.harness.store import FAILED
-from splitbrain.harness.store.commands import format_short_command
-from splitbrain.harness.store.coverage import list_untested
+from splitbrain.harness.store.commands import format_published_command, make_command_portable
+from splitbrain.harness.store.coverage import collect_findings, list_untested
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.public_files import PublicFiles
@@ -48,6 +48,8 @@ def write(directory: Path) -> Path:
     """
     from splitbrain.harness.report import issue, story
 
+    if embedded_run.is_restored(directory):  # a new report would lack the logs
+        return directory / embedded_run.REPORT
     analysis = story.analyze(load(directory))
     has_failed = analysis.run.results is not None and analysis.run.results.outcome in FAILED
     page = pages.write(directory / "report.html", _render(analysis, has_issue=has_failed))
@@ -74,7 +76,7 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
     scripts = {
         name: (_HERE / f"{name}.js").read_text(encoding="utf-8") for name in ("page", "logs", "protocol")
     }
-    command = format_short_command(run.test.command, run.directory) if run.test is not None else ""
+    command = format_published_command(run.test, run.directory) if run.test is not None else ""
     return pages.render(
         _HERE / "page.html",
         {**scripts, "bokeh": bokeh},
@@ -91,6 +93,7 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
         tone=tone,
         why=why,
         fallback_notices=format_fallback_notices([run.test.fallback] if run.test is not None else []),
+        findings=collect_findings(run.results.verdicts) if run.results is not None else {},
         untested=list_untested(run.results) if run.results is not None else [],
         responses=responses.summarize_responses(run),
         log_errors=_list_log_errors(run),
@@ -99,7 +102,9 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
         models=list(formatting.describe_consistency_models(run.results)),
         command=command,
         trust_advice=advise_on_trust(command, run.directory),
-        complete_command=shlex.join(run.test.command) if run.test is not None else "",
+        complete_command=shlex.join(make_command_portable(run.test, run.directory))
+        if run.test is not None
+        else "",
         bokeh=_compress_to_base64(bokeh.encode()),
         data=_compress_to_base64(_encode_json(data)),
         protocol=data.get("protocol"),

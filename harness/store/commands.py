@@ -1,4 +1,4 @@
-"""Shortens the command that repeats a stored run, by naming the run in place of its options."""
+"""Formats the command that repeats a stored run, so that it is short and works in another checkout."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from itertools import takewhile
 from pathlib import Path
 
+from splitbrain.harness.store.records import TestRecord
 from splitbrain.harness.store.redaction import HIDDEN, has_named_secret, redact_argument
 
 _READABLE_LENGTH_MAX = 110
@@ -35,10 +36,41 @@ def format_short_command(command: Sequence[str], directory: Path, flags: Sequenc
     needs_run = any(HIDDEN in word and not has_named_secret(word) for word in command)
     if not ((needs_run or len(complete) > _READABLE_LENGTH_MAX) and has_run_options(command)):
         return complete
+    short = _format_again_command(command, directory, flags)
+    return short if needs_run else min(complete, short, key=len)
+
+
+def _format_again_command(command: Sequence[str], directory: Path, flags: Sequence[str] = ()) -> str:
     program = takewhile(lambda word: not word.startswith(("--system=", "--workload=")), command)
     secrets = [word for word in command if has_named_secret(word)]
     # One --upgrade-to replaces all stored ones.
     whole = ("--limit=", *{"--upgrade-to=" for word in secrets if word.startswith("--upgrade-to=")})
     kept = [word for word in command if word in secrets or word.startswith(whole)]
-    short = shlex.join([*program, f"--again={shorten_path(directory)}", *flags, *kept])
-    return short if needs_run else min(complete, short, key=len)
+    return shlex.join([*program, f"--again={shorten_path(directory)}", *flags, *kept])
+
+
+def format_published_command(record: TestRecord, directory: Path) -> str:
+    """Return a run's command for a page, whose reader may have another checkout."""
+    command = make_command_portable(record, directory)
+    if has_run_options(command) and any(_has_local_path(word, record) for word in command):
+        return _format_again_command([*map(redact_argument, command)], directory)
+    return format_short_command(command, directory)
+
+
+def make_command_portable(record: TestRecord, directory: Path) -> list[str]:
+    """Return a run's command without this machine's paths, as far as it can do without them."""
+    command = [*record.command]
+    if command[1:3] == ["-m", "splitbrain.harness.cli"]:
+        command[:3] = ["splitbrain"]
+    elif command and Path(command[0]).name == "splitbrain":
+        command[0] = "splitbrain"
+    if "replay" in command and os.path.isabs(file := Path(command[-1])):
+        own = directory / file.name  # the run may have moved, as from a Dask worker
+        command[-1] = shorten_path(own if os.path.exists(own) else file)
+    implied = tuple(f"--{name}=" for name in record.origin.implied) if record.origin else ()
+    return [word for word in command if not (word.startswith(implied) and os.sep in word)]
+
+
+def _has_local_path(word: str, record: TestRecord) -> bool:
+    known = record.origin.paths if record.origin else {}
+    return any(os.path.isabs(path) and path in word for path in known)

@@ -42,11 +42,11 @@ RUN_SCRATCH = (
 """The temporary directories in a run's directory."""
 RUN_FILES = (
     *("test.json", "verdicts.json", "setup.json", "calls.json", "repeats.json", "variants.json"),
-    *("history.jsonl", "history.columns", "protocol.jsonl", "redactions.jsonl"),
+    *("history.jsonl", "history.columns", "protocol.jsonl", "redactions.jsonl", "sightings.json"),
     *("report.html", "issue.md", "adapter.py", "workload.py", "crash.image", "unconfirmed.image"),
     *("script.json", "script.small.json", "scenario.json", "scenario.small.json", "scenario.small.txt"),
     *("test_regression.py", "test_script_small.py", "pyvenv.cfg", "__pycache__", ".pytest_cache"),
-    *("lock", "unfinished", "nodes", "first-try"),
+    *("lock", "unfinished", "restored", "nodes", "first-try"),
     *RUN_SCRATCH,
 )
 """The patterns of all that commands write into a run's directory, except `issues` and `portability`."""

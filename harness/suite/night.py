@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import NoReturn
 
@@ -11,6 +12,7 @@ import pytest
 from splitbrain.harness import store
 from splitbrain.harness.night.creation import plan_night
 from splitbrain.harness.night.scheduler import Scheduler
+from splitbrain.harness.night.start import explain_failed_start, publish_night
 from splitbrain.harness.options import read_options
 from splitbrain.harness.options.fault_plans import format_plan_id
 from splitbrain.harness.store import StoreError
@@ -33,7 +35,8 @@ class PytestNightRunner:
         """Plan the night from pytest's options. Raises PlanError."""
         options = read_options(config.option)
         self.root = Path(options.store)
-        self._record = plan_night(options, None if options.plan is None else Path(options.plan))
+        with nullcontext() if config.option.collectonly else explain_failed_start(self.root):
+            self._record = plan_night(options, None if options.plan is None else Path(options.plan))
         self.tests = {_format_test_id(entry): entry for entry in self._record.entries}
         """The entries by test ID, in the order of the plan."""
         self._record_writer: record.NightRecordWriter | None = None
@@ -58,7 +61,9 @@ class PytestNightRunner:
             selected = [getattr(item, "callspec", None) for item in session.items]
             ids = {one for spec in selected if spec is not None for one in spec.params.values()}
             self._record.entries = [one for name, one in self.tests.items() if name in ids]
-            self._record_writer = record.create_night(self.root, self._record)
+            with explain_failed_start(self.root):
+                self._record_writer = record.create_night(self.root, self._record)
+            publish_night(self.root)
             self._finished = Scheduler(self._record_writer, self.root, LocalPool()).run_entries()
         assert self._finished is not None
         while entry.key not in self._done:

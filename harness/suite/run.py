@@ -219,8 +219,9 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     if stored is not None and stored.speed != record.speed:  # it was repeated at normal speed
         record = copy_record_at_normal_speed(record)
     if stored is not None and (directory / store.run_directory.CRASH_IMAGE).exists():
-        record = stored  # its command replays the image
-    flags = stored_options.suggest_trust_flag(directory, record.command)
+        record, flags = stored, ["--trust"]  # its command replays the image
+    else:
+        flags = stored_options.suggest_trust_flag(directory, record.command)
     command = format_short_command(record.command, directory, flags)
     key = _find_key_beside_open_failure(results)
     headline = remove_quoted_evidence(results.summary, results.verdicts)

@@ -24,6 +24,7 @@ from splitbrain.workloads import get_workload_class_paths
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples" / "nightly"
 WORKFLOW = Path(__file__).parents[2] / ".github" / "workflows" / "night.yml"
 SPLITBRAIN = Path(sysconfig.get_path("scripts")) / "splitbrain"
+STORE = "splitbrain-night"
 
 NIGHT = """
 [[runs]]
@@ -85,7 +86,7 @@ def run_workflow(
 def upload(settings: dict[str, Any], directory: Path) -> None:
     """Copy the files that upload-artifact would. It follows links, and refuses some characters."""
     for file in (file for pattern in settings["path"].splitlines() for file in directory.glob(pattern)):
-        name = file.relative_to(directory / "store")
+        name = file.relative_to(directory / STORE)
         assert not is_private(name) and "latest" not in name.parts and not re.search('[":<>|*?]', str(name))
         (directory / "artifact" / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(file, directory / "artifact" / name)
@@ -125,7 +126,7 @@ def test_our_workflow_publishes_a_night_that_fails_and_never_the_last_nights_sum
     }
     check_links(tmp_path / "artifact")
     assert run_workflow(WORKFLOW, tmp_path, environment, "--nodes=many") == {"Night": 64}
-    assert (tmp_path / "told.md").read_text().startswith("The night has no results")
+    assert (tmp_path / "told.md").read_text().startswith("### ❌ The night did not start")
 
 
 @pytest.mark.nightly
@@ -160,7 +161,7 @@ def test_the_job_for_gitlab_leaves_its_artifacts_where_it_says(
     assert shell(job["script"][-1], tmp_path, environment)[0] == 1
     assert (tmp_path / job["artifacts"]["reports"]["junit"]).exists()
     assert [path for path in job["artifacts"]["paths"] if not any(tmp_path.glob(path))] == []
-    assert len(list_runs(tmp_path / "store")) == 2
+    assert len(list_runs(tmp_path / STORE)) == 2
 
 
 @pytest.mark.nightly

@@ -23,35 +23,35 @@ jobs:
       - name: Fetch the nights before, for the history on the page
         uses: actions/cache/restore@v5
         with:
-          path: store
+          path: splitbrain-night
           key: night-${{ github.run_id }}
           restore-keys: night-
       - name: Night
-        run: |
-          rm -f store/index.html store/summary.md store/junit.xml # they are the last night's
-          splitbrain night night.toml
+        run: splitbrain night night.toml --store=splitbrain-night
       - name: Tell
         if: always()
-        run: cat store/summary.md >> "$GITHUB_STEP_SUMMARY"
+        run: (cat splitbrain-night/summary.md || echo "The night has no results. See the job's log.") >> "$GITHUB_STEP_SUMMARY"
       - name: Keep the pages and reports
         if: always()
         uses: actions/upload-artifact@v6
         with:
-          name: night
+          name: splitbrain-night # `gh run download` unpacks it where the summary's commands expect it
           path: | # Other files are raw, and may have secrets. [0-9] leaves out the links named `latest`.
-            store/index.html
-            store/summary.md
-            store/junit.xml
-            store/nights/[0-9]*/index.html
-            store/*/[0-9]*/report.html
-            store/*/[0-9]*/issue.md
-            store/*/[0-9]*/issues/*/issue.md
+            splitbrain-night/index.html
+            splitbrain-night/summary.md
+            splitbrain-night/junit.xml
+            splitbrain-night/nights/[0-9]*/index.html
+            splitbrain-night/*/[0-9]*/report.html
+            splitbrain-night/*/[0-9]*/portability/report.html
+            splitbrain-night/*/[0-9]*/portability/issue.md
+            splitbrain-night/*/[0-9]*/issue.md
+            splitbrain-night/*/[0-9]*/issues/*/issue.md
       - name: Forget all but the last runs of each test
         if: always()
-        run: splitbrain clean --keep=3 store
+        run: splitbrain clean --keep=3 --max-size=2GB splitbrain-night
       - name: Keep the rest for the next night
         if: always()
         uses: actions/cache/save@v5
         with:
-          path: store
+          path: splitbrain-night
           key: night-${{ github.run_id }}

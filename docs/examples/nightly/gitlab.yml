@@ -10,25 +10,25 @@ night:
   image: python:3.12
   timeout: 2 hours # more than the plan's budget: the last runs and their failures are still looked into
   before_script:
+    - rm -f splitbrain-night/index.html splitbrain-night/summary.md splitbrain-night/junit.xml # a failed installation would publish the cached ones
     - apt-get update && apt-get install --yes libnftables1
     - pip install ./vendor/splitbrain-*.whl # or from a repository: git+URL@COMMIT
   script:
-    - splitbrain clean --keep=3 store || true # there is none in the first night
-    - rm -f store/index.html store/summary.md store/junit.xml # they are the last night's
-    - splitbrain night night.toml # the open failures in kept-failures/ do not fail the job
+    - splitbrain clean --keep=3 --max-size=2GB splitbrain-night || true # there is none in the first night
+    - splitbrain night night.toml --store=splitbrain-night # the open failures in kept-failures/ do not fail the job
   cache: # the nights before, for the history on the page
     key: night
-    paths: [store]
+    paths: [splitbrain-night]
     when: always
   artifacts:
     paths: # Other files are raw, and may have secrets. [0-9] leaves out the links named `latest`.
-      - store/index.html
-      - store/summary.md
-      - store/junit.xml
-      - store/nights/[0-9]*/index.html
-      - store/*/[0-9]*/report.html
-      - store/*/[0-9]*/**/issue.md
+      - splitbrain-night/index.html
+      - splitbrain-night/summary.md
+      - splitbrain-night/junit.xml
+      - splitbrain-night/nights/[0-9]*/index.html
+      - splitbrain-night/*/[0-9]*/**/report.html
+      - splitbrain-night/*/[0-9]*/**/issue.md
     when: always
     expire_in: 30 days
     reports:
-      junit: store/junit.xml
+      junit: splitbrain-night/junit.xml

@@ -1,0 +1,26 @@
+"""Allowed anomalies, findings and untested promises on a night's pages."""
+
+from msgspec.structs import replace
+
+from splitbrain.harness import index, report, store
+from splitbrain.harness.index.night_summary import format_night_summary
+from splitbrain.harness.index.nights import read_store
+from splitbrain.harness.index.remarks import list_remarks
+from splitbrain.harness.index.view import build_night_view
+from splitbrain.harness.verdict import FINDINGS, UNTESTED
+
+
+def test_an_allowed_run_is_no_kept_promise_and_its_remarks_are_shown_once(nights):
+    for minute in (1, 2):
+        run = nights.run(("set", "none", ""), "1.0", minute)
+        results = store.read_results(run)
+        details = {FINDINGS: {"Loss": f"A stop lost <i>{minute}"}, UNTESTED: [f"Durability of {minute} s"]}
+        results.outcome, results.verdicts = "allowed", [replace(results.verdicts[0], details=details)]
+        store.write_results(run, results)
+    page = index.update(nights.root).read_text()
+    terminal = "\n".join(format_night_summary(build_night_view(read_store(nights.root)), lambda _: []))
+    for text in (page, terminal, (nights.root / "summary.md").read_text()):
+        assert "2 runs had allowed anomalies" in text and "promises were kept" not in text
+        assert text.count("Finding in 2 runs") == text.count("Not tested in 2 runs") == 1
+    assert "A stop lost &lt;i&gt;1" in page and "A stop lost &lt;i&gt;2" in report.write(run).read_text()
+    assert [remark.label for remark in list_remarks(run.parent, [run.name], [run.name])] == ["Finding"]
