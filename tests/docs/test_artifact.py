@@ -10,9 +10,11 @@ from pathlib import Path
 import pytest
 import yaml
 
+from splitbrain.harness import store
 from splitbrain.harness.keeping.problem import read_problem
 from splitbrain.harness.kept.entries import read_entries
 from splitbrain.harness.report.embedded_run import unpack_run_files
+from splitbrain.harness.suite.run import explain_failure
 from tests.docs.test_ci import EXAMPLES, STORE, upload
 from tests.support import privileges, tally
 from tests.support.commands import SPLITBRAIN, replace_in, run
@@ -134,6 +136,9 @@ def test_a_crash_image(tmp_path):
         tmp_path, f'[[runs]]\n{REAL}nemesis = "crash-images:kill"', "WRITES_IN_PLACE"
     )
     assert run_commands(checkout, code=4)[0] == {"replay", "keep"}
+    original = (tmp_path / "moved" / STORE / "latest").resolve()
+    message = explain_failure(store.read_test_record(original), original, store.read_results(original))
+    assert re.search(r"keep: .* --trust", message)
     entry = read_kept(checkout)
     replace_in(checkout / "tally.py", "WRITES_IN_PLACE = 1", "WRITES_IN_PLACE = 0")
     done = run([*SPLITBRAIN, "replay", "--trust", "--budget=1s", str(entry.routes[0].file)], checkout)

@@ -92,7 +92,7 @@ def test_a_run_that_showed_what_is_allowed_is_no_failure_anywhere(nights: Nights
         verdict.valid = "allowed" if verdict.valid == "invalid" else verdict.valid
     store.write_results(stale, msgspec.structs.replace(results, outcome="allowed"))
     said = text_of(index.update(nights.root))
-    assert "All promises were kept" in said
+    assert "Nothing failed, but 1 run had allowed anomalies" in said
     assert "Of 2 runs 1 passed and 1 showed only behaviour that the system allows." in said
     assert "Failures" not in said
     assert "✅ allowed" in (nights.root / "summary.md").read_text()
