@@ -30,6 +30,7 @@ SYMPTOMS = {
     "repeats-writes.brief.orders.loses-long.none.forced-stop": "a write is listed twice",
     "skips-flush.fault.set.own-unless.none.stop": "an acknowledged write is missing",
     "skips-flush.fault.orders.others-unless.none.kill": "an acknowledged write is missing",
+    "drops-updates.fault.eventual-register.loses-long.none.kill": "a read has a wrong value",
     "unreadable.fault.register.none.none.kill": "a value is unreadable",
     "fails-all.late.counter.none.none.missed": "most of the last writes were rejected",
     "fails-most.fault.set.none.unfamiliar.kill": "most of the last writes were rejected",

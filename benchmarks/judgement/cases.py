@@ -314,6 +314,7 @@ def _can_be_built(case: Case) -> bool:
     }
     # A register's next write hides its loss. Only after a fault must a run read older data.
     is_overwritten = bug.name == "forgets" and case.workload.promise == "register" and onset.name != "fault"
+    has_no_old_data = bug.name == "unreadable" and case.behaviour.loses == math.inf
     return (
         case.workload.name in bug.workloads.split()
         and onset.name in bug.onsets.split()
@@ -321,7 +322,7 @@ def _can_be_built(case: Case) -> bool:
         and (case.workload.promise is None or case.exemption.name != "unless-failover")
         and (fault.restarts_server or bug.name != "skips-flush")
         and doubt_fits[case.doubt]
-        and not is_overwritten
+        and not (is_overwritten or has_no_old_data)
     )
 
 

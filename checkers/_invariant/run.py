@@ -253,7 +253,8 @@ class Run:
         first_ns = min(one.end.time for one in unlisted)
         last_ns = max(one.invoke.time for one in unlisted)
         for fault in list_injected_faults(self.history):
-            if not (fault.kind_definition.kills and fault.record.has_taken_effect):
+            restarts = fault.kind_definition.kills or fault.kind_definition.restarts != "never"
+            if not (restarts and fault.record.has_taken_effect):
                 continue
             is_on_one_side = last_ns <= fault.end_ns or first_ns >= fault.begin_ns
             since_ns, until_ns = min(first_ns, fault.end_ns), max(last_ns, fault.begin_ns)

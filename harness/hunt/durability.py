@@ -20,8 +20,8 @@ from splitbrain.harness.systems import Exemption
 
 OLD_WRITES = "old-writes"
 
-_OLD_WRITES_SECONDS = 6.0
-"""For how long the clients write what must survive."""
+_OLD_WRITES_SECONDS = 14.0
+"""How long clients write what must survive. The judge doubts the last ten on a busy machine."""
 _CRASH_SECONDS = 1.0
 _AFTER_FAULT_SECONDS = 3.0
 _OVERHEAD_SECONDS = 20.0

@@ -44,6 +44,8 @@ from splitbrain.harness.verdict import (
 
 _PREFIX_EVENTS_MAX = 1_000_000
 """How many events all prefixes of a history may have together. Each is checked anew."""
+_FLUSH_DELAY_MAX_NS = 10_000_000_000
+"""How long saturated processors may delay a flush."""
 _POSSIBLE_LOSSES = ("may-be-lost", "page-limit")
 """The kinds of doubt that a permitted loss resolves."""
 
@@ -285,13 +287,26 @@ class _Violation:
             return verdict
         shown = [*dict.fromkeys(_describe_loss(one.loss) for one in windows if one.loss)][-3:]
         summary = f"{verdict.summary} `unless` permits only the loss of writes {', or '.join(shown)}."
-        unbounded = [replace(one, loss=one.loss and replace(one.loss, since_ns=-math.inf)) for one in windows]
         details = verdict.details
-        if unbounded != [*windows]:
-            lax = self._check_without_losses(unbounded, events)
-            if lax.valid != "invalid":  # only the bound was missed, and a slow machine delays a flush
-                details = {**details, EXCUSED_BY: [*details.get(EXCUSED_BY, ()), "crowded"]}
+        if excuses := self._list_causes_of_delay(windows, events):
+            details = {**details, EXCUSED_BY: [*details.get(EXCUSED_BY, ()), *excuses]}
         return structs.replace(verdict, summary=summary, details=details)
+
+    def _list_causes_of_delay(self, windows: Sequence[Window], events: int) -> list[str]:
+        """Return the kinds of problem that could explain a violation, if it has only missed `loses`."""
+        unbounded = [_widen(window, math.inf) for window in windows]
+        if unbounded == [*windows] or self._check_without_losses(unbounded, events).valid == "invalid":
+            return []
+        if any(window.loss and window.loss.has_two_primaries for window in windows):
+            return ["crowded"]  # a replica's lag can keep growing
+        delayed = [_widen(window, _FLUSH_DELAY_MAX_NS) for window in windows]
+        is_far_older = self._check_without_losses(delayed, events).valid == "invalid"
+        return ["speed", "clock"] if is_far_older else ["crowded"]
+
+
+def _widen(window: Window, delay_ns: float) -> Window:
+    loss = window.loss and replace(window.loss, since_ns=window.loss.since_ns - delay_ns)
+    return replace(window, loss=loss)
 
 
 def _describe_loss(loss: Loss) -> str:

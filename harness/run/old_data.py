@@ -15,6 +15,8 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.test import Test
 
+_AGE_SECONDS = 1.1
+"""The age from which a value must give way to an update, even if timestamps decide."""
 _ROUNDS = 8
 _PAUSE_SECONDS = 0.25
 """The pause after the first round without a success. It grows by as much with each round."""
@@ -28,29 +30,39 @@ class KeepsOldData(Protocol):
 
 
 async def revisit_old_data(test: Test, driver: PhaseDriver) -> None:
-    """Read the kept value on each node. If it is intact, update it and read it again."""
+    """Read the kept value on each node. If it is intact, update it and read it again.
+
+    Under eventual consistency, only that update shows whether updates have an effect. If the value may have
+    been lost, a new key therefore takes its place.
+    """
     workload = test.workload
     kept = workload.find_kept_write(test, driver.baseline) if isinstance(workload, KeepsOldData) else None
     if kept is None:
         return
     threads = range(min(test.concurrency, len(test.options.client_nodes)))
-    value = kept.value
+    key, value = kept.key, kept.value
 
     async def read() -> list[Op]:
-        reads = gen.each_thread(Operation("read", key=kept.key))
+        reads = gen.each_thread(Operation("read", key=key))
         return await _collect_successes(driver, gen.on_threads(threads.__contains__, reads))
 
     async def update() -> list[Op]:
         nonlocal value
         for thread in threads:
             value += 1
-            write = gen.on_threads({thread}.__contains__, Operation("write", value, kept.key))
+            write = gen.on_threads({thread}.__contains__, Operation("write", value, key))
             if successes := await _collect_successes(driver, write):
                 return successes
         return []
 
     reads = await _retry(test, driver, read)
-    if reads and all(one.value == kept.value for one in reads) and await _retry(test, driver, update):
+    needs_substitute = test.promise is not None and test.promise.is_eventual and bool(test.promise.unless)
+    if needs_substitute and reads and all(one.value is None for one in reads):
+        key = f"{key}-again"
+        await _retry(test, driver, update)
+        await driver.idle_until(driver.now() + gen.nanoseconds(_AGE_SECONDS))
+        reads = await _retry(test, driver, read)
+    if reads and all(one.value == value for one in reads) and await _retry(test, driver, update):
         await _retry(test, driver, read)
 
 

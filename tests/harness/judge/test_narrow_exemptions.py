@@ -8,6 +8,7 @@ from splitbrain.checkers.invariant import FinalChecks
 from splitbrain.checkers.lifecycle import ObjectLifecycle
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.judge.exemptions import apply_terms
+from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.judge.losses import find_lost_writes
 from splitbrain.harness.judge.windows import Terms
 from splitbrain.harness.store.coverage import collect_findings
@@ -92,6 +93,14 @@ def test_a_failure_names_only_the_losses_that_are_not_permitted():
     assert (verdict.valid, verdict.evidence[0].details["ids"]) == ("invalid", [0, 1, 2, 3])
 
 
+@pytest.mark.parametrize(("kept", "outcome"), [(18, "allowed"), (12, "unknown"), (5, "invalid")])
+def test_a_busy_machine_explains_only_a_short_delay_of_a_flush(kept, outcome):
+    adds = [("add", None, one, "ok", one) for one in range(20)]
+    history = build_history([*adds, *fault(), ("read", None, None, "ok", [*range(kept)])])
+    verdict = apply_terms(SetFull(), unless(loses=3)).check(history)
+    assert judge_run(history, [verdict], [], was_saturated=True).outcome == outcome
+
+
 def test_an_unsurvived_fault_hides_no_doubt():
     terms = Terms(NODES, Roles(survives={"db": ()}))
     assert judge(terms, record_shop(WITHOUT_NEWEST)).valid == "allowed"
@@ -155,6 +164,7 @@ def test_a_run_without_an_old_write_has_not_tested_durability(loses, listed, is_
     ("count", "first", "more", "expected"),
     [
         (26, 6, {}, "invalid missing"),
+        (26, 6, {"faults": fault("crash-point")}, "invalid missing"),
         (31, 6, {}, "invalid missing"),
         (25, 5, {}, "unknown page-limit"),
         (27, 7, {}, "unknown page-limit"),

@@ -137,7 +137,7 @@ def test_an_old_script_still_belongs_to_its_record():
 def test_the_samples_of_the_current_formats():
     run = RELEASES / "format-5"
     results, record, scenario = store.read_results(run), repeats.read(run), read(run / "scenario.json")
-    assert (results.format, record.format, scenario.version) == (formats.VERDICTS, formats.REPEATS, VERSION)
+    assert (results.format, record.format, scenario.version) == (4, formats.REPEATS, VERSION)
     assert signatures.list_keys(results) == [record.symptom] == [scenario.key] == ["ledger:double-charge"]
     assert (results.problems[0].excuse, signatures.list_allowed_keys(results)) == (DOUBT, ["lost-write"])
 

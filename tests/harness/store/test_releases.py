@@ -177,9 +177,18 @@ def test_a_file_opens_whole(name, read):
     assert_contains(fields, json.loads(text))
 
 
+def test_a_run_with_a_clean_stop_keeps_its_finding(capsys):
+    run = Path(shutil.copytree(RELEASES / "format-6/runs/clean-stop", "run"))
+    record, results = run_directory.read_test_record(run), run_directory.read_results(run)
+    assert (record.history_format, results.format) == (formats.HISTORY, formats.VERDICTS)
+    assert_contains(msgspec.to_builtins(results), json.loads((run / "verdicts.json").read_text()))
+    assert main(["check", str(run)]) == 0
+    assert "finding: A graceful stop lost acknowledged writes" in capsys.readouterr().out
+
+
 def test_a_history_of_format_4_keeps_the_meaning_of_its_fields():
     run = Path(shutil.copytree(RELEASES / "format-5", "run"))
-    assert run_directory.read_test_record(run).history_format == formats.HISTORY
+    assert run_directory.read_test_record(run).history_format == 4
     history = History.read(run / "history.jsonl")
     reboot, maintenance = list_injected_faults(history)
     assert (reboot.stop.record.ended_nodes, reboot.stop.record.acts_like) == (("n1",), ("kill",))
