@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.store import paths
+from splitbrain.harness.store import ownership, paths
 from splitbrain.harness.store.errors import NewerFormat, StoreError
 
 TEST = 6
@@ -113,10 +113,13 @@ def check_directory_formats(directory: Path) -> None:
 
 def check_store_formats(root: Path) -> None:
     """Raise NewerFormat if a newer release wrote any of the store's runs, nights or lines of runs.jsonl."""
-    for line in _read_bytes(root / "runs.jsonl").splitlines():
-        reject_newer_format(root / "runs.jsonl", line, DIGEST)
-    for directory in sorted(root.glob("*/*/")):
-        if not directory.is_symlink() and not directory.parent.is_symlink():
+    summaries = ownership.find_run_summaries(root)
+    if not summaries.exists() and ownership.is_own_file(root / "index.html"):
+        summaries = root / "runs.jsonl"  # a newer release may have changed it beyond recognition
+    for line in _read_bytes(summaries).splitlines():
+        reject_newer_format(summaries, line, DIGEST)
+    for inner in (root, *ownership.list_inner_stores(root)):
+        for directory in (*ownership.list_nights(inner), *ownership.iter_runs(inner)):
             check_directory_formats(directory)
 
 

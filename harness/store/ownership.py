@@ -45,11 +45,11 @@ RUN_FILES = (
     *("history.jsonl", "history.columns", "protocol.jsonl", "redactions.jsonl", "sightings.json"),
     *("report.html", "issue.md", "adapter.py", "workload.py", "crash.image", "unconfirmed.image"),
     *("script.json", "script.small.json", "scenario.json", "scenario.small.json", "scenario.small.txt"),
-    *("test_regression.py", "test_script_small.py", "pyvenv.cfg", "__pycache__", ".pytest_cache"),
+    *("pyvenv.cfg", "__pycache__", ".pytest_cache"),
     *("lock", "unfinished", "restored", "nodes", "first-try"),
     *RUN_SCRATCH,
 )
-"""The patterns of all that commands write into a run's directory, except `issues` and `portability`."""
+"""The patterns of all that commands write into a run's directory, except issues, tests and `portability`."""
 NIGHT_FILES = ("night.json", "lock")
 """The files of a night, besides its pages, its hunts and its workers' output."""
 
@@ -290,6 +290,7 @@ def list_inner_stores(root: Path) -> list[Path]:
 def list_run_files(run: Path) -> list[Path]:
     """Return the files and whole directories that splitbrain made in a run's directory."""
     found = [*_list_named(run, RUN_FILES), *_list_issues(run)]
+    found += [test for test in run.glob("test_*.py") if is_own_file(test)]
     if list_entries(nodes := run / "nodes", follow=False):
         found.remove(nodes)
         found += sorted({*list_directories(nodes), *_list_named(nodes, _WORLD_FILES)})
@@ -301,7 +302,9 @@ def list_run_files(run: Path) -> list[Path]:
 def list_night_files(night: Path) -> list[Path]:
     """Return the files that splitbrain made in a night's directory."""
     found = [*_list_named(night, NIGHT_FILES), *filter(is_own_file, _list_named(night, PAGES))]
-    found += _list_named(night / "output", ["[0-9]*.txt"])
+    output = night / "output"
+    if _is_directory(output):
+        found += _list_named(output, ["[0-9]*.txt"]) if list_entries(output) else [output]
     for hunt in list_entries(night / "hunts", follow=False):
         if is_own_file(hunt / "night.json") and _is_directory(hunt):
             found += list_night_files(hunt)

@@ -10,6 +10,9 @@ import pytest
 from splitbrain.harness import index, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.index import digests
+from splitbrain.harness.scenarios import scenario
+from splitbrain.harness.scenarios.formatting import format_as_pytest_test
+from splitbrain.harness.shrinking.script_formatting import format_script_as_pytest_test
 from splitbrain.harness.store import marking, night, paths
 
 HUNT = Path(__file__).parents[1] / "store/releases/ca1da9bf/stores/hunt"
@@ -73,6 +76,20 @@ def test_a_users_files_in_a_run_and_a_renamed_run_stay(tmp_path, capsys):
     assert {path for path in run.rglob("*") if path.is_file()} == mine
     assert "did not make: images-of-talk, issues, nodes, notes.md" in capsys.readouterr().out
     assert store.list_runs(tmp_path) == [renamed]
+
+
+@pytest.mark.parametrize(
+    ("sample", "format_test"),
+    [("scenario.json", format_as_pytest_test), ("script.json", format_script_as_pytest_test)],
+)
+def test_only_a_generated_test_is_deleted_with_its_run(sample, format_test, tmp_path):
+    run = copy_run(tmp_path)
+    (run / "test_regression_2.py").write_text(
+        format_test(scenario.read(HUNT.parents[2] / "1ef762c" / sample))
+    )
+    (run / "test_regression.py").write_text("def test_mine(): pass")
+    clean(tmp_path)
+    assert [path.name for path in run.iterdir()] == ["test_regression.py"]
 
 
 def test_the_runs_of_a_hunt_count_as_one_test(tmp_path):

@@ -75,7 +75,7 @@ def plant_every_name():
         *(ownership.MARKER, ".gitignore", "runs.jsonl", "survey.json", "survey.md", "latest", "lock"),
         *(".index.html.1", ".latest.1", ".image-abcdefgh/image", "kept/latest", "kept/keep-12345678/lock"),
         *("nights/latest", "places/lock", places.get_table_path(Path(), "memory", "memory")),
-        *(f"{run}/{name}" for run in runs for name in in_run),
+        *(f"{run}/{name}" for run in runs for name in (*in_run, "test_regression.py", "issues/a/issue.md")),
         *(f"nights/{night}/{name}" for night in (STAMP, "first") for name in in_night),
     )
     (link := STORE / "set-none/latest").symlink_to("../lock")
