@@ -27,6 +27,7 @@ from splitbrain.harness.store.errors import make_unwritable_error
 from splitbrain.harness.workers.pool import JobGroup, JobResult, SomeJob
 from splitbrain.harness.worlds.capabilities import DISK_JOURNAL
 from splitbrain.harness.worlds.netns.cluster import Netns
+from tests.support import privileges
 
 FULL = OSError(errno.ENOSPC, "No space left on device")
 KILL = frozenset(["kill"])
@@ -155,3 +156,20 @@ def test_an_image_needs_the_capabilities_of_this_machine(monkeypatch):
     assert "no access to /dev/fuse" in find_unsupported_fault(image)
     with pytest.raises(NemesisError):
         find_unsupported_fault(ImageExperiment(replace(record, speed=2), CrashImageRecord(), Path()))
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("real_processes")
+def test_without_fuse_an_open_image_is_skipped_and_a_fixed_one_fails(project):
+    privileges.require_fuse()
+    project.plant(WRITES_IN_PLACE=True)
+    project.test("crash-images:kill")
+    project.keep("--reason=x", "--name=torn", "--runs=1")
+    (project.path / "kept-failures" / "conftest.py").write_text(
+        f"from {Netns.__module__} import Netns\n"
+        f"Netns.explain_missing_capabilities = lambda _: {{{DISK_JOURNAL!r}: 'no device'}}\n"
+    )
+    output = project.pytest("-rs")
+    assert "1 skipped" in output and "no device" in output
+    project.declare_fixed("torn")
+    assert "1 failed" in project.pytest()
