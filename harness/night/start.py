@@ -9,11 +9,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NoReturn
 
-from splitbrain.harness.store.location import find_default_store
-
 from splitbrain.harness import index
 from splitbrain.harness.index import unstarted
 from splitbrain.harness.secrecy import hide_recent_secrets
+from splitbrain.harness.store import NewerFormat, formats, night
+from splitbrain.harness.store.location import find_default_store
 from splitbrain.harness.store.redaction import redact_source
 
 _WITHOUT_RUNS = (
@@ -32,10 +32,14 @@ def announce_night(arguments: Sequence[str]) -> None:
     parser = _QuietParser(add_help=False, allow_abbrev=False)
     parser.add_argument("--store", "--stor", nargs="?")
     parser.add_argument(*_WITHOUT_RUNS, "--lis", dest="runs_nothing", action="store_true")
-    with suppress(argparse.ArgumentError):
+    parser.add_argument("--resume", action="store_true")
+    with suppress(argparse.ArgumentError, NewerFormat, OSError):  # the command reports these
         options = parser.parse_known_args(arguments)[0]
+        root = Path(options.store or find_default_store())
+        for folder in night.list_nights(root)[:1] if options.resume else ():
+            formats.check_directory_formats(folder)  # a newer release's night keeps its pages
         if not options.runs_nothing:
-            unstarted.write_notice(Path(options.store or find_default_store()))
+            unstarted.write_notice(root)
 
 
 @contextmanager
@@ -43,6 +47,8 @@ def explain_failed_start(root: Path) -> Iterator[None]:
     """Put an error of the block into the store's pages."""
     try:
         yield
+    except NewerFormat:
+        raise
     except Exception as error:
         unstarted.write_notice(root, redact_source(hide_recent_secrets(str(error))))
         raise

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from splitbrain.harness import registry, report, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.execution.restoration import restore_run
+from splitbrain.harness.keeping.problem import read_problem
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.simulation.sweep import SweepPlan
 from splitbrain.harness.store.commands import format_published_command
@@ -88,6 +89,20 @@ def test_a_report_without_a_run_is_one_error_and_leaves_nothing(run, capsys, pat
     page.write_text(re.sub(f'id="run">{pattern}', 'id="run">', page.read_text()))
     assert main(["keep", str(run), "--reason=x"]) == 65
     assert message in capsys.readouterr().err and [*run.iterdir()] == [page]
+
+
+def test_the_sightings_of_a_hunt_add_its_other_keys_and_faults(run):
+    key = read_problem(restore_run(run)).key
+    loss = {"lost": [1.0], "survived": [0.1], "faults": [[1.5, 1.4, 1.6, ["pause"]]]}
+    other = {"outcome": "invalid", "labels": {key: ["pause"]}, "losses": {key: loss}}
+    found = {"keys": [key, "stale-read"], "causes": [key], "keys_of_hunt": [key, "counter"], "runs": [other]}
+    (run / "sightings.json").write_text(json.dumps({"format": 1, "problems": [found]}))
+    problem = read_problem(run)
+    assert "stale-read" in problem.followers and "counter" in problem.foreign_keys
+    assert problem.sightings == [{"pause"}] and problem.list_losses()[-1].lost == [1.0]
+    (run / "sightings.json").write_text('{"format": 2}')
+    with pytest.raises(store.NewerFormat):
+        read_problem(run)
 
 
 def test_a_file_that_the_report_lacks_is_named(run):
