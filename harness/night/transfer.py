@@ -71,7 +71,8 @@ def unpack_runs(runs: list[RunRecord], packed: bytes, root: Path) -> None:
                 continue
             there, number = _check_path_stays_inside(run.folder), 1
             first = re.sub(r"(T\d{6})-\d+$", r"\1", there)
-            marking.prepare_subdirectory((root / run.folder).parent)
+            if (test := (root / run.folder).parent).parent == root:
+                marking.prepare_subdirectory(test)
             while True:
                 with suppress(FileExistsError):
                     (root / run.folder).mkdir(parents=True)

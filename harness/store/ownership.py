@@ -84,7 +84,7 @@ _CONTENTS = {
     "test_*.py": r"(?m)^from (splitbrain\.)?harness\..*^    scenario = Scenario\(",
     "survey.json": _match_keys("system", "known"),
     "survey.md": r"\A\| system \| known result \|[^\n]*\n(\|[^\n]*\n?)*\Z",
-    "*-????????.json": _match_keys("trials", "places"),
+    "*-????????.json": _match_keys("format", "places"),
     **dict.fromkeys(RUN_SUMMARIES, r'(?m)^\{("format": ?\d+, ?)?"run": ?"[^"\n]*\d{8}T\d{6}[^\n]*"night":'),
     **dict.fromkeys((MARKER, ".gitignore"), rf"\A# {SIGNATURE}"),
     # Releases up to 0.5.0 did not sign their pages.
