@@ -36,6 +36,7 @@ from dataclasses import dataclass, replace
 
 import msgspec
 
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.falling_counts import Reading, find_lasting_fall
 from splitbrain.checkers._invariant.evidence import SHOWN_MAX as SHOWN_MAX
 from splitbrain.checkers._invariant.evidence import build_evidence
@@ -107,7 +108,7 @@ def _describe_lateness(run: Run, poll: Poll) -> str:
 
 def _build_doubt(kind: str, key: str, predicate: str) -> Evidence:
     return Evidence(
-        kind=kind,
+        kind=describe.slugify(kind),
         summary=f"The check “{key}” {predicate}.",
         details={"check": get_check_name(key)},
     )

@@ -67,7 +67,8 @@ def test_nodes_go_over_one_by_one_and_back_and_stay_so_if_they_are_killed(tmp_pa
         await kill.invoke(environment, Operation("start-kill", {"nodes": ["n2"]}))
         await kill.invoke(environment, Operation("stop-kill"))
         assert system.started[5:] == [("n2", *later)]
-        assert await upgrade.invoke(environment, Operation("stop-upgrade")) == {"nodes": list(NODES)}
+        stopped = await upgrade.invoke(environment, Operation("stop-upgrade"))
+        assert stopped == {"nodes": list(NODES), "exits": dict.fromkeys(NODES, "exit status 0")}
         assert system.started[6:] == [(node, None, {"a": "1"}) for node in NODES]
         assert await upgrade.invoke(environment, Operation("stop-upgrade")) == {"nodes": []}
 
