@@ -52,6 +52,9 @@ class Offsets:
         )
         counts = Counter(one.kind for one in anomalies)
         evidence = [next(one for one in anomalies if one.kind == kind).to_evidence() for kind in counts]
+        for loss in (found for found in evidence if found.kind == "lost-message"):
+            witnesses = (one.operations[0].ended for one in anomalies if one.kind == "lost message")
+            loss.details["sends"] = sorted(ended.index for ended in witnesses if ended.f == "send")
         sent, unread = sum(len(log.sends) for log in logs), sum(log.count_unread_messages() for log in logs)
         doubts: list[Evidence] = []
         if unread:

@@ -179,7 +179,10 @@ class _Logs:
         text = "{}, but {reader} read past it"
         of_torn = text + ", although {}, from the same transaction"
         yield from self._report("torn transaction", of_torn, torn, shown, readers=missed_by[torn])
-        yield from self._report("lost message", text, whole, readers=missed_by[whole])
+        for loss in self._report("lost message", text, whole, readers=missed_by[whole]):
+            completions = self.operations.complete[records.operation[whole]]
+            loss.details["sends"] = np.unique(completions[completions >= 0]).tolist()
+            yield loss
 
     def _find_reads_that_missed(self) -> Integers:
         """Return, for each row of a committed send, an operation that shows its loss, or -1."""

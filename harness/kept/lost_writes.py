@@ -89,13 +89,15 @@ def _trace_counter(calls: Sequence[_Call], faults_ns: Sequence[int]) -> Iterator
         return
     acknowledged = [done for _, done in additions]
     indices = [done.index for done in acknowledged]
-    deficits: dict[int, int] = {}
-    """The deficit at the last read after each number of faults."""
+    deficits: dict[int, int] = defaultdict(int)
+    """The greatest deficit after each number of faults. An addition that is under way hides some of it."""
+    final = 0
     for read, result in reads:
-        deficits[bisect_left(faults_ns, read.time)] = bisect_left(indices, read.index) - result.value
+        faults, final = bisect_left(faults_ns, result.time), bisect_left(indices, read.index) - result.value
+        deficits[faults] = max(deficits[faults], final)
     lost: set[int] = set()
     for faults in sorted(deficits):
-        lasting = min(deficit for later, deficit in deficits.items() if later >= faults)
+        lasting = min(final, *(deficit for later, deficit in deficits.items() if later >= faults))
         fault_ns = faults_ns[faults - 1] if faults else 0
         rest = [done for done in acknowledged if done.index not in lost]
         rest.sort(key=lambda done: (done.time > fault_ns, abs(done.time - fault_ns)))

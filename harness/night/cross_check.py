@@ -31,7 +31,7 @@ from splitbrain.harness.night.fault_removal import remove_faults
 from splitbrain.harness.night.gate import Gate
 from splitbrain.harness.options.rerun import build_rerun_command
 from splitbrain.harness.second_try import adopt_share
-from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store import Results, TestRecord, ownership
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.store.standings import CrossCheck
@@ -90,7 +90,7 @@ def cross_check(run: JudgedRun, gate: Gate, rerun: Rerun) -> JudgedRun | None:
             if obstacle and again.record.plan.is_empty and again.results.counted_outcome not in store.KEPT:
                 doubt = "" if _find_interruption(again.results) else f"Without faults: {obstacle}"
             if directory := (red or again).directory:
-                folder = f"{directory.parent.name}/{directory.name}"
+                folder = _name_in_store(directory)
         results.standings = [
             replace(
                 standing,
@@ -105,7 +105,14 @@ def cross_check(run: JudgedRun, gate: Gate, rerun: Rerun) -> JudgedRun | None:
         ]
         if run.directory is not None:
             store.write_results(run.directory, results)
+    if due and red is None and run.directory is not None:
+        with suppress(OSError):  # `latest` names the run that decides, and is only a convenience
+            ownership.point_latest_link(run.directory.parents[1], _name_in_store(run.directory))
     return red
+
+
+def _name_in_store(directory: Path) -> str:
+    return f"{directory.parent.name}/{directory.name}"
 
 
 def _rerun_for_verdict(rerun: Rerun, record: TestRecord) -> JudgedRun:

@@ -4,7 +4,7 @@ Rules
 -----
 1. Each red key is matched with the faults from before it was seen. An open key excuses no other key.
 2. The same key may also have another cause: any other fault of the run, however late it came, the planned
-   faults of a run that a violation has cut short, or none. So a cross-check follows (`night.cross_check`).
+   faults that a violation or a crash forestalled, or none. So a cross-check follows (`night.cross_check`).
 3. An open failure does not excuse a problem of the harness, or a doubt, even of its own checker. Only an
    outage explains missing evidence: a node that is down, no recovery, or a run that ended early.
 4. The recorded run is the cross-check of its crash images: it had the same faults, without the last crash.
@@ -191,7 +191,8 @@ def is_cut_short(results: Results) -> bool:
 
 def _list_suspects(record: TestRecord, history: History, results: Results) -> frozenset[str]:
     labels = needs.list_labels_before(history, record.roles)
-    if is_cut_short(results) and record.nemesis != SCRIPT:
+    has_crash = any(problem.kind == "crash" for problem in results.problems)  # later faults miss that node
+    if (has_crash or is_cut_short(results)) and record.nemesis != SCRIPT:
         for fault in record.plan.faults:
             planned = needs.label_planned_fault(fault, record.roles)
             if not any(needs.is_match(possible, label) for possible in planned for label in labels):
