@@ -19,7 +19,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.invariant import FinalChecks
+from splitbrain.harness import assembly
 from splitbrain.harness.execution.supervisors import ImageOrigin
 from splitbrain.harness.faults.timeline import SCRIPT
 from splitbrain.harness.history import History
@@ -157,7 +157,9 @@ class Gate:
         keys = {key for kept in entries for key in kept.keys if key not in kept.consequences}
         if "check" in history.fs and any(kept.extents for kept in entries):
             # Work that would make a loss worse than its entry may only be late.
-            losses = locate_losses(history, list_verdict_failures(FinalChecks().check(history)), record.roles)
+            test = assembly.build_test(record)
+            verdict = test.workload.checkers(test)[0].check(history)
+            losses = locate_losses(history, list_verdict_failures(verdict), record.roles)
             shown = dict.fromkeys(losses, needs.list_labels_before(history, record.roles))
             keys -= {key for key, match in match_run(entries, shown, losses).items() if match.mismatch}
         return frozenset(keys)

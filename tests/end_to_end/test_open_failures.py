@@ -43,6 +43,7 @@ def test_an_open_failure_is_expected_once_the_other_faults_have_passed_alone(tmp
     assert (store.read_results(first).outcome, standing.cross_check) == ("invalid", "passed")
     assert tmp_path / "store" / standing.cross_check_run == second
     assert store.read_test_record(second).plan.kinds == ("pause",)
+    assert (tmp_path / "store/latest").resolve() == first
 
 
 @pytest.mark.parametrize(

@@ -186,3 +186,24 @@ def test_only_an_outage_explains_missing_evidence(problems, outcome):
         run.record, run.history, results := replace(run.results, outcome="invalid", verdicts=verdicts)
     )
     assert results.counted_outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("problems", "result", "outcome"),
+    [([], "passed", "allowed"), ([CRASH], "failed", "crashed"), ([BUG], "no verdict", "unknown")],
+)
+def test_an_open_failure_is_tried_without_its_only_fault(problems, result, outcome):
+    gate = Gate([keep(("kill",))])
+
+    def rerun(record):
+        assert record.nemesis == "none"
+        return judge(gate, record, *problems)
+
+    run = judge(gate, build_record("kill"), CRASH)
+    decisive = cross_check(run, gate, rerun) or run
+    assert (run.results.standings[0].cross_check, decisive.results.counted_outcome) == (result, outcome)
+
+
+def test_the_faults_that_missed_a_crashed_node_are_tried():
+    run = judge(Gate([keep(("kill",))]), build_record("kill,pause"), CRASH, kinds=["kill"])
+    assert run.results.standings[0].other_faults == ("pause",)
