@@ -10,7 +10,7 @@ from contextlib import nullcontext
 from pathlib import Path
 
 from benchmarks import judgement
-from benchmarks.judgement import score
+from benchmarks.judgement import pairs, score
 from benchmarks.judgement.cases import Case, draw_sample, find_case, list_cases, select
 from benchmarks.judgement.runs import Result, Settings, run_cases
 
@@ -23,6 +23,9 @@ def _parse_arguments() -> tuple[argparse.Namespace, list[Case]]:
     parser.add_argument("--sample", type=int, default=1000, help="how many cases (1000); 0 means all")
     parser.add_argument("--skip", type=int, default=0, help="leave out the first so many, for a fresh sample")
     parser.add_argument("--seed", type=int, default=0, help="chooses the sample (0)")
+    parser.add_argument(
+        "--pairs", type=int, help="how many of the sample pair an open failure with a second bug (a fifth)"
+    )
     parser.add_argument("--where", action="append", default=[], metavar="DIMENSION=VALUE,...")
     parser.add_argument("--list", action="store_true", help="print the cases and their right outcomes")
     parser.add_argument("--real", action="store_true", help="run real processes in real time")
@@ -33,6 +36,11 @@ def _parse_arguments() -> tuple[argparse.Namespace, list[Case]]:
     arguments = parser.parse_args()
     if min(arguments.sample, arguments.skip, arguments.jobs - 1) < 0:
         parser.error("--sample and --skip must not be negative, and --jobs must be at least 1")
+    if arguments.pairs is None:
+        is_partial = arguments.names or arguments.where or arguments.real
+        arguments.pairs = 0 if is_partial else arguments.sample // 5
+    if not 0 <= arguments.pairs <= arguments.sample:
+        parser.error("--pairs must be between 0 and --sample")
     if not os.access(arguments.python, os.X_OK):
         parser.error(f"--python: {arguments.python} is not the path of a program")
     try:
@@ -40,8 +48,10 @@ def _parse_arguments() -> tuple[argparse.Namespace, list[Case]]:
     except LookupError as error:
         parser.error(str(error))
     ordered = draw_sample(select(list_cases(), arguments.where), arguments.seed)
-    sample = ordered[arguments.skip :][: arguments.sample or None]
-    if not (named or sample):
+    sample = ordered[arguments.skip :]
+    if arguments.sample:
+        sample = sample[: arguments.sample - arguments.pairs]
+    if not (named or sample or arguments.pairs):
         parser.error("--where and --skip leave no case; --list prints the names, which have the values")
     return arguments, named or [one for case in sample for one in (case, case.twin)]
 
@@ -60,7 +70,7 @@ def main() -> int:
         print("\n".join(f"{case.name}  {case.expectation}" for case in cases))
         return 0
     kept = arguments.keep or (tempfile.mkdtemp(prefix="judgement-") if arguments.names else None)
-    results = []
+    results, are_pairs_right = [], False
     with nullcontext(kept) if kept else tempfile.TemporaryDirectory(prefix="judgement-") as directory:
         # Resolving the interpreter's link would leave its virtual environment.
         python = str(Path(arguments.python).absolute())
@@ -72,12 +82,15 @@ def main() -> int:
                     print(_describe(result), flush=True)
                 elif len(results) % 100 == 0:
                     print(f"{len(results)} of {len(cases)} runs", file=sys.stderr, flush=True)
+            are_pairs_right = pairs.run_pairs(
+                arguments.pairs, arguments.seed, arguments.jobs, settings.directory, python
+            )
         except KeyboardInterrupt:
             print(f"Interrupted after {len(results)} of {len(cases)} runs.")
-    print("\n".join(score.format_report(results)))
+    print("\n".join(score.format_report(results, are_pairs_right=are_pairs_right)))
     if kept:
         print(f"The system files and runs are in {kept}")
-    return 1 if score.list_missed_targets(results) or len(results) < len(cases) else 0
+    return 1 if score.list_missed_targets(results) or not are_pairs_right else 0
 
 
 if __name__ == "__main__":

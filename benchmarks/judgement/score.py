@@ -105,7 +105,7 @@ def _list_label_sets(result: Result) -> set[tuple[str, ...]]:
     return {one for size in range(1, _GROUP_LABELS_MAX + 1) for one in combinations(labels, size)}
 
 
-def format_report(results: Sequence[Result]) -> Iterator[str]:
+def format_report(results: Sequence[Result], *, are_pairs_right: bool = True) -> Iterator[str]:
     missed = list_missed_targets(results)
     for error, share in TARGETS.items():
         if not (candidates := list_candidates(error, results)):
@@ -119,4 +119,5 @@ def format_report(results: Sequence[Result]) -> Iterator[str]:
             example = members[0]
             yield f"  {len(members):4} of {total:<4} {' '.join(labels)}{note}"
             yield f"{'':15}{example.case.name}: {example.outcome}: {example.summary[:110]}"
-    yield f"{len(missed)} of the targets missed" if missed else "all targets met"
+    failed = len(missed) + (not are_pairs_right)
+    yield f"{failed} of the targets missed" if failed else "all targets met"
