@@ -27,10 +27,12 @@ SYMPTOMS = {
     "applies-refused.late.orders.none.none.no-effect": "a listed value was refused or never written",
     "repeats-writes.brief.orders.unless-failover.none.pause": "a write is listed twice",
     "repeats-writes.late.audited-orders.unless-crash.none.stop": "a write is listed twice",
-    "repeats-writes.brief.orders.loses-long.none.forced-stop": "a write is listed twice",
+    "repeats-writes.early.orders.loses-long.none.forced-stop": "a write is listed twice",
     "skips-flush.fault.set.own-unless.none.stop": "an acknowledged write is missing",
     "skips-flush.fault.orders.others-unless.none.kill": "an acknowledged write is missing",
     "drops-updates.fault.eventual-register.loses-long.none.kill": "a read has a wrong value",
+    # Exactly 100 rows remain, as on a page.
+    "drops-writes.early.orders.unless-failover.none.forced-stop": "an acknowledged write is missing",
     "unreadable.fault.register.none.none.kill": "a value is unreadable",
     "fails-all.late.counter.none.none.missed": "most of the last writes were rejected",
     "fails-most.fault.set.none.unfamiliar.kill": "most of the last writes were rejected",
@@ -79,6 +81,7 @@ def test_the_default_sample_has_every_value_of_every_dimension():
     [
         "forgets.fault.set.unless-crash.none.kill",
         "drops-writes.brief.eventual-set.unless-crash.none.power",
+        "repeats-writes.brief.orders.loses-long.none.kill",
         "fails-all.late.set.survives.none.kill",
         "stale-reads.early.eventual-set.none.none.none",
     ],

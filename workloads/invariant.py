@@ -63,6 +63,8 @@ OVERTIME_SECONDS = 120.0
 _ROUNDS = 6
 """How often each check is made in the time `within`."""
 _Phase = Literal["early", "final", "overtime"]
+_PAGE_PROBES = 4
+"""How often each operation is sent to make a listing outgrow a page, but not reach the next usual size."""
 _ROW_MAX = 200
 _ATTEMPTS = 3
 """How often a count may be tried first, and how often each operation is then sent."""
@@ -122,10 +124,10 @@ class InvariantWorkload(Workload):
 
     def build_overtime(self, test: Test, read_history: Callable[[], History]) -> Source:
         """Return a longer wait, if only a default bound would blame the application for something new."""
-        if (invariant := _get_invariant(test)).is_within_given:
-            return None
-        run = Run(history := read_history())
+        invariant, run = _get_invariant(test), Run(history := read_history())
         unfinished = list_unfinished_work(run, run.polls)
+        if invariant.is_within_given:
+            return None if unfinished else _build_page_probe(test, run)
         keys = {join_key(KINDS_BY_SOURCE[f"invariant:{work.kind}"], work.poll.name) for work in unfinished}
         if test.list_open_keys is not None:
             keys -= test.list_open_keys(history)
@@ -161,6 +163,21 @@ def _get_invariant(test: Test) -> Invariant:
     if not isinstance(invariant := getattr(test.system, "invariant", None), Invariant):
         raise SetupError("the workload invariant needs a system file with [operations] and [checks]")
     return invariant
+
+
+def _build_page_probe(test: Test, run: Run) -> Source:
+    """Return more operations and checks, if a listing with gaps has a page's size. A page cannot grow."""
+    doubted = [poll for poll in run.polls.latest.values() if run.may_be_one_page(poll)]
+    # More operations might push the newest ones out of a stuck batch, and so hide that bug.
+    if not doubted or not all(run.lacks_older_ids(poll) and not poll.result.is_at_limit for poll in doubted):
+        return None
+    invariant = _get_invariant(test)
+    first_id = secrets.choice(TRICKLE_IDS[: len(TRICKLE_IDS) // 2 : GROUP_SIZE])
+    names = [*invariant.operations] * _PAGE_PROBES
+    trickle = [Operation(TRICKLE, new_id, name) for new_id, name in enumerate(names, first_id)]
+    limit_ns = gen.nanoseconds(_compute_settling_seconds(invariant))
+    checks = _CheckGenerator(invariant, _build_round(test), test.final_thread_count, limit_ns, ())
+    return gen.then(gen.concat(*trickle), checks)
 
 
 def _choose_first_id(test: Test) -> int:

@@ -343,7 +343,9 @@ def _may_be_permitted(case: Case) -> bool:
         # A fault of the other service cannot undo what the server acknowledged before it.
         is_done_before = begins_before and bug.kind != "outage" and case.fault.victim == "other"
         return not (is_proven_before or is_done_before)
-    if case.exemption.permits == "loss" and bug.kind == "loss" and not is_proven_before:
+    # A permitted loss of all data also takes the wrong data from before it.
+    is_erased = bug.kind == "wrong data" and case.exemption.twin_loses == math.inf
+    if case.exemption.permits == "loss" and (bug.kind == "loss" or is_erased) and not is_proven_before:
         is_over_by_restart = (
             case.onset.name != "late" if bug.name == "forgets" else case.onset.ends < FAULT_AT
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import dropwhile
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -241,6 +242,12 @@ class Run:
         if not {*living[:LATEST], *living[-LATEST:]}.difference(*poll.result.ids):
             return False
         return poll.result.is_at_limit or not self._has_gap_at_restart(poll)
+
+    def lacks_older_ids(self, poll: Poll) -> bool:
+        """Return whether a listing lacks an ID although it has several newer ones."""
+        listed = set[int]().union(*poll.result.ids)
+        from_first_gap = dropwhile(listed.__contains__, self.list_living_ids(poll.query))
+        return len(listed.intersection(from_first_gap)) >= LATEST
 
     def _has_gap_at_restart(self, poll: Poll) -> bool:
         """Return whether the unlisted IDs are all those just before a restart, or all those just after one.
