@@ -137,7 +137,7 @@ def add_failures(
     document["portability"] = [*map(describe, view.portability_findings)]
     document["kept"] = [
         {
-            **{name: getattr(tally.kept, name) for name in ("name", "status", "keys", "needs")},
+            **{name: getattr(tally.kept, name) for name in ("name", "status", "keys", "needs", "stale")},
             "failures": len(tally.failed),
             "passes": tally.passes,
             "unchecked": len(tally.unchecked),

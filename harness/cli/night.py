@@ -18,8 +18,6 @@ from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.store.location import find_default_store
-
 from splitbrain.harness import trust
 from splitbrain.harness.cli import machine_output
 from splitbrain.harness.cli._output import INTERRUPTED, CommandError, print_error, print_line
@@ -36,6 +34,7 @@ from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.store import EXIT_CODES, KEPT, Outcome, StoreError
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.fallback import format_fallback_notices
+from splitbrain.harness.store.location import find_default_store
 from splitbrain.harness.store.night import EntryRecord, NightRecord, NightRecordWriter
 from splitbrain.harness.store.run_directory import CRASH_IMAGE
 from splitbrain.harness.trust import TrustRequired
@@ -352,7 +351,7 @@ def format_entry_outcome(entry: EntryRecord) -> str:
         return f"{entry.outcome}: {_format_entry_name(entry)}"
     if entry.known is not None and not entry.failures:
         return f"{entry.outcome}, a known result: {_format_entry_name(entry)}: {entry.known.sentence}"
-    runs = [run for run in entry.runs if run.outcome is not None]
+    runs = [run for run in entry.runs if run.outcome is not None and run.role != "cross-check"]
     alike = [run for run in runs if run.outcome == entry.outcome]
     often = f" in {len(alike)} of {len(runs)} runs" if len(runs) > 1 else ""
     others = Counter(run.outcome for run in runs if run.outcome not in (entry.outcome, *KEPT))

@@ -142,6 +142,7 @@ def test_a_table_without_a_workload_plans_only_promises(tmp_path):
 def test_an_open_run_is_not_counted_as_unknown():
     kept = Standing(key="lost-write", status="open", name="lost")
     runs = [RunRecord(outcome="unknown"), RunRecord(outcome="invalid", standings=[kept])]
+    runs.append(RunRecord(outcome="valid", role="cross-check"))
     names = {"system": "a", "world": "sim", "workload": "set", "nemesis": "kill"}
     entry = EntryRecord(**names, seed=1, state="done", outcome="unknown", runs=runs)
     assert format_entry_outcome(entry).startswith("unknown in 1 of 2 runs, invalid in 1 (open: lost): ")
