@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
 
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History, Op
@@ -18,6 +19,14 @@ _Fate = tuple[Op, bool]
 """A write's acknowledgement, and whether the write is lost."""
 
 _OBSERVING = ("check", "probe", "stop-load", "poll", "drain")
+
+
+class _Deficit(NamedTuple):
+    """How many acknowledged increments a read lacks. Those that are under way make that uncertain."""
+
+    time_ns: int
+    least: int
+    most: int
 
 
 def list_acknowledgement_times(history: History) -> list[int]:
@@ -81,7 +90,10 @@ def _trace_register(calls: Sequence[_Call], shown: Collection[int]) -> Iterator[
 
 
 def _trace_counter(calls: Sequence[_Call], faults_ns: Sequence[int]) -> Iterator[_Fate]:
-    """Blame each lasting rise of the deficit on the newest increments before the latest fault."""
+    """Blame each lasting rise of the deficit on the newest increments before it.
+
+    It has risen at the latest fault, unless a later read rules that out.
+    """
     reads, additions = _select_successes(calls, "read"), _select_successes(calls, "add")
     if any(invoke.value != 1 for invoke, _ in additions) or any(
         type(done.value) is not int for _, done in reads
@@ -89,17 +101,25 @@ def _trace_counter(calls: Sequence[_Call], faults_ns: Sequence[int]) -> Iterator
         return
     acknowledged = [done for _, done in additions]
     indices = [done.index for done in acknowledged]
-    deficits: dict[int, int] = defaultdict(int)
-    """The greatest deficit after each number of faults. An addition that is under way hides some of it."""
-    final = 0
+    invocations = sorted(invoke.index for invoke, _ in additions)
+    periods: dict[int, list[_Deficit]] = defaultdict(list)
+    """The reads after each number of faults."""
     for read, result in reads:
-        faults, final = bisect_left(faults_ns, result.time), bisect_left(indices, read.index) - result.value
-        deficits[faults] = max(deficits[faults], final)
+        least, most = bisect_left(indices, read.index), bisect_left(invocations, result.index)
+        deficit = _Deficit(read.time, least - result.value, most - result.value)
+        periods[bisect_left(faults_ns, result.time)].append(deficit)
+    peaks = {faults: max(deficit.least for deficit in period) for faults, period in periods.items()}
     lost: set[int] = set()
-    for faults in sorted(deficits):
-        lasting = min(final, *(deficit for later, deficit in deficits.items() if later >= faults))
-        fault_ns = faults_ns[faults - 1] if faults else 0
+
+    def blame(total: int, time_ns: int) -> None:
         rest = [done for done in acknowledged if done.index not in lost]
-        rest.sort(key=lambda done: (done.time > fault_ns, abs(done.time - fault_ns)))
-        lost.update(done.index for done in rest[: max(0, lasting - len(lost))])
+        rest.sort(key=lambda done: (done.time > time_ns, abs(done.time - time_ns)))
+        lost.update(done.index for done in rest[: max(0, total - len(lost))])
+
+    for faults, period in periods.items():
+        final = periods[max(periods)][-1].least
+        lasting = min(final, *(peak for later, peak in peaks.items() if later >= faults))
+        if faults:
+            blame(min(lasting, *(deficit.most for deficit in period)), faults_ns[faults - 1])
+        blame(lasting, next(deficit.time_ns for deficit in period if deficit.least >= lasting))
     yield from ((done, done.index in lost) for done in acknowledged)

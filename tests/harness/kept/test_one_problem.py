@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.checkers.counter import Counter
 from splitbrain.checkers.offsets import Offsets
 from splitbrain.harness.execution.pool import Observation
 from splitbrain.harness.history import NEMESIS, History, Op
@@ -109,6 +110,15 @@ def test_a_far_older_or_later_loss_is_new_unless_a_stall_explains_it(lost, stand
 def test_only_a_side_with_survivors_gets_a_bound(lost, bounds):
     extent = measure_extent([lose(*lost)], (("kill",),))
     assert (extent.before, extent.after) == bounds
+
+
+def test_a_counter_tells_a_loss_in_a_kill_from_a_later_one():
+    calls = [(second, 0, "add", 1, 1) for second in (1, 2, 5, 7, 9)]
+    calls += [(second, 0, "read", None, count) for second, count in ((6, 2), (8, 2), (10, 3))]
+    calls += [(3, NEMESIS, f, None, {"nodes": ["n1"]}) for f in ("start-kill", "stop-kill")]
+    history = build_history(calls)
+    writes = find_writes(history, list_verdict_failures(Counter().check(history)))
+    assert writes.lost_ns == [2 * 10**9, 7 * 10**9]
 
 
 def test_the_lost_messages_of_a_log_have_their_times():
