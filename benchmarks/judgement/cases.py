@@ -271,6 +271,8 @@ def draw_sample(cases: Sequence[Case], seed: int) -> list[Case]:
         counts[stratum] += 1
     aimed = sorted(turns, key=turns.__getitem__)
     others = [case for case in shuffled if case not in turns]
+    examples = {case.bug: case for case in others}  # some bugs have very few cases
+    others.sort(key=lambda case: case is not examples[case.bug])
     rounds = itertools.zip_longest(aimed, others[::2], others[1::2])
     return [case for some in rounds for case in some if case]
 
