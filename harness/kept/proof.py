@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from functools import cache
 
 FIX_ERROR = 0.05
 BISECT_ERROR = 0.01
@@ -24,6 +25,7 @@ def count_runs_at_rate(rate: float, error: float) -> int:
     return math.floor(math.log(error) / math.log1p(-rate)) + 1
 
 
+@cache
 def compute_lower_bound(failures: int, runs: int) -> float:
     """Return the one-sided 95% lower confidence bound of a rate of failure (Clopper and Pearson)."""
     if failures <= 0:
