@@ -34,8 +34,7 @@ def add_clean_command(commands: argparse._SubParsersAction[Any]) -> None:
         "--keep",
         type=int,
         metavar="N",
-        help="keep the newest N runs of each test; a system's hunts count as one test, with failed runs "
-        "first (default: 0, or all that fit into --max-size)",
+        help="keep the newest N runs of each test (default: 0, or all that fit into --max-size)",
     )
     clean.add_argument(
         "--max-size",

@@ -3,9 +3,7 @@
 Rules
 -----
 1. Nothing in use is deleted: a run or a scratch directory that is locked, or the runs of a running night.
-2. A hunt names its runs after the faults that it drew, so all hunts of a system count as one test. Of these
-   runs, the failed ones are kept first.
-3. The history, which is the nights' directories and runs.jsonl, outlives the runs. Under a bound on the size,
+2. The history, which is the nights' directories and runs.jsonl, outlives the runs. Under a bound on the size,
    it loses its oldest nights only while it takes more than half of the bound, or when no run is left.
 """
 
@@ -21,7 +19,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.index import digests
-from splitbrain.harness.store import FAILED, LOCK, StoreError, file_locks, marking, night, ownership
+from splitbrain.harness.store import LOCK, StoreError, file_locks, marking, night, ownership
 from splitbrain.harness.store.unfinished import list_scratch_files
 
 _SETTLE_SECONDS = 10.0
@@ -39,25 +37,17 @@ class StoreCleaner:
         """What could not be deleted, and why."""
 
     def keep_newest_runs(self, count: int) -> None:
-        """Delete all runs but the newest `count` of each test (rule 2)."""
-        hunted: dict[Path, str] = {}
-        failed: set[Path] = set()
-        for record in _read_records(ownership.list_nights(self._root) if count else ()):
-            for entry in record.entries if record.hunt else ():
-                runs = {self._root / run.folder: run for run in entry.runs if run.folder}
-                hunted.update(dict.fromkeys(runs, entry.system))
-                failed.update(path for path, run in runs.items() if run.outcome in FAILED)
-        seen: Counter[tuple[str, str]] = Counter()
-        newest_first = self._list_idle_runs()[::-1]
-        for run in sorted(newest_first, key=lambda run: run not in failed):
-            kind = "test" if run.parents[1] == self._root else "proof"
-            test = ("hunt", hunted[run]) if run in hunted else (kind, run.parent.name)
+        """Delete all runs but the newest `count` of each test."""
+        seen: Counter[tuple[bool, str]] = Counter()
+        for run in reversed(self._list_idle_runs()):
+            is_proof = run.parents[1] != self._root
+            test = is_proof, run.parent.name
             seen[test] += 1
             if seen[test] > count:
                 self._delete(run, ownership.list_run_files(run))
 
     def limit_size(self, bytes_max: int) -> bool:
-        """Delete the oldest runs and nights until the store fits (rule 3). Return whether there were any."""
+        """Delete the oldest runs and nights until the store fits (rule 2). Return whether there were any."""
         excess = self.measure_size() - bytes_max
         if excess <= 0:
             return False

@@ -92,13 +92,12 @@ def test_only_a_generated_test_is_deleted_with_its_run(sample, format_test, tmp_
     assert [path.name for path in run.iterdir()] == ["test_regression.py"]
 
 
-def test_the_runs_of_a_hunt_count_as_one_test(tmp_path):
+def test_each_test_of_a_hunt_keeps_its_newest_run(tmp_path):
     root = shutil.copytree(HUNT, tmp_path / "store")
-    plain = copy_run(root)
+    newest = {run.parent: run for run in sorted(store.list_runs(root))}
+    assert len(newest) > 1
     clean(root, "--keep=1")
-    hunted, other = store.list_runs(root)
-    assert other == plain
-    assert store.read_results(hunted).outcome in store.FAILED
+    assert set(store.list_runs(root)) == set(newest.values())
 
 
 def test_a_bound_deletes_the_oldest_runs_and_then_the_oldest_nights(tmp_path, capsys):
