@@ -20,11 +20,11 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 import numpy as np
-from splitbrain.harness.judge.losses import LostWrites
 
 from splitbrain.harness.faults.kinds import ClockRecord
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
+from splitbrain.harness.judge.losses import LostWrites
 from splitbrain.harness.kept.lost_writes import list_acknowledgement_times
 from splitbrain.harness.kept.needs import get_earliest_effect_seconds, is_match, list_labelled_faults
 from splitbrain.harness.store.standings import Extent, Needs

@@ -24,7 +24,7 @@ from splitbrain.harness.kept.extent import Loss, describe_excess
 from splitbrain.harness.kept.needs import are_needs_met, is_match
 from splitbrain.harness.store.standings import Extent, KeptRecord
 
-_Entry = TypeVar("_Entry", KeptFailure, KeptRecord)
+_Entry = TypeVar("_Entry", bound=KeptFailure | KeptRecord)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +57,7 @@ def match_run(
     entries: Iterable[_Entry], shown: Mapping[str, Collection[str]], losses: Mapping[str, Loss]
 ) -> dict[str, Match[_Entry]]:
     """Match all failures of a run. `shown` has each key with the labels of the faults before it."""
-    run = _Run([*entries], shown, losses)
-    return {key: run.match(key) for key in shown}
+    return _Run([*entries], shown, losses).match_all()
 
 
 class _Run(Generic[_Entry]):
@@ -67,17 +66,21 @@ class _Run(Generic[_Entry]):
     def __init__(
         self, entries: Sequence[_Entry], shown: Mapping[str, Collection[str]], losses: Mapping[str, Loss]
     ) -> None:
-        self._shown, self._losses = shown, losses
+        self._shown: Mapping[str, Collection[str]] = shown
+        self._losses: Mapping[str, Loss] = losses
         self._met: dict[str, list[_Entry]] = {
             key: [entry for entry in entries if key in entry.keys and self._list_met_needs(entry, key)]
             for key in shown
         }
-        self._excesses = {
+        self._excesses: dict[str, str] = {
             key: self._find_excess([entry for entry in met if entry.status == "open"], key)
             for key, met in self._met.items()
         }
 
-    def match(self, key: str) -> Match[_Entry]:
+    def match_all(self) -> dict[str, Match[_Entry]]:
+        return {key: self._match(key) for key in self._shown}
+
+    def _match(self, key: str) -> Match[_Entry]:
         met = sorted(self._met[key], key=lambda entry: self._rank(entry, key))
         caused = [entry for entry in met if key not in entry.consequences or self._has_cause(entry)]
         accepting = [entry for entry in caused if entry.status == "open"]

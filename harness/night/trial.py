@@ -19,7 +19,6 @@ from splitbrain.harness.faults.timeline import list_effective_faults, list_injec
 from splitbrain.harness.history import History
 from splitbrain.harness.night.log_templates import read_templates
 from splitbrain.harness.store import Results, read_test_record
-from splitbrain.harness.store.coverage import collect_findings
 from splitbrain.harness.store.former_names import map_symptom_names
 from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialRecord
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
@@ -82,7 +81,6 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
         idle=sorted({name.partition(":")[0] for name in faults} - met),
         images=find_image_statistics(results),
         load=_read_measured_load(directory),
-        findings=collect_findings(results.verdicts),
         late_checks=[name for one in results.verdicts for name in one.details.get(LATE, ())],
         was_unserved=results.outcome == "unknown"
         and any(one.kind == "majority-unserved" for verdict in results.verdicts for one in verdict.evidence),

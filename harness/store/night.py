@@ -146,8 +146,6 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     load: MeasuredLoad | None = None
     late_checks: list[str] = []
     """The checks of an application that held only after the default of `within`."""
-    findings: dict[str, str] = {}
-    """The sentence of each finding of the verdicts, by its title."""
     was_unserved: bool = False
     """Whether the run has no verdict because a connected majority served nothing during its faults."""
     workload_symptoms: list[str] = []

@@ -147,7 +147,7 @@ class Promise:
         if self.unless:
             is_narrow = all(one.only_loses_writes for one in self.unless)
             limit = "Earlier writes may be lost in" if is_narrow else "Not promised after"
-            text += f" {limit} {' or '.join(map(str, self.unless))}."
+            text = f"{text.removesuffix('.')}. {limit} {' or '.join(map(str, self.unless))}."
             text += " The system must still recover." * all(one.recovers for one in self.unless)
         return text if self.given else f"Not promised, though many rely on it: {text}"
 

@@ -167,7 +167,7 @@ def test_an_image_of_each_format_opens(tmp_path, sample):
 @pytest.mark.parametrize(
     ("version", "path", "length", "message"),
     [
-        (3, "./file", math.inf, "newer"),
+        (4, "./file", math.inf, "newer"),
         (1, "./file", 5, "cut short"),
         (1, "./../escaped", math.inf, "never created"),
         (1, "./link/escaped", math.inf, "no path in the directory"),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import sys
@@ -57,10 +56,13 @@ def test_what_ran_when_a_night_was_killed_has_been_interrupted(tmp_path: Path) -
     assert [entry.state for entry in record.read(folder).entries] == ["done", "interrupted", "planned"]
 
 
-def test_a_record_that_cannot_be_written_leaves_the_one_before(tmp_path: Path) -> None:
+def test_a_record_that_cannot_be_written_leaves_the_one_before(tmp_path, monkeypatch):
     keeper = record.create_night(tmp_path, NIGHT)
     before = (keeper.folder / "night.json").read_bytes()
-    (keeper.folder / f".night.json.{os.getpid()}").mkdir()  # makes the write fail, as a full disk does
+    (tmp_path / "full").mkdir()  # makes the write fail, as a full disk does
+    monkeypatch.setattr(
+        "splitbrain.harness.store.paths.choose_temporary_path", lambda path: tmp_path / "full"
+    )
     keeper.record.finished = "2026-01-02T06:00:00+0000"
     with pytest.raises(StoreError, match="cannot write the store"):
         keeper.save()

@@ -179,7 +179,7 @@ def test_promises_abilities_and_the_search_space_are_those_of_the_file(write):
     assert promises["register"].model == "consistent-prefix"
     assert (promises["set"].staleness, promises["set"].unless) == (
         2.0,
-        (Exemption("power cut", only_loses_writes=True),),
+        (Exemption("power cut", only_loses_writes=True, covers_clean_stops=False),),
     )
     assert isinstance(system, Maintainable)
     assert system.operations == ("compact",)
