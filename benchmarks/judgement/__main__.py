@@ -78,9 +78,9 @@ def main() -> int:
         try:
             for result in run_cases(cases, settings, arguments.jobs):
                 results.append(result)
-                if arguments.names:
+                if arguments.names or score.classify(result):
                     print(_describe(result), flush=True)
-                elif len(results) % 100 == 0:
+                if len(results) % 100 == 0:
                     print(f"{len(results)} of {len(cases)} runs", file=sys.stderr, flush=True)
             are_pairs_right = pairs.run_pairs(
                 arguments.pairs, arguments.seed, arguments.jobs, settings.directory, python

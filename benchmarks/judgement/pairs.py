@@ -175,7 +175,7 @@ def _run_entry(root: Path, python: str, pairs: Sequence[Pair]) -> list[PairResul
     (directory / ".git").mkdir()  # the search for kept failures ends here
     environment = {**os.environ, "PYTHONPATH": str(directory), "PYTHONHASHSEED": "0"}
     with subprocess.Popen(
-        [python, "planted_batch.py"],
+        [python, "planted_batch.py", "--lean"],
         cwd=directory,
         env=environment,
         stdin=subprocess.PIPE,
@@ -190,7 +190,9 @@ def _run_entry(root: Path, python: str, pairs: Sequence[Pair]) -> list[PairResul
             broken = project.test(pair.name, pair.bugs, pair.list_options())
             twin = project.test(f"{pair.name}.twin", [entry.bug], pair.list_options())
             results.append(PairResult(pair, broken, twin))
-            if not any(_list_errors(results[-1]).values()):
+            if any(_list_errors(results[-1]).values()):
+                print(_describe(results[-1]), flush=True)
+            else:
                 for name in (pair.name, f"{pair.name}.twin"):
                     shutil.rmtree(directory / name)
         file.write_text(text)
@@ -206,6 +208,15 @@ def _list_errors(result: PairResult) -> dict[str, bool]:
         "unchanged open failures that do not pass": result.twin.get("exit_code") != 0,
         "pairs that did not run": any(not some or "setup failed" in some for some in outcomes),
     }
+
+
+def _describe(result: PairResult) -> str:
+    errors = [error for error, applies in _list_errors(result).items() if applies]
+    lines = [f"{result.pair.name}: one of the {errors[0]}"]
+    for label, document in (("with the second bug", result.broken), ("twin", result.twin)):
+        runs = [f"{run['outcome']}: {run['summary']}" for run in document.get("runs", [])]
+        lines.append(f"  {label}: {'; '.join(runs) or document.get('error')}")
+    return "\n".join(lines)
 
 
 def _format_report(results: Sequence[PairResult]) -> Iterator[str]:

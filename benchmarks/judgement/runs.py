@@ -59,8 +59,9 @@ class _Batch:
     def run(self, output: Path, *arguments: str) -> dict[str, Any]:
         """Return the command's first run in `--json`. Without one, the result has only a summary."""
         if self._process is None:
+            is_complete = self._settings.keeps_runs or self._settings.is_real
             self._process = subprocess.Popen(
-                [self._settings.python, "planted_batch.py"],
+                [self._settings.python, "planted_batch.py", *([] if is_complete else ["--lean"])],
                 cwd=self._settings.directory,
                 env={**os.environ, "PYTHONPATH": str(self._settings.directory), "PYTHONHASHSEED": "0"},
                 stdin=subprocess.PIPE,
