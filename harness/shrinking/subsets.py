@@ -118,7 +118,12 @@ class ScriptBuilder:
         if fault is kept[0]:  # it follows the loop's last fault, whose effect needs time to show
             rest = max(rest, _REST_SECONDS_MIN, self._failure.at - max(one.ended for one in kept))
         step = self._recorded[fault.position].step
-        return step.after if step.moment else min(rest, _REST_SECONDS_MAX * self._base.speed)
+        if step.moment:
+            return step.after
+        rest = min(rest, _REST_SECONDS_MAX * self._base.speed)
+        # The wait before a run's only fault replaces no other fault, and may let writes outlive `loses`.
+        is_alone = sum(not one.is_background for one in self.suspects) == 1
+        return max(rest, fault.began) if is_alone else rest
 
 
 class SimulationBuilder:

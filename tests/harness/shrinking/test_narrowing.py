@@ -114,6 +114,16 @@ def test_a_fault_without_a_least_length_takes_turns_with_others():
     assert len(schedule_faults("request", ["reset"], timing, Random(1))) >= 4
 
 
+def test_the_only_fault_of_a_run_comes_as_late_in_its_rerun():
+    recorded = [
+        RecordedStep(17, ScriptStep(17, "start-kill", {"nodes": ["n1"]})),
+        RecordedStep(18, ScriptStep(1, "stop-kill")),
+    ]
+    base = Scenario(workload="set", world="netns", time_limit=21, script=FaultScript(""))
+    first = ScriptBuilder(base, recorded, LOST, None).list_first_reruns()[0].scenario
+    assert (first.script.steps[0].after, first.time_limit) == (17, 21)
+
+
 def test_a_retry_drops_a_fault_that_never_fired_and_the_wait_for_a_line_that_never_came():
     steps = [
         ScriptStep(1, "start-kill", {"nodes": ["n1"]}),
