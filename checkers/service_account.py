@@ -1,0 +1,290 @@
+"""The account of a run's service: how the clients were served in each period between changes of the faults.
+
+Verdicts, the terminal and the report all read this account, so their numbers agree.
+
+Rules
+-----
+1. The periods cover the whole history without a gap. The first is the baseline. While a fault starts or
+   stops, or after one with an unknown effect, the cluster's state is not known: that period is a "change".
+2. An *attempt* belongs to the period in which it began. An *answer* is a success, or a decline by a healthy
+   node, such as a failed compare-and-set. An *error* is any other result that the system caused.
+3. An attempt that ended after its period is *in flight*. It is neither an answer nor an error of that period,
+   because the next fault may have broken it, or the heal may have saved it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+from weakref import WeakKeyDictionary
+
+import msgspec
+import numpy as np
+from numpy.typing import NDArray
+
+from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.operations import list_fault_operations
+from splitbrain.harness.faults.timeline import (
+    ClusterFaultState,
+    Fault,
+    list_cluster_fault_states,
+    list_injected_faults,
+)
+from splitbrain.harness.history import FAIL, INFO, OK, History, Op
+from splitbrain.harness.history.columns import AutoNumberingDict
+
+SUCCESS, DECLINE, ERROR, UNCOUNTED = range(4)
+"""The codes in `Attempts.result`. An attempt is UNCOUNTED if it says nothing about the system."""
+NEVER_NS = 2**62
+"""The end of an attempt that never completed."""
+
+DECLINES = (ErrorCode.MISMATCH, ErrorCode.CONFLICT)
+UNSENT = (ErrorCode.NOT_SENT, ErrorCode.UNSUPPORTED)
+DOUBTED = (ErrorCode.UNFAMILIAR_RESPONSE, ErrorCode.LOGIN_REJECTED, ErrorCode.CLIENT_BUG)
+
+PeriodKind = Literal["baseline", "fault", "change", "recovery"]
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """An interval in which the same faults were active. In a "recovery", none is."""
+
+    kind: PeriodKind
+    begin_ns: int
+    end_ns: int
+    state: ClusterFaultState | None = None
+    """The cut links, and the dead and paused nodes. None in a "change"."""
+    faults: tuple[Fault, ...] = ()
+    """The active faults. For a "recovery", those since the last period without a fault."""
+
+    @property
+    def seconds(self) -> float:
+        return (self.end_ns - self.begin_ns) / 1e9
+
+
+class Service(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How some attempts were served in an interval. Times are in seconds, and count from its start."""
+
+    attempts: int = 0
+    successes: int = 0
+    answers: int = 0
+    errors: int = 0
+    latency: float | None = None
+    """The median duration of the answers."""
+    first_success: float | None = None
+    returned: float | None = None
+    """When the first answer arrived, or None if none did."""
+    outage: float = 0.0
+    """The longest time from the start of an attempt without an answer to the next answer, or to the end."""
+
+
+@dataclass(frozen=True, slots=True)
+class Attempts:
+    """Client operations as columns, in the order in which they began."""
+
+    began_ns: NDArray[np.int64]
+    ended_ns: NDArray[np.int64]
+    result: NDArray[np.int8]
+    operation: NDArray[np.int32]
+    """Index into `operations`."""
+    node: NDArray[np.int32]
+    """Index into `nodes`."""
+    code: NDArray[np.int32]
+    """Index into `codes`."""
+    row: NDArray[np.int64]
+    """Index into `History.operations`."""
+    operations: Sequence[str | None]
+    nodes: Sequence[str | None]
+    codes: Sequence[str | None]
+
+    def __len__(self) -> int:
+        return len(self.row)
+
+    def take(self, which: NDArray[Any] | slice) -> Attempts:
+        """Return the attempts that a mask, a slice or ascending positions select."""
+        return Attempts(
+            self.began_ns[which],
+            self.ended_ns[which],
+            self.result[which],
+            self.operation[which],
+            self.node[which],
+            self.code[which],
+            self.row[which],
+            self.operations,
+            self.nodes,
+            self.codes,
+        )
+
+    def between(self, begin_ns: int, end_ns: int = NEVER_NS) -> Attempts:
+        """Return the attempts that began at or after `begin_ns`, and before `end_ns`."""
+        return self.take(slice(*self.began_ns.searchsorted([begin_ns, end_ns]).tolist()))
+
+    def on_nodes(self, nodes: Iterable[str | None]) -> Attempts:
+        return self.take(_is_among(self.node, self.nodes, nodes))
+
+    def of_operations(self, operations: Iterable[str | None]) -> Attempts:
+        return self.take(_is_among(self.operation, self.operations, operations))
+
+    def has_code(self, *codes: str) -> NDArray[np.bool_]:
+        return _is_among(self.code, self.codes, codes)
+
+    def group_by_node(self) -> dict[str, Attempts]:
+        return self._group(self.node, self.nodes)
+
+    def group_by_operation(self) -> dict[str, Attempts]:
+        return self._group(self.operation, self.operations)
+
+    def list_latencies(self, end_ns: int = NEVER_NS) -> NDArray[np.float64]:
+        """Return the duration in seconds of each answer that arrived by `end_ns`."""
+        is_answer = (self.result <= DECLINE) & (self.ended_ns <= end_ns)
+        return (self.ended_ns[is_answer] - self.began_ns[is_answer]) / 1e9
+
+    def measure(self, begin_ns: int, end_ns: int) -> Service:
+        """Return the service that the attempts which began in the interval got within it."""
+        some = self.between(begin_ns, end_ns)
+        if not len(some):
+            return Service()
+        has_ended = some.ended_ns <= end_ns
+        is_answer = has_ended & (some.result <= DECLINE)
+        answers_ns = np.sort(some.ended_ns[is_answer])
+        successes_ns = some.ended_ns[has_ended & (some.result == SUCCESS)]
+        latencies = np.sort(some.list_latencies(end_ns))
+        unanswered_ns = some.began_ns[~is_answer & (some.result != UNCOUNTED)]
+        next_answers_ns = np.append(answers_ns, end_ns)[answers_ns.searchsorted(unanswered_ns)]
+        return Service(
+            attempts=len(some),
+            successes=len(successes_ns),
+            answers=len(answers_ns),
+            errors=int(np.count_nonzero(has_ended & (some.result == ERROR))),
+            latency=round(float(latencies[len(latencies) // 2]), 6) if len(latencies) else None,
+            first_success=_to_seconds(successes_ns.min() - begin_ns) if len(successes_ns) else None,
+            returned=_to_seconds(answers_ns[0] - begin_ns) if len(answers_ns) else None,
+            outage=_to_seconds((next_answers_ns - unanswered_ns).max(initial=0)),
+        )
+
+    def _group(self, column: NDArray[np.int32], names: Sequence[str | None]) -> dict[str, Attempts]:
+        present = np.flatnonzero(np.bincount(column)).tolist()
+        named = sorted((name, code) for code in present if (name := names[code]) is not None)
+        return {name: self.take(np.flatnonzero(column == code)) for name, code in named}
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceAccount:
+    """The periods of a history, and all its attempts."""
+
+    periods: Sequence[Period]
+    attempts: Attempts
+    """An operation is named by its function, and an application's request by its name in the system file."""
+
+    def select(self, period: Period) -> Attempts:
+        """Return the attempts that began in the period."""
+        return self.attempts.between(period.begin_ns, period.end_ns)
+
+
+_accounts: WeakKeyDictionary[History, ServiceAccount] = WeakKeyDictionary()
+
+
+def get_service_account(history: History) -> ServiceAccount:
+    """Return the history's account. It is computed only once."""
+    if history not in _accounts:
+        _accounts[history] = ServiceAccount(list_periods(history), _read_attempts(history))
+    return _accounts[history]
+
+
+def classify_attempts(history: History, classify: Callable[[Op], str | None]) -> Attempts:
+    """Return the completed attempts, named by a function of their completions. None leaves one out."""
+    attempts = get_service_account(history).attempts
+    attempts = attempts.take((attempts.ended_ns != NEVER_NS) & ~attempts.has_code(*UNSENT))
+    names: AutoNumberingDict[str | None] = AutoNumberingDict()
+    ignored = names[None]
+    completions = map(history.ops[:].__getitem__, history.operations.complete[attempts.row].tolist())
+    operation = np.fromiter(map(names.__getitem__, map(classify, completions)), np.int32, len(attempts))
+    return replace(attempts, operation=operation, operations=[*names]).take(operation != ignored)
+
+
+def list_periods(history: History) -> list[Period]:
+    """Cut the history at each change of the faults."""
+    waiting = list_injected_faults(history)[::-1]
+    periods: list[Period] = []
+    active: list[Fault] = []
+    unrecovered: list[Fault] = []
+    for begin_ns, end_ns, state in _iter_intervals(history):
+        while waiting and periods and waiting[-1].begin_ns < max(end_ns, begin_ns + 1):
+            active.append(waiting.pop())
+            unrecovered.append(active[-1])
+        active = [fault for fault in active if fault.end_ns > begin_ns]
+        if state is None or not state.is_fault_free:
+            periods.append(Period("fault" if state else "change", begin_ns, end_ns, state, tuple(active)))
+        else:
+            periods.append(
+                Period("recovery" if periods else "baseline", begin_ns, end_ns, state, (*unrecovered,))
+            )
+            unrecovered.clear()
+    return periods
+
+
+def _iter_intervals(history: History) -> Iterator[tuple[int, int, ClusterFaultState | None]]:
+    """Yield each state and each gap. A stop that had nothing to heal does not interrupt a healthy state."""
+    changes = (one for one in list_fault_operations(history) if one.is_start or one.record.restarted)
+    changes_ns = np.array([one.begun.time for one in changes], np.int64)
+    current, *later = list_cluster_fault_states(history)
+    for state in later:
+        first, last = changes_ns.searchsorted([current.end_ns, state.begin_ns + 1])
+        if current.is_fault_free and state.is_fault_free and first == last:
+            current = replace(current, end_ns=state.end_ns)
+            continue
+        yield current.begin_ns, current.end_ns, current
+        yield current.end_ns, state.begin_ns, None
+        current = state
+    yield current.begin_ns, current.end_ns, current
+    if len(history) and current.end_ns < history.time[-1]:
+        yield current.end_ns, int(history.time[-1]), None
+
+
+def _read_attempts(history: History) -> Attempts:
+    operations = history.operations
+    codes: AutoNumberingDict[str | None] = AutoNumberingDict()
+    code = np.full(len(operations), codes[None], np.int32)
+    has_failed = (operations.outcome == FAIL) | (operations.outcome == INFO)
+    code[has_failed] = [codes[history.ops[at].error_code] for at in operations.complete[has_failed].tolist()]
+    results = [
+        DECLINE if one in DECLINES else UNCOUNTED if one in UNSENT + DOUBTED else ERROR for one in codes
+    ]
+    result = np.array(results, np.int8)[code]
+    result[operations.outcome == OK] = SUCCESS
+    operation, names = _name_operations(history)
+    return Attempts(
+        began_ns=history.time[operations.invoke],
+        ended_ns=np.where(operations.complete >= 0, history.time[operations.complete], NEVER_NS),
+        result=result,
+        operation=operation,
+        node=history.node[operations.invoke],
+        code=code,
+        row=np.arange(len(operations)),
+        operations=names,
+        nodes=history.nodes,
+        codes=[*codes],
+    )
+
+
+def _name_operations(history: History) -> tuple[NDArray[np.int32], list[str | None]]:
+    operations = history.operations
+    names: AutoNumberingDict[str | None] = AutoNumberingDict()
+    operation = np.array([names[f] for f in history.fs], np.int32)[operations.f]
+    if "submit" in history.fs:
+        is_request = operations.f == history.fs.index("submit")
+        by_key = np.array([names[key if isinstance(key, str) else "submit"] for key in history.keys])
+        operation[is_request] = by_key[operations.key[is_request]]
+    return operation, [*names]
+
+
+def _is_among(
+    column: NDArray[np.int32], names: Sequence[str | None], wanted: Iterable[str | None]
+) -> NDArray[np.bool_]:
+    chosen = set(wanted)
+    return np.array([name in chosen for name in names], np.bool_)[column]
+
+
+def _to_seconds(duration_ns: int | np.int64) -> float:
+    return round(int(duration_ns) / 1e9, 3)
