@@ -18,7 +18,7 @@ Does not verify
     show what the clients on each side did during each fault.
 
 Algorithm and source
-    A scan of the operations against `harness.faults.timeline`. A majority counts only while it is fully
+    The counts come from `checkers.service_account`. A majority counts only while it is fully
     connected, has no link to other nodes, and no fault with unknown victims is active. So progress in a
     majorities ring or on a lossy network does not affect the verdict.
 
@@ -34,11 +34,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
-import numpy as np
-from numpy.typing import NDArray
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.operator_actions import describe_unperformed_actions, list_failing_actions
+from splitbrain.checkers.service_account import SUCCESS, Attempts, get_service_account
 from splitbrain.harness.faults.kinds import ClockRecord, FaultId, PartitionRecord
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.kinds.record import decode_leniently
@@ -58,7 +57,7 @@ from splitbrain.harness.faults.timeline import (
     list_effective_faults,
     list_injected_faults,
 )
-from splitbrain.harness.history import OK, History
+from splitbrain.harness.history import History
 from splitbrain.harness.verdict import FINDINGS, SAFETY_ONLY_FROM, TESTED, UNTESTED, Evidence, Verdict
 
 FAULTS_MAX = 200
@@ -111,9 +110,9 @@ class FaultEffectiveness:
     def check(self, history: History) -> Verdict:
         done = list_injected_faults(history)
         effective = list_effective_faults(history)
-        clients = _OperationsByInvocationTime(history)
+        clients = get_service_account(history).attempts
         states = {state.begin_ns: state for state in list_cluster_fault_states(history)}
-        accounts = [self._summarize_fault(fault, clients, states) for fault in effective[:FAULTS_MAX]]
+        accounts = [self._summarize_fault(fault, history, states) for fault in effective[:FAULTS_MAX]]
         details: dict[str, Any] = {"faults": accounts} if accounts else {}
         if len(effective) > FAULTS_MAX:
             details["faults not told"] = len(effective) - FAULTS_MAX
@@ -168,11 +167,8 @@ class FaultEffectiveness:
                 f"tested. {advice} Otherwise choose another fault, such as --nemesis=kill.",
                 details,
             )
-        during = [
-            clients.count_in_interval(begin_ns, end_ns)
-            for begin_ns, end_ns in _merge_fault_intervals(effective)
-        ]
-        begun, served = sum(one.begun for one in during), sum(one.ok for one in during)
+        during = [clients.measure(begin_ns, end_ns) for begin_ns, end_ns in _merge_fault_intervals(effective)]
+        begun, served = sum(one.attempts for one in during), sum(one.successes for one in during)
         if (
             not served
             and (unserved := self._find_unavailable_majority(history, clients, effective)) is not None
@@ -191,10 +187,9 @@ class FaultEffectiveness:
                 unserved,
             )
         over_ns = max(fault.end_ns for fault in effective)
-        tried = clients.count_in_interval(
-            0, over_ns
-        ).begun  # some workloads send requests only after the faults
-        if tried and (first_ns := clients.first_ok_ns) is not None and first_ns > over_ns:
+        tried = len(clients.between(0, over_ns))  # some workloads send requests only after the faults
+        successes_ns = clients.ended_ns[clients.result == SUCCESS]
+        if tried and len(successes_ns) and (first_ns := successes_ns.min()) > over_ns:
             return self._build_inadequate_test_verdict(
                 f"The first operation succeeded at {first_ns / 1e9:.1f} s, and the last fault was over at "
                 f"{over_ns / 1e9:.1f} s: the system had nothing yet that a fault could take from it.",
@@ -280,12 +275,12 @@ class FaultEffectiveness:
     # --- Reports on individual faults
 
     def _summarize_fault(
-        self, fault: Fault, clients: _OperationsByInvocationTime, states: Mapping[int, ClusterFaultState]
+        self, fault: Fault, history: History, states: Mapping[int, ClusterFaultState]
     ) -> dict[str, Any]:
         """Summarize one fault for the verdict's details.
 
         The summary has the fault's time, and the leaders during the fault. For each group of nodes, such as
-        the majority and the minority, it counts the operations in `clients` that began and that succeeded.
+        the majority and the minority, it counts the operations that began and that succeeded.
         `states[t]` is the cluster's state from time t, in nanoseconds, until the next change.
         """
         record, dropped = fault.record, _count_dropped(fault)
@@ -299,16 +294,19 @@ class FaultEffectiveness:
         # Faults that start together have no state between them.
         first = next(iter(during), None) if fault.key is not None else states.get(fault.begin_ns)
         sides = []
+        meanwhile = get_service_account(history).attempts.between(fault.begin_ns, fault.end_ns)
+        # The clients only connect if a script in `load` sends all requests.
+        are_connection_probes = "probe" in history.fs and "connection" in history.keys
         groups = [*self._group_nodes_by_fault_effect(fault, first or ClusterFaultState(0, 0))]
         proxied = next((name for name, _ in groups if name == "spared"), groups[0][0])
         for name, nodes in groups:
-            hosts = [*nodes, *self._list_proxies(clients)] if name == proxied else nodes
-            count = clients.count_in_interval(fault.begin_ns, fault.end_ns, hosts)
-            side = {"side": name, "nodes": list(nodes), "begun": count.begun, "ok": count.ok}
-            if clients.are_connection_probes:
+            hosts = [*nodes, *self._list_proxies(meanwhile)] if name == proxied else nodes
+            count = meanwhile.on_nodes(hosts).measure(fault.begin_ns, fault.end_ns)
+            side = {"side": name, "nodes": list(nodes), "begun": count.attempts, "ok": count.successes}
+            if are_connection_probes:
                 side["side"] = "connection probes" if name == "requests" else f"{name}, connection probes"
-            if count.first_ok_ns is not None:
-                side["first ok"] = round((count.first_ok_ns - fault.begin_ns) / 1e9, 3)
+            if count.first_success is not None:
+                side["first ok"] = count.first_success
             if name in ("majority", "no majority", "spared") and stopped.intersection(nodes):
                 side["down"] = sorted(stopped.intersection(nodes))
             sides.append(side)
@@ -375,9 +373,9 @@ class FaultEffectiveness:
             found.append((" ".join(whole), nodes))
         return sorted(found)
 
-    def _list_proxies(self, clients: _OperationsByInvocationTime) -> list[str]:
+    def _list_proxies(self, clients: Attempts) -> list[str]:
         """Return the hosts that got requests for the nodes. No fault separates them from any node."""
-        return [host for host in clients.hosts if host not in self.nodes] if self.nodes else []
+        return [host for host in clients.nodes if host and host not in self.nodes] if self.nodes else []
 
     def _is_majority(self, nodes: frozenset[str]) -> bool:
         return not self.requests_to and 2 * sum(node in nodes for node in self.servers) > len(self.servers)
@@ -385,7 +383,7 @@ class FaultEffectiveness:
     # --- Whether a majority could have gone on
 
     def _find_unavailable_majority(
-        self, history: History, clients: _OperationsByInvocationTime, effective: Sequence[Fault]
+        self, history: History, clients: Attempts, effective: Sequence[Fault]
     ) -> Evidence | None:
         """Return evidence that a majority of the servers served no request during a fault, or None.
 
@@ -404,17 +402,15 @@ class FaultEffectiveness:
                 if not (self._is_majority(group) and _is_fully_connected(group, condition)):
                     continue
                 hosts = [*group, *self._list_proxies(clients)]
-                tried = clients.count_in_interval(condition.begin_ns, condition.end_ns, hosts)
+                tried = clients.on_nodes(hosts).measure(condition.begin_ns, condition.end_ns)
                 together = " ".join(node for node in self.nodes if node in group)
                 when = (
                     f"From {condition.begin_ns / 1e9:.1f} s on {together} were together for {seconds:.1f} s"
                 )
-                if tried.begun and not tried.ok:
-                    what = (
-                        f"none of the {tried.begun:,} operations that their clients began succeeded meanwhile"
-                    )
+                if tried.attempts and not tried.successes:
+                    what = f"none of the {tried.attempts:,} operations that their clients began succeeded meanwhile"
                     return Evidence(kind="majority-unserved", summary=f"{when}, and {what}.")
-                if self._requested and clients.count_in_interval(condition.begin_ns, condition.end_ns).begun:
+                if self._requested and clients.between(condition.begin_ns, condition.end_ns):
                     what = "all requests went to other nodes"
                     unasked = unasked or Evidence(kind="majority-unasked", summary=f"{when}, but {what}.")
         return unasked
@@ -570,49 +566,6 @@ def _merge_fault_intervals(effective: Sequence[Fault]) -> list[tuple[int, int]]:
 def _is_fully_connected(group: frozenset[str], condition: ClusterFaultState) -> bool:
     """Return whether no link within the group is cut."""
     return not any(sender in group and receiver in group for sender, receiver in condition.cut)
-
-
-@dataclass(frozen=True, slots=True)
-class _OperationCounts:
-    """The numbers of client operations that began, and that succeeded, in a time interval."""
-
-    begun: int
-    ok: int
-    """The operations that both began and succeeded within the interval."""
-    first_ok_ns: int | None
-    """The time of the first success."""
-
-
-class _OperationsByInvocationTime:
-    """An index of the client operations by invocation time."""
-
-    def __init__(self, history: History) -> None:
-        operations = history.operations
-        self._begun_ns: NDArray[np.int64] = history.time[operations.invoke]
-        never = np.iinfo(np.int64).max
-        self._ok_ns = np.where(operations.outcome == OK, history.time[operations.complete], never)
-        answered = self._ok_ns[self._ok_ns != never]
-        self.first_ok_ns = int(answered.min()) if len(answered) else None
-        """The time of the first success in the history."""
-        self._node = history.node[operations.invoke]
-        self.hosts = [history.nodes[code] for code in np.unique(self._node).tolist() if history.nodes[code]]
-        """The hosts that got requests."""
-        self.are_connection_probes = "probe" in history.fs and "connection" in history.keys
-        """Whether the clients only connected, because a script in `load` sent all requests."""
-        self._codes = {node: code for code, node in enumerate(history.nodes)}
-
-    def count_in_interval(
-        self, begin_ns: int, end_ns: int, nodes: Sequence[str] | None = None
-    ) -> _OperationCounts:
-        """Count the operations that began in the interval. With `nodes`, count only those sent to these
-        nodes."""
-        begin, end = np.searchsorted(self._begun_ns, [begin_ns, end_ns]).tolist()
-        ok_ns = self._ok_ns[begin:end]
-        if nodes is not None:
-            codes = [self._codes[node] for node in nodes if node in self._codes]
-            ok_ns = ok_ns[np.isin(self._node[begin:end], codes)]
-        in_time = ok_ns[ok_ns <= end_ns]
-        return _OperationCounts(len(ok_ns), len(in_time), int(in_time.min()) if len(in_time) else None)
 
 
 # The names of earlier releases.
