@@ -34,7 +34,8 @@ from splitbrain.harness.store import (
 )
 from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.systems import declared
-from splitbrain.harness.systems.abilities import AddsRequiredSettings, SurvivesSomeFaults
+from splitbrain.harness.systems.abilities import AddsRequiredSettings, StaysAvailable, SurvivesSomeFaults
+from splitbrain.harness.systems.availability import AvailabilityPromise, find_unknown_entry_error
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.workload_profile import get_profile
@@ -143,7 +144,8 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
     system, chosen, capabilities = (
         _build_stub_adapter_and_workload(record) if from_record else _load_adapter_and_workload(record)
     )
-    options = options if from_record else add_survived_faults(system, options)
+    if not from_record:
+        options = _add_availability_promise(system, add_survived_faults(system, options), chosen.name)
     if record.adopted and record.upgrade_to and not from_record:
         raise NemesisError(
             "--upgrade-to: containers and pods of a project, and nodes that were already running, restart "
@@ -239,6 +241,19 @@ def add_survived_faults(system: System, options: Options) -> Options:
             if error := find_unknown_kind_error(survives[node]):
                 raise NemesisError(f"{system.name}: list_survived_faults: {error}")
     return replace(options, roles=replace(options.roles, survives=survives))
+
+
+def _add_availability_promise(system: System, options: Options, workload: str) -> Options:
+    """Return the options with the adapter's promise to serve during faults. Raises NemesisError."""
+    if not (hasattr(system, "get_availability_promise") and isinstance(system, StaysAvailable)):
+        return options
+    promise: object = system.get_availability_promise(options, workload)
+    place = f"{system.name}: get_availability_promise"
+    if not isinstance(promise, AvailabilityPromise | None):
+        raise NemesisError(f"{place}: it must return an AvailabilityPromise or None, not {promise!r}")
+    if promise and (error := find_unknown_entry_error(promise.without, options)):
+        raise NemesisError(f"{place}: {error}")
+    return replace(options, roles=replace(options.roles, available=promise))
 
 
 def compute_default_time_limit(workload: Workload, system: System, options: Options) -> float:

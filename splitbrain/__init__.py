@@ -34,6 +34,7 @@ __all__ = (
     "IMPOSSIBLE",
     "KV",
     "Announcing",
+    "AvailabilityPromise",
     "Checker",
     "Client",
     "Cluster",
@@ -95,6 +96,7 @@ __all__ = (
     "Sharing",
     "Source",
     "StateMachine",
+    "StaysAvailable",
     "Streaming",
     "SurvivesSomeFaults",
     "System",
@@ -131,6 +133,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.history import History, Op, Versioned, VersionedValue
     from splitbrain.harness.scripted.cluster import ScriptedCluster
     from splitbrain.harness.systems import (
+        AvailabilityPromise,
         Exemption,
         Maintainable,
         Operated,
@@ -139,6 +142,7 @@ if TYPE_CHECKING:
         Reconfigurable,
         Renamable,
         Replicated,
+        StaysAvailable,
         SurvivesSomeFaults,
         System,
         await_nodes,
@@ -215,6 +219,8 @@ else:
             "Reconfigurable",
             "Renamable",
             "Replicated",
+            "AvailabilityPromise",
+            "StaysAvailable",
             "SurvivesSomeFaults",
             "System",
             "await_nodes",

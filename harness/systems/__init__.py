@@ -14,8 +14,10 @@ from splitbrain.harness.systems.abilities import (
     Reconfigurable,
     Renamable,
     Replicated,
+    StaysAvailable,
     SurvivesSomeFaults,
 )
+from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused, Transactional, Watching
 from splitbrain.harness.systems.declared import (
     get_unknown_bug_error,
@@ -33,6 +35,7 @@ __all__ = [
     "ABILITIES",
     "KV",
     "LEADER_SECONDS",
+    "AvailabilityPromise",
     "Exemption",
     "Indeterminate",
     "Maintainable",
@@ -46,6 +49,7 @@ __all__ = [
     "Refused",
     "Renamable",
     "Replicated",
+    "StaysAvailable",
     "SurvivesSomeFaults",
     "System",
     "Transactional",

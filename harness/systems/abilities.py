@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from splitbrain._compat.renamed import KeepsOldNames
+from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.options import Options
 from splitbrain.harness.worlds import Cluster
 
@@ -156,6 +157,19 @@ class SurvivesSomeFaults(Protocol):
 
     def list_survived_faults(self, options: Options, node: str) -> Collection[str] | None:
         """Return the kinds that the node survives, such as "partition" and "kill", or None for all."""
+        ...
+
+
+@runtime_checkable
+class StaysAvailable(Protocol):
+    """An optional interface of a `System` that promises to serve while some of its nodes are away.
+
+    A run that breaks the promise has `no liveness`. A subclass of a built-in adapter promises nothing,
+    unless it overrides this method.
+    """
+
+    def get_availability_promise(self, options: Options, workload: str) -> AvailabilityPromise | None:
+        """Return the promise for the operations of the workload with this name, or None."""
         ...
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from itertools import permutations
 from typing import TYPE_CHECKING, Literal
 
+from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.worlds import Link, Shape
 
 if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
@@ -34,6 +35,10 @@ class Roles:
     although a plan may aim at one."""
     unconnected: tuple[str, ...] = ()
     """The replicas of the services that name no other service, and that nothing else in their file names."""
+    available: AvailabilityPromise | None = None
+    """The nodes without which the system promises to serve (`StaysAvailable`)."""
+    failover_seconds: float | None = None
+    """The value of `failover`, if a system file sets it."""
 
 
 def map_services(nodes: Sequence[str], roles: Roles) -> dict[str, str]:

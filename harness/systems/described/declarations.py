@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from splitbrain.harness.systems import Exemption, Options, Promise
+from splitbrain.harness.systems import AvailabilityPromise, Exemption, Options, Promise
 from splitbrain.harness.systems.declared import describe_origin
 from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.guarantees import BOUNDS
@@ -56,6 +56,9 @@ class WithGuarantees(DescribedPart):
         by_service = self.description.survives_by_service
         own = (kinds for name, kinds in by_service.items() if node in options.list_replicas(name))
         return next(own, self.description.survives)
+
+    def get_availability_promise(self, options: Options, workload: str) -> AvailabilityPromise | None:
+        return self.description.available
 
     def get_fault_duration_seconds(self, options: Options) -> float:
         return self.description.failover_seconds

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.faults.survival import find_unknown_kind_error
-from splitbrain.harness.systems import Exemption, Promise
+from splitbrain.harness.systems import AvailabilityPromise, Exemption, Promise
 from splitbrain.harness.systems.described.reading import (
     InvalidSystemFile,
     Reader,
@@ -38,8 +38,14 @@ class GuaranteeKeys(msgspec.Struct):
     survives: list[str] | None = None
     failover: str | float = "4s"
     recovery: str | float | None = None
+    available: dict[str, Any] | None = None
     assertions: bool = False
     logs: dict[str, Any] = {}
+
+
+class _Available(msgspec.Struct, forbid_unknown_fields=True):
+    without: str | list[str] | None = None
+    within: str | float | None = None
 
 
 class _Promise(msgspec.Struct, forbid_unknown_fields=True):
@@ -60,6 +66,7 @@ class Guarantees:
     unless_by_service: Mapping[str, Sequence[Exemption]] = field(default_factory=dict)
     """What takes the place of each promise's `unless` for single services."""
     unconnected_services: Sequence[str] = ()
+    available: AvailabilityPromise | None = None
     failover_seconds: float = 4.0
     recovery_seconds: float = RECOVERY_SECONDS
     recovery_limit_seconds: float | None = None
@@ -92,6 +99,7 @@ def read_guarantees(reader: Reader, traffic: Traffic) -> Guarantees:
         unconnected_services=[*_list_unconnected_services(reader.content, tables)],
         default_bounds=[key for key in BOUNDS if key not in reader.content],
         promises=implied | _read_promises(reader, top.promises, implied),
+        available=None if top.available is None else _read_availability(reader, top.available),
         failover_seconds=reader.read_seconds(top.failover, "failover"),
         recovery_seconds=RECOVERY_SECONDS
         if top.recovery is None
@@ -99,6 +107,22 @@ def read_guarantees(reader: Reader, traffic: Traffic) -> Guarantees:
         recovery_limit_seconds=RECOVERY_LIMIT_SECONDS if top.recovery is None else None,
         logs=_read_log_patterns(reader, top.logs) if top.logs else None,
     )
+
+
+def _read_availability(reader: Reader, table: Mapping[str, Any]) -> AvailabilityPromise:
+    given = reader.convert(table, _Available, "available.")
+    if given.without is None:
+        example = 'as in without = ["one"]; [] promises no failover'
+        raise reader.fail("available", f"it needs the targets or services that may be away, {example}")
+    without = [given.without] if isinstance(given.without, str) else [*dict.fromkeys(given.without)]
+    if given.within is None:
+        if without:
+            raise reader.fail("available", 'it needs the time until the rest serves, as in within = "10s"')
+        return AvailabilityPromise(())
+    seconds = reader.read_seconds(given.within, "available.within")
+    if not without:
+        reader.warn("available.within", "it has no effect, because `without` is empty")
+    return AvailabilityPromise(without, seconds, source="the value of `available.within`")
 
 
 def _read_kinds(reader: Reader, given: object, key: str) -> Sequence[str]:

@@ -42,7 +42,8 @@ _TABLES_OF_NAMES = ("settings", "env", "headers", "promises", *_TABLES_OF_ACTION
 """The tables that accept any name as a key."""
 _HOMES = {
     "login": "add login = true to the actions of `setup` that log in",
-    "within": "it belongs in [checks]",
+    "within": "it belongs in [checks] or [available]",
+    "without": "it belongs in [available]",
     **dict.fromkeys(("headers", "logged_out", "redirect", "via"), "it belongs in [http]"),
 }
 _NUMERIC_NAMES = ("failover", "recovery", "nodes", "rate")

@@ -9,8 +9,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.harness import limits
+from splitbrain.harness.systems.availability import LEADER, find_unknown_entry_error, is_target
 from splitbrain.harness.systems.described.description import Description
-from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.systems.options import Options, Roles
 from splitbrain.harness.worlds import SetupError
 
 _INTERPRETER = re.compile(r"python[\d.]*|node|ruby|perl|php")
@@ -75,13 +76,25 @@ def assign_roles(
     are_unlike = has_proxy and description.leader is None and 0 < len(behind) == len(set(behind))
     # A project's own files connect its services, and without `requests_to` each service gets requests.
     apart = description.unconnected_services if requested and not source else ()
-    return Roles(
+    roles = Roles(
         services,
         requested,
         has_majority=are_equal or not is_application,
         has_replicas=not are_unlike,
         unconnected=tuple(host for name in apart for host in services.get(name, ())),
+        failover_seconds=None if "failover" in description.default_bounds else description.failover_seconds,
     )
+    _check_availability(description, Options(tuple(nodes), len(nodes), roles=roles))
+    return roles
+
+
+def _check_availability(description: Description, options: Options) -> None:
+    without = description.available.without if description.available else ()
+    error = find_unknown_entry_error(without, options)
+    if LEADER in without and is_target(LEADER, options) and description.leader is None:
+        error = '"leader" needs a [leader] table that says how to find it; or write "one"'
+    if error:
+        raise SetupError(f"{description.file}: available.without: {error}")
 
 
 def _name_program(command: Sequence[str] | None) -> object:
