@@ -6,16 +6,19 @@ import argparse
 import os
 import sys
 import tempfile
+from collections.abc import Iterable
 from contextlib import nullcontext
+from itertools import islice
 from pathlib import Path
 
 from benchmarks import judgement
 from benchmarks.judgement import pairs, score
-from benchmarks.judgement.cases import Case, draw_sample, find_case, list_cases, select
+from benchmarks.judgement.cases import Case, draw_sample, find_case, list_cases
+from benchmarks.judgement.outages import Outage, draw_outages, find_outage
 from benchmarks.judgement.runs import Result, Settings, run_cases
 
 
-def _parse_arguments() -> tuple[argparse.Namespace, list[Case]]:
+def _parse_arguments() -> tuple[argparse.Namespace, list[Case | Outage]]:
     parser = argparse.ArgumentParser(
         description=judgement.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -23,6 +26,12 @@ def _parse_arguments() -> tuple[argparse.Namespace, list[Case]]:
     parser.add_argument("--sample", type=int, default=1000, help="how many cases (1000); 0 means all")
     parser.add_argument("--skip", type=int, default=0, help="leave out the first so many, for a fresh sample")
     parser.add_argument("--seed", type=int, default=0, help="chooses the sample (0)")
+    parser.add_argument("--outages", action="store_true", help="draw outages instead of the other cases")
+    parser.add_argument(
+        "--without-available",
+        action="store_true",
+        help="write `failover` for `[available]`, which 0.5.0 lacks",
+    )
     parser.add_argument(
         "--pairs", type=int, help="how many of the sample pair an open failure with a second bug (a fifth)"
     )
@@ -37,23 +46,37 @@ def _parse_arguments() -> tuple[argparse.Namespace, list[Case]]:
     if min(arguments.sample, arguments.skip, arguments.jobs - 1) < 0:
         parser.error("--sample and --skip must not be negative, and --jobs must be at least 1")
     if arguments.pairs is None:
-        is_partial = arguments.names or arguments.where or arguments.real
+        is_partial = arguments.names or arguments.where or arguments.real or arguments.outages
         arguments.pairs = 0 if is_partial else arguments.sample // 5
     if not 0 <= arguments.pairs <= arguments.sample:
         parser.error("--pairs must be between 0 and --sample")
     if not os.access(arguments.python, os.X_OK):
         parser.error(f"--python: {arguments.python} is not the path of a program")
     try:
-        named = [find_case(name) for name in dict.fromkeys(arguments.names)]
+        named = [find_outage(name) or find_case(name) for name in dict.fromkeys(arguments.names)]
     except LookupError as error:
         parser.error(str(error))
-    ordered = draw_sample(select(list_cases(), arguments.where), arguments.seed)
-    sample = ordered[arguments.skip :]
-    if arguments.sample:
-        sample = sample[: arguments.sample - arguments.pairs]
+    if arguments.real and (arguments.outages or any(isinstance(case, Outage) for case in named)):
+        parser.error("outages run only in virtual time; leave out --real")
+    sample = [] if named else _draw(arguments)
     if not (named or sample or arguments.pairs):
         parser.error("--where and --skip leave no case; --list prints the names, which have the values")
     return arguments, named or [one for case in sample for one in (case, case.twin)]
+
+
+def _draw(arguments: argparse.Namespace) -> list[Case | Outage]:
+    wanted = [condition.partition("=")[::2] for condition in arguments.where]
+
+    def is_wanted(case: Case | Outage) -> bool:
+        return all(case.labels.get(dimension) in values.split(",") for dimension, values in wanted)
+
+    ordered: Iterable[Case | Outage]
+    if arguments.outages:
+        ordered = filter(is_wanted, draw_outages(arguments.seed))
+    else:
+        ordered = draw_sample([case for case in list_cases() if is_wanted(case)], arguments.seed)
+    end = arguments.skip + arguments.sample - arguments.pairs if arguments.sample else None
+    return [*islice(ordered, arguments.skip, end)]
 
 
 def _describe(result: Result) -> str:
@@ -74,7 +97,14 @@ def main() -> int:
     with nullcontext(kept) if kept else tempfile.TemporaryDirectory(prefix="judgement-") as directory:
         # Resolving the interpreter's link would leave its virtual environment.
         python = str(Path(arguments.python).absolute())
-        settings = Settings(python, Path(directory).resolve(), arguments.real, arguments.check, bool(kept))
+        settings = Settings(
+            python,
+            Path(directory).resolve(),
+            is_real=arguments.real,
+            checks_again=arguments.check,
+            keeps_runs=bool(kept),
+            knows_available=not arguments.without_available,
+        )
         try:
             for result in run_cases(cases, settings, arguments.jobs):
                 results.append(result)

@@ -10,7 +10,7 @@ import hashlib
 import itertools
 import math
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 from random import Random
@@ -28,7 +28,8 @@ FORCED_STOP = "got SIGKILL"
 REMARKS = (UNTESTED_DURABILITY, LOSS_IN_STOP, FORCED_STOP)
 """What a user must be told about a pass."""
 
-Expectation = Literal["red", "no pass", "pass", "unknown"]
+Expectation = Literal["red", "no pass", "undecided", "pass", "unknown"]
+"""A broken system that is `undecided`, and a twin that is `unknown`, must get the outcome `unknown`."""
 
 
 @dataclass(frozen=True)
@@ -295,12 +296,6 @@ def find_case(name: str) -> Case:
 @cache
 def _index_cases() -> Mapping[str, Case]:
     return _index(*list_cases())
-
-
-def select(cases: Iterable[Case], conditions: Iterable[str]) -> list[Case]:
-    """Return the cases that meet all conditions, such as `bug=exits,hangs`."""
-    wanted = [condition.partition("=")[::2] for condition in conditions]
-    return [case for case in cases if all(case.labels.get(key) in text.split(",") for key, text in wanted)]
 
 
 def _can_be_built(case: Case) -> bool:

@@ -13,8 +13,9 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
 
-from benchmarks.judgement import oracle
+from benchmarks.judgement import oracle, outage_files, outage_oracle
 from benchmarks.judgement.cases import REMARKS, Case
+from benchmarks.judgement.outages import Outage
 from benchmarks.judgement.planted.planted_server import ACTED
 from benchmarks.judgement.system_file import format_system_file, list_options
 
@@ -30,11 +31,12 @@ class Settings:
     is_real: bool = False
     checks_again: bool = False
     keeps_runs: bool = False
+    knows_available: bool = True
 
 
 @dataclass(frozen=True)
 class Result:
-    case: Case
+    case: Case | Outage
     outcome: str | None
     """The run's outcome in `--json`. None if the command gave none."""
     summary: str = ""
@@ -85,7 +87,7 @@ class _Batch:
             self._process = None
 
 
-def run_cases(cases: Sequence[Case], settings: Settings, jobs: int = 1) -> Iterator[Result]:
+def run_cases(cases: Sequence[Case | Outage], settings: Settings, jobs: int = 1) -> Iterator[Result]:
     """Yield the results in the order of the cases."""
     # The repository must not be on the path of another release.
     shutil.copytree(Path(__file__).with_name("planted"), settings.directory, dirs_exist_ok=True)
@@ -93,7 +95,7 @@ def run_cases(cases: Sequence[Case], settings: Settings, jobs: int = 1) -> Itera
     for _ in range(jobs):
         idle.put(_Batch(settings))
 
-    def run(case: Case) -> Result:
+    def run(case: Case | Outage) -> Result:
         batch = idle.get()
         try:
             return _run_case(case, settings, batch)
@@ -109,11 +111,27 @@ def run_cases(cases: Sequence[Case], settings: Settings, jobs: int = 1) -> Itera
             idle.get().close()
 
 
-def _run_case(case: Case, settings: Settings, batch: _Batch) -> Result:
+def _write_files(case: Case | Outage, file: Path, settings: Settings) -> list[str]:
+    """Write the system file and any fault plan, and return the options of the test."""
+    if isinstance(case, Case):
+        file.write_text(format_system_file(case))
+        return list_options(case, is_real=settings.is_real)
+    file.write_text(outage_files.format_system_file(case, knows_available=settings.knows_available))
+    plan = settings.directory / case.name / "plan.toml"
+    plan.write_text(outage_files.format_plan(case))
+    return outage_files.list_options(case, plan)
+
+
+def _find_symptom(case: Case | Outage, history: Path) -> str | None:
+    if isinstance(case, Case):
+        return oracle.find_symptom(case, oracle.read_history(history))
+    return outage_oracle.find_symptom(case, history)
+
+
+def _run_case(case: Case | Outage, settings: Settings, batch: _Batch) -> Result:
     file, store = settings.directory / f"{case.name}.toml", settings.directory / case.name
-    file.write_text(format_system_file(case))
     store.mkdir(exist_ok=True)
-    options = list_options(case, is_real=settings.is_real)
+    options = _write_files(case, file, settings)
     run = batch.run(store / "test.out", "test", f"--system={file.name}", f"--store={store}", *options)
     result = Result(case, run.get("outcome"), run["summary"])
     if result.outcome is not None:
@@ -124,7 +142,7 @@ def _run_case(case: Case, settings: Settings, batch: _Batch) -> Result:
             result,
             remarks=frozenset(remark for remark in REMARKS if remark in terminal),
             has_acted=any(ACTED in log.read_text() for log in directory.glob("nodes/*/log")),
-            symptom=oracle.find_symptom(case, oracle.read_history(history)) if history.exists() else None,
+            symptom=_find_symptom(case, history) if history.exists() else None,
         )
         if settings.checks_again and result.outcome != "setup failed":
             checked = batch.run(store / "check.out", "check", "--trust", str(directory))

@@ -14,6 +14,7 @@ REJECTIONS = ("invalid", "no liveness", "crashed")
 
 FALSE_PASS = "broken systems that pass"
 UNDESERVED_UNKNOWN = "broken systems without a planted doubt that are unknown"
+UNPROMISED_RED = "outages during a fault that are red without a promise"
 BLAMED_TWIN = "twins that are blamed"
 UNKNOWN_TWIN = "twins that are unknown"
 UNTESTED_PASS = "twins that pass although their only fault missed"
@@ -25,8 +26,9 @@ MISBUILT = "cases that did not do what they were built for"
 TARGETS = {
     FALSE_PASS: 0.0,
     UNDESERVED_UNKNOWN: 0.0,
+    UNPROMISED_RED: 0.0,
     BLAMED_TWIN: 0.0,
-    UNKNOWN_TWIN: 0.1,
+    UNKNOWN_TWIN: 0.05,
     UNTESTED_PASS: 0.0,
     WRONG_REMARKS: 0.0,
     CHANGED_BY_CHECK: 0.0,
@@ -49,7 +51,7 @@ def classify(result: Result) -> str | None:
     if is_misbuilt:
         return MISBUILT
     if is_rejected:
-        error = BLAMED_TWIN if case.is_twin else None
+        error = BLAMED_TWIN if case.is_twin else {"undecided": UNPROMISED_RED}.get(case.expectation)
     elif outcome in PASSES:
         error = {"pass": None, "unknown": UNTESTED_PASS}.get(case.expectation, FALSE_PASS)
         error = error or (WRONG_REMARKS if _has_wrong_remarks(result) else None)
@@ -69,7 +71,8 @@ def list_candidates(error: str, results: Sequence[Result]) -> list[Result]:
     if error == CHANGED_BY_CHECK:
         return [result for result in results if result.checked_outcome is not None]
     expectations = {
-        FALSE_PASS: ("red", "no pass"),
+        FALSE_PASS: ("red", "no pass", "undecided"),
+        UNPROMISED_RED: ("undecided",),
         UNDESERVED_UNKNOWN: ("red",),
         BLAMED_TWIN: ("pass", "unknown"),
         UNKNOWN_TWIN: ("pass",),

@@ -7,7 +7,7 @@ from benchmarks.judgement.planted.planted_server import PORT
 
 RATE = 12
 
-_STORE = """
+STORE = """
 [http]
 fail = 429
 read = { request = "GET /value/{key}", missing = 404 }
@@ -54,7 +54,7 @@ def format_system_file(case: Case) -> str:
     database = "{other}" if case.behaviour.needs_database else "none"
     lines.append(f'command = "python3 planted_server.py {{data}} {database} {case.behaviour.format()}"')
     application = _AUDITED if workload.is_audited else _APPLICATION
-    return "\n".join(filter(None, [*lines, exemption.server, _STORE if workload.promise else application]))
+    return "\n".join(filter(None, [*lines, exemption.server, STORE if workload.promise else application]))
 
 
 def list_options(case: Case, *, is_real: bool) -> list[str]:

@@ -210,9 +210,10 @@ class Server:
 class HttpConnection(asyncio.Protocol):
     """The server's end of an HTTP connection."""
 
+    _received = b""
+
     def __init__(self, server: Server, on_exit: Callable[[], None]) -> None:
         self._server, self._on_exit = server, on_exit
-        self._received = b""
 
     def connection_made(self, transport: Any) -> None:
         self._transport = transport
@@ -226,11 +227,15 @@ class HttpConnection(asyncio.Protocol):
             return
         self._received = b""
         method, path, _ = request.split()
+        self.handle(method, path, body.decode())
+
+    def handle(self, method: str, path: str, body: str) -> None:
         try:
-            response = self._server.respond(method, path, body.decode())
+            self.send(self._server.respond(method, path, body))
         except Exited:
             self._on_exit()
-            return
+
+    def send(self, response: Response) -> None:
         if response is not None:
             status, text = response
             self._transport.write(

@@ -183,15 +183,18 @@ class VirtualCluster(BaseCluster):
         process = self._processes.get(node)
         if process is None or self._loop.time() < process.listens_at:
             raise ConnectionRefusedError(f"nothing listens on {node}")
-        client, served = factory(), asyncio.Protocol()
-        if process.server:
-            served = HttpConnection(process.server, lambda: self._crash(node))
+        client, served = factory(), self.accept(node)
         near, far = _End(client), _End(served, process)
         near.peer, far.peer = far, near
         process.ends.add(far)
         served.connection_made(far)
         client.connection_made(near)
         return near, client
+
+    def accept(self, node: str) -> asyncio.Protocol:
+        """Return the server's end of a new connection."""
+        server = self._processes[node].server
+        return HttpConnection(server, lambda: self._crash(node)) if server else asyncio.Protocol()
 
     async def kill(self, node: str) -> None:
         if restart := self._restarts.pop(node, None):
