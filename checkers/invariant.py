@@ -39,7 +39,7 @@ import msgspec
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.falling_counts import Reading, find_lasting_fall
 from splitbrain.checkers._invariant.evidence import SHOWN_MAX as SHOWN_MAX
-from splitbrain.checkers._invariant.evidence import build_evidence
+from splitbrain.checkers._invariant.evidence import build_evidence, describe_violation
 from splitbrain.checkers._invariant.run import LATEST, Run, Submission, get_check_name
 from splitbrain.checkers._invariant.run import STOP_LOAD as STOP_LOAD
 from splitbrain.checkers._invariant.run import TRICKLE as TRICKLE
@@ -136,11 +136,33 @@ def _list_doubts(run: Run) -> Iterator[Evidence]:
             why = "the run ended first" if last is None else str(last.error)
             yield _build_doubt("check-did-not-run", name, f"could not run: {why}")
         else:
-            why = "results kept changing. If workers fall behind, lower --rate"
-            if name == get_check_name(name):
-                why += ". If they differ between nodes, `every_replica = true` makes that a failure"
-                why += ". If the program is a single server, set `nodes = 1`"
-            yield _build_doubt("not-settled", name, f"is undecided: {why}")
+            yield _build_unsettled_doubt(run, name)
+
+
+def _build_unsettled_doubt(run: Run, key: str) -> Evidence:
+    """Say why a check's result is not final, and what it still lacked."""
+    doubt = _build_doubt("not-settled", key, f"is undecided: {_explain_unsettled_result(run, key)}")
+    unfinished = list_unfinished_work(run, run.polls, are_final=True)
+    lacks = [describe_violation(run, work) for work in unfinished if work.poll is run.polls.latest[key]]
+    return msgspec.structs.replace(doubt, summary=" ".join([*lacks, doubt.summary]))
+
+
+def _explain_unsettled_result(run: Run, key: str) -> str:
+    polls, changes = Polls(), list[tuple[Poll, Poll]]()
+    for invoke, completion in run.history.pairs():
+        if invoke.f == "check" and completion is not None:
+            before, polls = polls.latest.get(str(invoke.key)), polls.add(invoke, completion)
+            if before and before.query.phase != "early" and polls.changed_ns == completion.time:
+                changes.append((before, polls.latest[str(invoke.key)]))
+    last = run.polls.latest[key]
+    since_ns = last.invoke.time - last.query.within * 1e9
+    if len(changes) < 2 or changes[-1][1].completion.time < since_ns:
+        return "the run ended before its wait was over"
+    why = "results kept changing. If workers fall behind, lower --rate"
+    if not last.replica and any(before.invoke.node != after.invoke.node for before, after in changes):
+        why += ". If they differ between nodes, `every_replica = true` makes that a failure"
+        why += ". If the program is a single server, set `nodes = 1`"
+    return why
 
 
 @dataclass(frozen=True)

@@ -93,12 +93,13 @@ LOG = Limit("log", "the log", 100 << 20, "bytes", adjustable=True)
 OVERRUN = Limit("overrun", "a worker's time beyond the expected", 120, "seconds", adjustable=True)
 SETUP = Limit("setup", "a step of a run's set-up", 60, "seconds", adjustable=True)
 SILENCE = Limit("silence", "the silence of a node's host", 15, "seconds", adjustable=True)
+WAIT = Limit("wait", "a trial's wait after the budget", 300, "seconds", adjustable=True)
 
 ALL = (
     *(NESTING, NUMBER, LINE, UNPACKED),
     *(NODES, SIMULATED_NODES, CLIENTS, SCHEDULE),
     *(PLAN_SIZE, PLAN_FAULTS, PLAN_COMBINATIONS, SCENARIO_SIZE, SCENARIO_TIME, LOG),
-    *(OVERRUN, SETUP, SILENCE),
+    *(OVERRUN, SETUP, SILENCE, WAIT),
 )
 
 ORDINARY_COMPRESSION = 40
@@ -110,7 +111,7 @@ SETUP_REMEDY = f"if it is only slow, raise --limit={SETUP.name}=SECONDS above {S
 SILENCE_REMEDY = f"if it is only slow, raise --limit={SILENCE.name}=SECONDS"
 
 _TIMEOUT_SECONDS_MAX = 86_400
-"""The cap on both of those limits. poll(2) rejects a timeout of some weeks."""
+"""The cap on the limits that are timeouts. poll(2) rejects a timeout of some weeks."""
 
 
 def check_decompressed_size(unpacked: int, packed: int, place: object) -> None:
@@ -203,7 +204,7 @@ def _parse_limit_settings(settings: Iterable[str]) -> dict[str, int]:
                 f"limit {setting!r}: the value is a positive number, such as 5000, 500M or 2G"
             )
         values[name] = int(match[1]) * _MULTIPLES[match[2]]
-        if name in (SETUP.name, SILENCE.name):
+        if name in (SETUP.name, SILENCE.name, WAIT.name):
             _check_timeout_setting(setting, values[name], SILENCE.default if name == SILENCE.name else 1)
     return values
 

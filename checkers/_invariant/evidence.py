@@ -6,25 +6,34 @@ from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._invariant.run import Poll, Run, Submission, format_count
+from splitbrain.checkers._invariant.stalls import STALL, Stall, find_stall, list_faults_between
 from splitbrain.checkers._invariant.violations import Kind, Violation, count_rows
-from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.verdict import ADVICE, ROWS, Evidence
 
 SHOWN_MAX = 3
-_NEAR_FAULT_NS = 1_000_000_000
 _LABELS: Mapping[Kind, str] = {"not-empty": "not empty", "replicas-differ": "replicas differ"}
+
+
+def describe_violation(run: Run, violation: Violation) -> str:
+    """Return a sentence with the check, what is wrong with its result, and the first affected requests."""
+    summary = f"The check “{violation.poll.name}” {_describe_result(violation)}"
+    if affected := _list_affected(run, violation):
+        summary += ": " + ", ".join(f"{invoke.key} {invoke.value}" for invoke, _ in affected[:SHOWN_MAX])
+    rest = len(affected) - SHOWN_MAX
+    return f"{summary} and {rest:,} more." if rest > 0 else f"{summary}."
+
+
+def _list_affected(run: Run, violation: Violation) -> list[Submission]:
+    sent = run.select(violation.poll.query)
+    if violation.kind in ("deleted", "replicas-differ"):
+        sent = {**sent, **run.select_deletions(violation.poll.query)}
+    return sorted((sent[key] for key in violation.ids), key=lambda submission: submission.invoke.index)
 
 
 def build_evidence(run: Run, violation: Violation) -> Evidence:
     kind, poll, ids = violation.kind, violation.poll, violation.ids
-    sent = run.select(poll.query)
-    if kind in ("deleted", "replicas-differ"):
-        sent = {**sent, **run.select_deletions(poll.query)}
-    affected = sorted((sent[key] for key in ids), key=lambda submission: submission.invoke.index)
-    summary = f"The check “{poll.name}” {_describe_result(violation)}"
-    if affected:
-        summary += ": " + ", ".join(f"{invoke.key} {invoke.value}" for invoke, _ in affected[:SHOWN_MAX])
-    summary += f" and {len(ids) - SHOWN_MAX:,} more." if len(ids) > SHOWN_MAX else "."
+    sent, affected = run.select(poll.query), _list_affected(run, violation)
+    summary = describe_violation(run, violation)
     if violation.compared:
         summary += f" {'; '.join(_describe_replica(run, result, ids) for result in violation.compared)}."
     events = [*affected[0]] if affected else []
@@ -39,7 +48,10 @@ def build_evidence(run: Run, violation: Violation) -> Evidence:
         details[ROWS] = sorted(map(list, rows))
     if inconclusive := _list_inconclusive_events(run, violation, affected):
         details["inconclusive"] = inconclusive
-    if kind not in ("repeated", "refused"):
+    if stall := find_stall(run, violation):
+        details[STALL] = stall._asdict()
+        summary += f" {_describe_stall(violation, stall)}"
+    elif kind not in ("repeated", "refused"):
         details[ADVICE] = _suspect_system_file(run, violation) + _advise_on_unfinished_work(run, violation)
         summary += f" {details[ADVICE]}"
     operations = sorted({event.index for event in events})
@@ -112,11 +124,11 @@ def _suspect_system_file(run: Run, violation: Violation) -> str:
         name = run.deletions[violation.ids[0]].invoke.key
         return f'Each of them was deleted; if {name} should take them out, add gone = "{name}" to the check. '
     living, sent = run.list_living_ids(poll.query), run.select(poll.query)
-    for part, cut, last in (
-        ("first", living[-len(missing) :], violation.ids[0]),
-        ("last", living[: len(missing)], violation.ids[-1]),
-    ):
-        if poll.result.ids and missing == {*cut} and _is_far_from_faults(run, sent[last].end.time):
+    size = len(missing)
+    if size >= len(living):
+        return ""
+    for part, unlisted, cut in (("first", living[-size:], len(living) - size), ("last", living[:size], size)):
+        if missing == {*unlisted} and not list_faults_between(run, sent[living[cut - 1]], sent[living[cut]]):
             rows = format_count(poll.result.ids, "row")
             return (
                 f"It has just the {part} {rows}, with no fault near the cut; if that is a limit, raise it. "
@@ -124,11 +136,9 @@ def _suspect_system_file(run: Run, violation: Violation) -> str:
     return ""
 
 
-def _is_far_from_faults(run: Run, time_ns: int) -> bool:
-    faults = (state for state in list_cluster_fault_states(run.history) if not state.is_fault_free)
-    return not any(
-        fault.begin_ns - _NEAR_FAULT_NS < time_ns < fault.end_ns + _NEAR_FAULT_NS for fault in faults
-    )
+def _describe_stall(violation: Violation, stall: Stall) -> str:
+    checked = violation.poll.invoke.time / 1e9
+    return f"At {checked:.1f} s, that included all {stall.requests:,} acknowledged since {stall.since:.1f} s."
 
 
 def _advise_on_unfinished_work(run: Run, violation: Violation) -> str:

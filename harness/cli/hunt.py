@@ -169,13 +169,14 @@ def _run_hunt_and_print_summary(
     except (HuntAborted, PlanError) as error:
         stopped = str(error), EXIT_CODES["setup failed"]
     summary = summarize(writer.record)
-    if stopped is None or summary.conclusive_trial_count:
+    if stopped is None or summary.conclusive_trial_count or summary.ended_waits:
         for line in [
             *session.format_hunt_summary(writer.record, root),
             f"Index: {writer.folder / 'index.html'}",
         ]:
             print_line(line)
-    if stopped is None and all(entry.reason_code == record.OUT_OF_TIME for entry in writer.record.entries):
+    is_out_of_time = all(entry.reason_code == record.OUT_OF_TIME for entry in writer.record.entries)
+    if stopped is None and is_out_of_time and not summary.ended_waits:
         print_line("The budget is too short for one trial: raise --budget.")
     if stopped is None:
         return EXIT_CODES[summary.outcome]

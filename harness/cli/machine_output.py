@@ -191,6 +191,9 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
             for one in summary.log_findings
         ]
         starts = summary.failed_starts.runs if summary.failed_starts else ()
+        hunt["ended_waits"] = [
+            {"run": root / wait.folder, "missing": wait.missing} for wait in summary.ended_waits
+        ]
         hunt["failed_starts"] = [root / str(run.folder) for run in starts]
         document.setdefault("hunts", []).append(hunt)
     document.setdefault("runs", [])

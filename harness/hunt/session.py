@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from splitbrain.harness import index, report, store
+from splitbrain.harness import index, limits, report, store
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
@@ -166,6 +166,7 @@ class _ProgressPrinter:
         self._record = record
         self._say = print_line
         self._shown = {number: len(entry.runs) for number, entry in enumerate(record.entries)}
+        self._waiting: set[int] = set()
 
     def print_new_verdicts(self, trial_index: int) -> None:
         entry = self._record.entries[trial_index]
@@ -174,6 +175,12 @@ class _ProgressPrinter:
                 self._say(line)
         for position in range(self._shown.get(trial_index, 0), len(entry.runs)):
             run = entry.runs[position]
+            if run.missing and run.seconds is None and trial_index not in self._waiting:
+                self._waiting.add(trial_index)
+                self._say(
+                    f"The budget is over, but trial {trial_index + 1} finishes its wait, for up to "
+                    f"{limits.WAIT.value} s (--limit={limits.WAIT.name}=SECONDS). {run.missing}"
+                )
             if run.trial is None:
                 continue
             is_last = entry.state == "running" and run is entry.runs[-1]

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from splitbrain.harness.index import kept_notes, words
 from splitbrain.harness.index.bugs import Bug
 from splitbrain.harness.index.digests import RunSummary
+from splitbrain.harness.index.ended_waits import EndedWait, list_ended_waits
 from splitbrain.harness.index.listing import HEADINGS, ListedFailure, Sighting
 from splitbrain.harness.index.stories import read_story_lines
 from splitbrain.harness.index.view import NightView, SuggestedCommand, suggest_command, suggest_commands
@@ -54,6 +55,7 @@ def build_sections(view: NightView) -> dict[str, list[Card]]:
         elif not tally.failed:
             heading = FIXED if tally.kept.status == "fixed" else HEADINGS["open"]
             sections[heading].append(_build_kept_card(tally))
+    sections[NO_VERDICT] += [_build_wait_card(view, wait) for wait in list_ended_waits(*view.records)]
     sections[NO_VERDICT] += [_build_doubt_card(view, bug) for bug in view.doubts]
     for bug in view.absent_failures:
         if not is_old_fix(view, bug):
@@ -120,6 +122,11 @@ def _build_kept_card(tally: KeptTally) -> Card:
         ],
         keys=kept.keys,
     )
+
+
+def _build_wait_card(view: NightView, wait: EndedWait) -> Card:
+    paragraphs = [wait.advice, f"The nodes' files are kept in `{wait.folder}/nodes`."]
+    return Card(wait.title, "unknown", [wait.missing], paragraphs, _link_report(view, wait.folder, "Report"))
 
 
 def _build_doubt_card(view: NightView, bug: Bug) -> Card:

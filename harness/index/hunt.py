@@ -11,6 +11,7 @@ from pathlib import Path
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.index import terminal
+from splitbrain.harness.index.ended_waits import EndedWait, format_ended_waits, list_ended_waits
 from splitbrain.harness.index.failures import (
     FailedStarts,
     LogFindingGroup,
@@ -91,6 +92,7 @@ class HuntSummary:
     hang_seconds: float = 0.0
     """The longest wait for the system that the cut-off has ended, if it is too long for a pass."""
     is_finished: bool = False
+    ended_waits: Sequence[EndedWait] = ()
 
     @property
     def red_failures(self) -> list[FailureGroup]:
@@ -135,7 +137,7 @@ class HuntSummary:
         if red := self.red_failures:
             outcomes = (trial.trial_runs[0].outcome for group in red for trial in group.all_trials)
             return pick_most_severe_outcome(FAILED.intersection(outcomes))
-        if self.unconfirmed or self.hang_seconds:
+        if self.unconfirmed or self.hang_seconds or self.ended_waits:
             return "unknown"
         return "valid" if 2 * self.conclusive_trial_count > self.outcomes.total() else "unknown"
 
@@ -163,7 +165,11 @@ class HuntSummary:
         counts = f"{pluralize(total, 'trial')} in {format_duration(self.seconds)}: {', '.join(parts)}."
         if any(cause.fails_without_faults for cause in self.red_failures):
             counts += " A run without faults failed too."
-        if self.hang_seconds and not self.red_failures:
+        if self.ended_waits:
+            counts += (
+                f" {pluralize(len(self.ended_waits), 'trial')} ended with work or a service still missing."
+            )
+        elif self.hang_seconds and not self.red_failures:
             waited = format_duration(self.hang_seconds)
             counts += (
                 f" The budget ended a wait of {waited} for the system, which may hang: raise the budget."
@@ -234,7 +240,8 @@ def summarize(record: NightRecord) -> HuntSummary:
             has_begun = entry.state == "interrupted" and entry.reason_code != STOPPED
             if has_begun or (entry.state == "skipped" and entry.reason_code != OUT_OF_TIME):
                 outcomes["unknown"] += 1
-                doubts[entry.reason].append(entry)
+                if not any(run.missing for run in entry.runs):  # otherwise it is an `EndedWait`
+                    doubts[entry.reason].append(entry)
             continue
         first, trial = entry.trial_runs[0], _get_first_run_statistics(entry)
         outcome = first.outcome if first.outcome and first.counted_outcome != "unknown" else "unknown"
@@ -295,6 +302,7 @@ def summarize(record: NightRecord) -> HuntSummary:
         kept=tally_kept_failures([record]),
         run_directories=sorted(record.list_runs()),
         hang_seconds=_find_hang_seconds(record),
+        ended_waits=list_ended_waits(record),
         is_finished=record.finished is not None,
         unconfirmed=[
             str(run.folder)
@@ -325,6 +333,7 @@ def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) 
         )
         for group in summary.red_failures
     ]
+    blocks += format_ended_waits(summary.ended_waits, root)
     topics = [terminal.list_kept_notes(summary.kept), *list_terminal_topics(summary, root)]
     remarks = list_remarks(root, summary.run_directories, {*summary.run_directories})
     topics.insert(1, [remark.format_note() for remark in remarks])

@@ -8,6 +8,7 @@ from itertools import chain
 from splitbrain.harness import store
 from splitbrain.harness.index import terminal, words
 from splitbrain.harness.index.claim_results import format_claim_counts
+from splitbrain.harness.index.ended_waits import format_ended_waits, list_ended_waits
 from splitbrain.harness.index.hunt import list_terminal_topics
 from splitbrain.harness.index.listing import ListedFailure
 from splitbrain.harness.index.view import NightView
@@ -25,6 +26,7 @@ def format_night_summary(
         for failure in view.failures
         if failure.status != "open"
     ]
+    blocks += format_ended_waits(list_ended_waits(*view.records), view.store.root)
     trials = frozenset[str]().union(*(hunt.list_runs() for hunt in view.planned_hunts))
     doubts = [
         terminal.wrap(f"No verdict in {pluralize(count, 'run')}: {words.format_bug_title(bug)}")

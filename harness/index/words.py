@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from splitbrain.harness.index.bugs import Bug, Status
 from splitbrain.harness.index.claim_results import count_unverified_claims
 from splitbrain.harness.index.digests import FIGURES, RunSummary
+from splitbrain.harness.index.ended_waits import list_ended_waits
 from splitbrain.harness.index.figures import Key, MetricSeries
 from splitbrain.harness.index.grid import OutcomeCell
 from splitbrain.harness.index.hunt import format_failure_counts, summarize
@@ -70,6 +71,8 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
     tone: Tone
     if any(failure.status != "open" for failure in view.failures):
         word, tone = counts, "bad"
+    elif list_ended_waits(*view.records):
+        word, tone = "Undecided: work or a service was still missing", "doubt"
     elif doubts and not any(run.operations for run in runs):
         word, tone = NOTHING_TESTED + " so far" * view.is_running, "doubt"
     elif (

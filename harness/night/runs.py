@@ -22,7 +22,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import assembly, index, store
+from splitbrain.harness import assembly, index, report, store
 from splitbrain.harness.execution import (
     Destination,
     TestSupervisor,
@@ -92,6 +92,8 @@ class EntryRuns:
 
     def __post_init__(self) -> None:
         self.is_stopped = False
+        self._delay = ""
+        """What a run was waiting for at the cut-off, in case its history does not show it."""
         self._nemesis = self.entry.nemesis
         self._deadline = time.monotonic() + self.seconds
         self._needs_normal_speed = False
@@ -192,6 +194,8 @@ class EntryRuns:
         except KeyboardInterrupt:
             done.seconds = round(time.monotonic() - began, 3)
             self._record_failure_after_ctrl_c(done)
+            if done.outcome is None:
+                self._note_missing(done)
             raise
         self._publish(done, directory, results)
         return done
@@ -201,8 +205,10 @@ class EntryRuns:
             self.entry.runs.append(done)
         else:  # the run is repeated at normal speed, and the faster one stays without a verdict
             self._needs_normal_speed = True
-            self.entry.runs.insert(-1, RunRecord(folder=done.folder, seed=done.seed))
-            trial.delete_node_data(self.root / done.folder)
+            self.entry.runs.insert(-1, RunRecord(folder=done.folder, seed=done.seed, missing=done.missing))
+            if not done.missing:
+                trial.delete_node_data(self.root / done.folder)
+            done.missing = ""
         done.folder = directory.relative_to(self.root.resolve()).as_posix()
         self.send_update(self.entry)
 
@@ -212,6 +218,7 @@ class EntryRuns:
         if any(problem.kind == "interrupted" for problem in results.problems):
             self.is_stopped = True  # the run has absorbed the Ctrl-C, and no rerun may follow
         if (why := _find_aborting_problem(results)) is not None:
+            self._note_missing(done)
             if why.code == CUT_OFF:
                 reason = _describe_cutoff(why, results)
                 if results.operations and not self.is_simulated:
@@ -224,12 +231,31 @@ class EntryRuns:
             else:
                 self.mark_interrupted(why.message, night.STOPPED if why.kind == "interrupted" else "")
             return
+        done.missing = ""
         request.on_verdict(results)
         if done.role == "cross-check" or any(standing.is_unchecked for standing in results.standings):
             self._judged[done.folder] = JudgedRun.read(record, directory, results)
         if done.role == "cross-check" and results.is_red:
             self._adopt_faults(record)
         self._record_outcome(done, directory, results)
+
+    def _note_missing(self, done: RunRecord) -> None:
+        """Record what a run without a verdict was waiting for. A failure's rerun would add nothing new."""
+        if done.folder is None or any(run.is_red for run in self.entry.runs):
+            return
+        done.missing = self._describe_missing(done)
+        if done.missing and not (self.root / done.folder / "report.html").exists():
+            with suppress(store.StoreError, OSError):
+                report.write(self.root / done.folder)
+
+    def _describe_missing(self, run: RunRecord) -> str:
+        from splitbrain.harness.report import run_files, unfinished  # slow to import
+
+        try:
+            stored = run_files.load(self.root / str(run.folder))
+        except (store.StoreError, OSError):
+            return self._delay
+        return unfinished.describe_interrupted_wait(stored) or self._delay
 
     def _adopt_faults(self, record: TestRecord) -> None:
         """Give later runs the faults of a red cross-check."""

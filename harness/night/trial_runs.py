@@ -4,6 +4,7 @@ Rules
 -----
 1. Only a run that shows something new gets a report, and only the first with a new cause keeps its nodes'
    disks. A run that passes keeps only its records, unless it is among the first with an error in a log.
+   A run that is ended while work is missing or a service is down keeps everything.
 2. A set-up that fails is tried again, because nodes that start together can race.
 3. A hunt stops second tries (`harness.second_try`) after `_VAIN_SHARINGS_MAX` that did not help.
 4. An open failure is never a new cause, explains no other key, and gets no long wait.
@@ -44,6 +45,7 @@ from splitbrain.harness.store.signatures import (
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.waiting import forward_waiting
 from splitbrain.harness.test import Test
+from splitbrain.harness.workers import cutoff
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, expect
 from splitbrain.harness.workers.interrupts import defer_ctrl_c
 
@@ -60,6 +62,8 @@ class TrialRuns(EntryRuns):
     """The runs of one trial."""
 
     context: TrialContext
+    wait_seconds: float = 0.0
+    """For how long a run may finish its wait after the cut-off, unless the trial has already failed."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -88,7 +92,9 @@ class TrialRuns(EntryRuns):
         entry = self.entry
         for attempt in itertools.count(1):
             before = entry.outcome, entry.summary
-            with forward_waiting(self._send_setup_progress):
+            has_failed = any(earlier.is_red for earlier in entry.runs)
+            wait = None if has_failed else cutoff.Wait(self.wait_seconds, self._decide_on_wait)
+            with forward_waiting(self._send_setup_progress), cutoff.allow_wait(wait):
                 run = super().perform(request)
             if run.trial is None or run.outcome != "setup failed" or NOT_SET_UP not in run.trial.symptoms:
                 break
@@ -98,6 +104,14 @@ class TrialRuns(EntryRuns):
             run.role, (entry.outcome, entry.summary) = "failed start", before
             self.send_update(entry)
         return run
+
+    def _decide_on_wait(self, delay: str) -> bool:
+        """Return whether the current run misses anything, and tell the hunt if it does."""
+        run, self._delay = self.entry.runs[-1], delay
+        run.missing = self._describe_missing(run)
+        if run.missing:
+            self.send_update(self.entry)
+        return bool(run.missing)
 
     def _send_setup_progress(self, text: str) -> None:
         """Tell the hunt what a set-up is waiting for, as long as the system may not start at all."""
@@ -202,6 +216,8 @@ class TrialRuns(EntryRuns):
     def _publish(self, done: RunRecord, directory: Path, results: Results) -> None:
         """Leave the index to the hunt, which updates it once for many trials."""
         self.send_update(self.entry)
+        if done.missing:
+            return
         counts = (self.context.log_findings.get(one.name, 0) for one in results.log_findings)
         if results.outcome in store.KEPT and all(count >= _RUNS_PER_LOG_FINDING for count in counts):
             trial.delete_run_files_except_records(directory)

@@ -20,7 +20,7 @@ from typing import Self
 
 import msgspec
 
-from splitbrain.harness import assembly, registry, store
+from splitbrain.harness import assembly, limits, registry, store
 from splitbrain.harness.execution import (
     MissingDependency,
 )
@@ -64,6 +64,8 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     begun."""
     overtime_seconds: float = math.inf
     """The time from the end of the budget to the cut-off, which does end a run."""
+    wait_seconds: float = msgspec.field(default_factory=lambda: limits.WAIT.value)
+    """How much later the cut-off comes for a trial that waits for missing work or for a service."""
     created: float = msgspec.field(default_factory=time.monotonic)
     trial: TrialContext | None = None
     options: RunOptions | None = None
@@ -133,7 +135,11 @@ class EntryRunner:
 
     def __init__(self, job: EntryJob, send_update: Callable[[EntryRecord], None]) -> None:
         self.entry, self._job = job.entry, job
-        create_runs = EntryRuns if job.trial is None else partial(TrialRuns, context=job.trial)
+        create_runs = (
+            EntryRuns
+            if job.trial is None
+            else partial(TrialRuns, context=job.trial, wait_seconds=job.wait_seconds)
+        )
         self._runs: EntryRuns = create_runs(
             entry=job.entry,
             root=Path(job.store),

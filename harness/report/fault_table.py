@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from splitbrain.checkers.service_record import PeriodRecord, read_periods
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.faults.kinds.narration import join_words, quote
 from splitbrain.harness.faults.operations import OBSERVATIONS, is_fault_start, list_nemesis_operations
@@ -42,9 +43,12 @@ class FaultRow:
     leaders: Sequence[str] = ()
     """A clause for each datacenter."""
     sides: Sequence[Mapping[str, Any]] = ()
-    """The counts of operations for each group of nodes, as `checkers.faults` stores them."""
+    """The counts of operations for each group of nodes, from the account of service."""
     has_missed: bool = False
     number: int = 0
+    span: FaultSpan | None = None
+    recovery: str = ""
+    """What the account of service says about the time after it. Runs of release 0.5.0 and before lack it."""
 
     def describe_effects(self) -> str:
         """Say which operations succeeded during the fault and which nodes led, or return ""."""
@@ -56,7 +60,7 @@ class FaultRow:
             if side["nodes"]
         ]
         service = [f"operations that succeeded meanwhile: {', '.join(counts)}"] if counts else []
-        return "; ".join([*self.leaders, *service])
+        return "; ".join([*self.leaders, *service, *filter(None, [self.recovery])])
 
 
 def list_fault_rows(run: StoredRun, spans: Sequence[FaultSpan], leaders: Leaders) -> list[FaultRow]:
@@ -66,6 +70,12 @@ def list_fault_rows(run: StoredRun, spans: Sequence[FaultSpan], leaders: Leaders
         statistics[stored["fault"], stored["at"]].append(stored)
     marks = run.test.marks if run.test else []
     colours = {f.removeprefix("start-"): mark.colour for mark in marks for f in mark.start}
+    recoveries = {
+        (kind, at): _describe_recovery(period)
+        for period in read_periods(run.results.verdicts if run.results else ())
+        if period.recovery
+        for kind, at, _ in period.faults
+    }
     rows = []
     for span in spans:
         matching = [] if span.has_missed else statistics[span.kind, round(span.injected, 3)]
@@ -84,6 +94,8 @@ def list_fault_rows(run: StoredRun, spans: Sequence[FaultSpan], leaders: Leaders
                 leaders.describe_during(span),
                 sides,
                 span.has_missed,
+                span=span,
+                recovery="" if span.has_missed else recoveries.get((span.kind, round(span.injected, 3)), ""),
             )
         )
     rows += [_build_row_without_history(stored) for rest in statistics.values() for stored in rest]
@@ -102,6 +114,21 @@ def count_faults(rows: Sequence[FaultRow]) -> str:
     text = f"{pluralize(len(rows), 'fault')} in all: {counts}."
     missed = sum(row.has_missed for row in rows)
     return f"{text} {missed:,} of them had no effect." if missed else text
+
+
+def _describe_recovery(period: PeriodRecord) -> str:
+    if period.recovery == "not seen":
+        return f"recovery not seen in the {format_duration(period.seconds)} without faults"
+    if period.recovery == "failed":
+        service = period.service
+        return f"did not recover: {service.answers:,} of {service.attempts:,} answered after the heal"
+    if period.recovered is None:
+        return "recovered"
+    return (
+        f"recovered {period.recovered:.1f} s after the heal"
+        if period.recovered >= 0.1
+        else "recovered at once"
+    )
 
 
 def _build_row_without_history(stored: Mapping[str, Any]) -> FaultRow:

@@ -136,6 +136,7 @@ def render_issue(analysis: Analysis, variants: Sequence[str] = ()) -> str | None
     text.add_heading("What was expected")
     text.add_paragraph(story.expected)
     text.add_heading("What happened")
+    text.add_paragraph(*story.outage)
     _add_proof(text, story, run.results)
     _add_nearest_operations(text, run, story)
     _add_other_exits(text, run.results, story)

@@ -10,9 +10,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from splitbrain.checkers.service_account import get_service_account
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds.narration import join_words
+from splitbrain.harness.history import FAIL
 from splitbrain.harness.report import explanation, run_files, run_logs
+from splitbrain.harness.report.downtime import describe_downtime
 from splitbrain.harness.report.expectations import describe_expectation
 from splitbrain.harness.report.fault_spans import list_fault_spans
 from splitbrain.harness.report.fault_table import FaultRow, count_faults, list_fault_rows
@@ -25,10 +28,15 @@ from splitbrain.harness.report.formatting import (
 )
 from splitbrain.harness.report.leader_periods import Leaders, find_leaders
 from splitbrain.harness.report.logs import Log
+from splitbrain.harness.report.outage_story import may_be_outage
 from splitbrain.harness.report.run_files import StoredRun
+from splitbrain.harness.report.story import analyze
 from splitbrain.harness.report.topology import Topology
+from splitbrain.harness.report.unfinished import describe_interrupted_wait
 from splitbrain.harness.store import FAILED, Results
+from splitbrain.harness.store.anomalies import rank_anomalies
 from splitbrain.harness.store.spec import IDLE
+from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.workload_profile import find_profile
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -97,17 +105,30 @@ class Overview:
         return " ".join(filter(None, sentences))
 
     def _explain_rejections(self) -> str:
-        events = self.run.history.ops if self.run.history is not None else ()
-        codes = Counter(event.error_code for event in events if event.type == "fail")
+        if (history := self.run.history) is None:
+            return ""
+        rejected = get_service_account(history).attempts.take(history.operations.outcome == FAIL)
+        codes = {code: int(rejected.has_code(code).sum()) for code in _REJECTIONS}
         reasons = [f"{codes[code]:,} {words}" for code, words in _REJECTIONS.items() if codes[code]]
-        if reasons and (others := codes.total() - sum(codes[code] for code in _REJECTIONS)):
+        if reasons and (others := len(rejected) - sum(codes.values())):
             reasons.append(f"{others:,} got another error")
         return f"Of those rejected, {'; '.join(reasons)}." if reasons else ""
+
+    def list_service_notes(self) -> list[tuple[str, str]]:
+        """Return labelled sentences on what an interrupted run still missed, and on outages during faults."""
+        if not self.run.history:
+            return []
+        notes = {
+            "unfinished": describe_interrupted_wait(self.run),
+            "outage": describe_downtime(self.run.history, self.faults),
+        }
+        return [(label, text) for label, text in notes.items() if text]
 
     def format_verdict_lines(self, results: Results) -> list[str]:
         """Return the promise with its verdict, and the reason, for a terminal."""
         headline, _, why = build_headline(results)
-        reason = why.partition("\n")[0] or f"{headline}."
+        seen = (anomaly.evidence.summary for anomaly in rank_anomalies(results) if anomaly.evidence)
+        reason = (why or f"{headline}. {next(seen, '')}".rstrip()).partition("\n")[0]
         if self.run.test is None:
             return [f"why: {reason}"]
         if results.outcome in FAILED:
@@ -140,12 +161,28 @@ def build_overview(run: StoredRun, logs: Sequence[Log]) -> Overview:
     return Overview(run, topology, leaders, list_fault_rows(run, spans, leaders))
 
 
+def _format_service_lines(overview: Overview) -> list[str]:
+    notes, results = dict(overview.list_service_notes()), overview.run.results
+    if results is not None and may_be_outage(results):
+        story = analyze(overview.run).story
+        notes |= {"outage": " ".join(story.outage)} if story and story.outage else {}
+    return [f"{label}: {text}" for label, text in notes.items()]
+
+
+def read_service_lines(directory: Path) -> list[str]:
+    """Return the lines on the outages of the run in `directory`, and on what it missed if it was ended."""
+    try:
+        return [*map(make_printable, _format_service_lines(build_overview(run_files.load(directory), ())))]
+    except Exception:  # no error may hide the verdict, and writing the report has recorded it
+        return []
+
+
 def read_terminal_lines(directory: Path, results: Results) -> list[str]:
     """Return the promise, the verdict, the cluster and the faults of the run in `directory`."""
     try:
         run = run_files.load(directory)
         overview = build_overview(run, () if run.steps else run_logs.read_logs(run, None))
-        lines = overview.format_verdict_lines(results)
+        lines = overview.format_verdict_lines(results) + _format_service_lines(overview)
         if cluster := overview.describe_cluster():
             lines.append(f"cluster: {cluster}")
         return lines + overview.format_fault_lines()

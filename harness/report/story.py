@@ -22,6 +22,7 @@ from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.formatting import build_headline, format_seconds, pluralize
 from splitbrain.harness.report.key_faults import choose_key_faults, get_fault_time
 from splitbrain.harness.report.logs import Log
+from splitbrain.harness.report.outage_story import tell_outage
 from splitbrain.harness.report.returns import NodeReturns
 from splitbrain.harness.report.roles import LEADER, RoleTimeline
 from splitbrain.harness.report.run_files import StoredRun
@@ -75,11 +76,17 @@ class Story:
     """Those that the user gave or a hunt drew. One of them may be the whole cause."""
     kinds: Sequence[str] = ()
     """The kinds of the faults in `steps` and `other_steps`."""
+    outage: Sequence[str] = ()
+    """If the service or the work stopped: after which fault, what ended that, and what the nodes did."""
 
     def format_lines(self, lines_max: int = TERMINAL_LINES_MAX) -> list[str]:
         """Return the promise, the faults and the proof for a terminal. Faults make room for the proof."""
         first, proof = [f"Expected: {self.expected}"] * bool(self.expected), [f"Seen: {self.proof[0]}"]
         first = [f"{line} Settings: {self.settings}." if self.settings else line for line in first]
+        if self.outage:
+            proof.insert(0, f"Outage: {_join_fitting(self.outage)}")
+            if lines_max <= len(first) + len(proof):  # the outage names its fault
+                return [make_printable(_shorten(line)) for line in (*first, *proof)][-lines_max:]
         room = max(lines_max - len(first) - len(proof), 1)
         shown = [one for one in self.steps if one.rank < room]
         faults = [f"Fault: {one}" for one in shown] or [self.basis]
@@ -148,7 +155,9 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
         )
     spans = [_place_at_call(one, run.calls) for one in spans]
     carrying = call_diagram.list_carrying_calls(run.calls, main.operations) if main else []
-    chosen = choose_key_faults(spans, _add_dependencies(run, finding), carrying, run.repeats)
+    outage = tell_outage(run, finding, spans, logs)
+    focus = outage.to_finding() if outage else _add_dependencies(run, finding)
+    chosen = choose_key_faults(spans, focus, carrying, run.repeats)
     roles = explanation.build_role_timeline(run, spans, logs)
     until = finding.detected_at if finding else results.seconds
     headline, _, why = build_headline(results)
@@ -198,6 +207,7 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
         [choose_title(one, "") for one in list_keys(run.results) if one not in own],
         ", ".join(f"{name}={value}" for name, value in run.test.extra.items()) if run.test else "",
         sorted({span.kind for span in spans if span.kind}),
+        outage.sentences if outage else (),
     )
 
 
@@ -289,6 +299,15 @@ def _list_steps(
         sentences = f"{span.sentence}.", note, returns.describe(span)
         steps.append(Step(span.begin, " ".join(filter(None, sentences)), rank, span))
     return steps
+
+
+def _join_fitting(sentences: Sequence[str]) -> str:
+    """Join the first sentence and those of the others that fit into its line."""
+    line = sentences[0]
+    for sentence in sentences[1:]:
+        if len(f"Outage: {line} {sentence}") <= _LINE_LENGTH_MAX:
+            line += f" {sentence}"
+    return line
 
 
 def _shorten(line: str) -> str:

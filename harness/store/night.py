@@ -203,6 +203,9 @@ class RunRecord(msgspec.Struct, kw_only=True):
     """If the run has passed, the names of the kept failures whose workload and faults it had."""
     waited_seconds: float = 0.0
     """For how long the run had waited for the system after its faults when the hunt cut it off."""
+    missing: str = ""
+    """The work or the service that the run was waiting for when the budget or Ctrl-C ended it. It is also set
+    while a trial finishes that wait after the budget."""
 
     @property
     def is_open(self) -> bool:

@@ -7,6 +7,7 @@ or never ends. They are far above what a healthy run needs.
 from __future__ import annotations
 
 from splitbrain.harness import limits
+from splitbrain.harness.workers import cutoff
 from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, describe_phase, expect
 
 _FOREIGN_SETUP_SECONDS = 7200.0
@@ -72,4 +73,9 @@ class RunPace:
             seconds = self._other_seconds
         if is_setting_up:
             seconds *= max(1.0, limits.SETUP.value / limits.SETUP.default)
-        expect(seconds * self._scale, describe_phase(self._phase), is_setting_up=is_setting_up)
+        expect(
+            seconds * self._scale,
+            describe_phase(self._phase),
+            is_cleaning_up=cutoff.is_waiting(),
+            is_setting_up=is_setting_up,
+        )

@@ -411,7 +411,7 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
         }
         added["former_names"] = None
         added["images"] = None
-        run |= {"standings": [], "withstood": [], "waited_seconds": 0.0}
+        run |= {"standings": [], "withstood": [], "waited_seconds": 0.0, "missing": ""}
         run |= {"role": "trial", "faults": None, "trial": run["trial"] and run["trial"] | added}
     for entry in expected["entries"]:
         entry |= {"fault_count": 0, "unfinished_causes": [], "probes": [], "fallback": ""}

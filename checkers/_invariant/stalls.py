@@ -1,0 +1,58 @@
+"""Tells work that has stopped at a fault from single lost IDs, and from a listing that has a limit."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from splitbrain.checkers._invariant.run import Run, Submission
+from splitbrain.checkers._invariant.violations import Violation
+from splitbrain.harness.faults.timeline import Fault, list_injected_faults
+
+STALL = "stall"
+"""The key in `Evidence.details` for a `Stall`, as an object."""
+
+_NEAR_FAULT_NS = 1_000_000_000
+_REQUESTS_MIN = 3
+
+
+class Stall(NamedTuple):
+    """The end of all progress on a check. Times are in seconds since the run began."""
+
+    since: float
+    """When the last request was sent whose work was finished."""
+    resumed: float
+    """When the next one was acknowledged."""
+    requests: int
+    """How many were acknowledged from then on."""
+
+
+def find_stall(run: Run, violation: Violation) -> Stall | None:
+    """Return the stall if the violation has every request since a fault, but not every earlier one."""
+    if violation.kind not in ("missing", "not-empty") or violation.early:
+        return None
+    query, unfinished = violation.poll.query, {*violation.ids}
+    sent = run.select(query)
+    names = {sent[key].invoke.key for key in unfinished}
+    living = [key for key in run.list_living_ids(query) if sent[key].invoke.key in names]
+    finished = [position for position, key in enumerate(living) if key not in unfinished]
+    if not finished:
+        return None
+    last, *later = (sent[key] for key in living[finished[-1] :])
+    if len(later) < _REQUESTS_MIN:
+        return None
+    # Requests that all precede the fault were lost with it, and say nothing about later work.
+    if not any(fault.begin_ns < later[-1].invoke.time for fault in list_faults_between(run, last, later[0])):
+        return None
+    return Stall(round(last.invoke.time / 1e9, 3), round(later[0].end.time / 1e9, 3), len(later))
+
+
+def list_faults_between(run: Run, earlier: Submission, later: Submission) -> Sequence[Fault]:
+    """Return the faults that were active at about any time from one request to another."""
+    begin_ns, end_ns = earlier.invoke.time - _NEAR_FAULT_NS, later.end.time + _NEAR_FAULT_NS
+    return [
+        fault
+        for fault in list_injected_faults(run.history)
+        if (fault.start.begun.time if fault.start else fault.begin_ns) < end_ns
+        if begin_ns < (fault.stop.effect_ns if fault.stop else fault.end_ns)
+    ]

@@ -1,0 +1,69 @@
+"""States the longest outage during a run's faults. It need not break a promise."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from splitbrain.checkers.service_account import DECLINE, Attempts, Service
+from splitbrain.harness.faults.kinds.narration import quote
+from splitbrain.harness.history import History
+from splitbrain.harness.report import outages
+from splitbrain.harness.report.fault_spans import FaultSpan
+from splitbrain.harness.report.fault_table import FaultRow
+from splitbrain.harness.report.formatting import format_duration, pluralize
+
+_SECONDS_MIN = 1.0
+_OPERATION_ERRORS_MIN = 5
+_UNHARMED_SIDES = ("majority", "spared")
+
+
+class _Downtime(NamedTuple):
+    span: FaultSpan
+    subject: str
+    service: Service
+
+
+def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
+    """Return a sentence on the longest outage, and one that counts the others, or ""."""
+    requests = outages.select_requests(history)
+    served = requests.take(requests.result <= DECLINE).group_by_operation().keys()
+    requests = requests.of_operations(served) if served else requests
+    found = []
+    for row in rows:
+        if row.span is not None and not row.has_missed and row.end - row.start >= _SECONDS_MIN:
+            end_ns = int(min(row.end * 1e9, history.time[-1]))
+            if downtime := _choose_downtime([*_measure(requests, row, row.span, end_ns)]):
+                found.append(downtime)
+    # The outage under a fault in the background is usually that of another one.
+    found = [downtime for downtime in found if not downtime.span.is_ambient] or found
+    if not found:
+        return ""
+    span, subject, service = max(found, key=lambda one: (round(one.service.outage, 1), one.span.begin))
+    text = (
+        f"After {outages.name_fault(span)}, no {subject} was answered for {format_duration(service.outage)}: "
+        f"{service.successes:,} of {service.attempts:,} succeeded during that fault."
+    )
+    return f"{text} {pluralize(len(found) - 1, 'other fault')} had an outage too." if found[1:] else text
+
+
+def _measure(requests: Attempts, row: FaultRow, span: FaultSpan, end_ns: int) -> Iterator[_Downtime]:
+    """Yield the service of the nodes that could have served: for all requests, then for failing kinds."""
+    begin_ns, via = round(row.start * 1e9), ""
+    requests = requests.between(begin_ns, end_ns)
+    nodes = [node for side in row.sides if side["side"] in _UNHARMED_SIDES for node in side["nodes"]]
+    if 0 < len(unharmed := requests.on_nodes(nodes)) < len(requests):
+        requests, via = unharmed, f" via {outages.join_nodes(nodes)}"
+    service = requests.measure(begin_ns, end_ns)
+    if service.attempts - service.answers >= outages.ATTEMPTS_MIN or not service.answers:
+        yield _Downtime(span, f"request{via}", service)
+    for name, attempts in requests.group_by_operation().items() if service.answers else ():
+        own = attempts.measure(begin_ns, end_ns)
+        if own.errors >= max(_OPERATION_ERRORS_MIN, own.answers):
+            yield _Downtime(span, f"{quote(name)}{via}", own)
+
+
+def _choose_downtime(candidates: Sequence[_Downtime]) -> _Downtime | None:
+    """Return the first outage that is not much shorter than the longest."""
+    longest = max((one.service.outage for one in candidates), default=0.0)
+    return next((one for one in candidates if one.service.outage >= max(_SECONDS_MIN, longest / 2)), None)

@@ -1,0 +1,230 @@
+"""Tells a failure that is an outage: after which fault the service or the work stopped, what the nodes did
+meanwhile, and what ended it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+import msgspec
+
+from splitbrain.checkers._invariant.stalls import STALL, Stall
+from splitbrain.checkers.service_account import Period, get_service_account
+from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.kinds.narration import quote
+from splitbrain.harness.history import History
+from splitbrain.harness.report import outages
+from splitbrain.harness.report.fault_spans import FaultSpan
+from splitbrain.harness.report.findings import Finding
+from splitbrain.harness.report.logs import Log
+from splitbrain.harness.report.run_files import StoredRun
+from splitbrain.harness.store import Results
+from splitbrain.harness.verdict import Evidence
+
+_NODES_MAX = 2
+_ROUNDING_NS = 1_000_000
+
+
+@dataclass(frozen=True, slots=True)
+class OutageStory:
+    """The sentences on one outage, the most telling first. Times are in seconds since the run began."""
+
+    since: float
+    until: float
+    sentences: Sequence[str]
+
+    def to_finding(self) -> Finding:
+        """Return the outage in the form by which a story chooses its faults."""
+        return Finding("", self.since, (), self.sentences[0], (self.since, self.until))
+
+
+class _Place(msgspec.Struct):
+    """The details with which the evidence of an outage in mid-run names its period."""
+
+    at: float
+    nodes: list[str] = []
+
+
+def may_be_outage(results: Results) -> bool:
+    """Return whether `tell_outage` may have a story, which needs the logs."""
+    details = (evidence.details for verdict in results.verdicts for evidence in verdict.evidence)
+    return results.outcome == "no liveness" or any(STALL in one for one in details)
+
+
+def tell_outage(
+    run: StoredRun, finding: Finding | None, spans: Sequence[FaultSpan], logs: Sequence[Log]
+) -> OutageStory | None:
+    """Return the story of the run's subject, or None if that is no outage, or no request shows it."""
+    results, history = run.subject, run.history
+    if results is None or history is None or not len(history):
+        return None
+    if results.outcome == "no liveness":
+        return _tell_missing_service(run, history, _find_place(results), spans, logs)
+    if finding and finding.evidence and STALL in finding.evidence.details:
+        with suppress(TypeError):  # a user's checker may have other data there
+            return _tell_stall(run, finding.evidence, finding.detected_at, spans, logs)
+    return None
+
+
+def find_outage_evidence(results: Results) -> Evidence | None:
+    """Return the evidence of the failed recovery or failover that gave the run its outcome, if any."""
+    failed = [one for one in results.verdicts if one.valid == "invalid" and one.outcome == "liveness"]
+    deciding = (one for one in failed if one.summary in results.summary and not one.excuse)
+    return next((evidence for verdict in deciding for evidence in verdict.evidence), None)
+
+
+def _find_place(results: Results) -> _Place | None:
+    if (evidence := find_outage_evidence(results)) is not None:
+        with suppress(msgspec.ValidationError):
+            return msgspec.convert(evidence.details, _Place)
+    return None
+
+
+def _tell_stall(
+    run: StoredRun, evidence: Evidence, until: float, spans: Sequence[FaultSpan], logs: Sequence[Log]
+) -> OutageStory:
+    stall = Stall(**evidence.details[STALL])
+    fault = outages.find_nearest_fault(spans, stall.since, stall.resumed)
+    hosts = [*dict.fromkeys([*run.nodes, *(log.node for log in logs)])]
+    spared = [node for node in hosts if fault is None or node not in fault.hit_nodes]
+    fronts = (run.test.roles.requests_to if run.test else ()) or hosts
+    workers = [node for node in hosts if node not in fronts]
+    what = f"no {'job' if workers else 'work'} was finished"
+    if evidence.kind != "missing":
+        what = f"every request stayed in the check “{evidence.details.get('check')}”"
+    suspects = sorted(workers or hosts, key=lambda node: node not in spared)
+    sentences = [
+        f"{outages.describe_onset(fault, stall.since)}, {what}.",
+        *_describe_nodes(run, suspects, stall.since, until, spans, logs),
+    ]
+    return OutageStory(stall.since, until, sentences)
+
+
+def _tell_missing_service(
+    run: StoredRun, history: History, place: _Place | None, spans: Sequence[FaultSpan], logs: Sequence[Log]
+) -> OutageStory | None:
+    periods = get_service_account(history).periods
+    at_ns = place.at * 1e9 + _ROUNDING_NS if place else math.inf
+    period = next((one for one in reversed(periods) if one.begin_ns <= at_ns and one.state), periods[-1])
+    end = period.end_ns / 1e9
+    earlier = [span for span in spans if span.requested < end]
+    nodes = place.nodes if place else []
+    if outage := outages.find_lasting_outage(history, period.begin_ns, period.end_ns, nodes):
+        since, nodes = outage.since, [*outage.nodes]
+        fault = outages.find_nearest_fault(earlier, since, since)
+        first = f"{outages.describe_onset(fault, since)}, {outage.describe()}."
+        if fault and period.kind == "recovery":
+            first += f" No fault was active from {period.begin_ns / 1e9:.1f} s to {outage.until:.1f} s."
+        error = outage.describe_error()
+    elif errors := _count_errors(history, period, nodes):
+        since = period.faults[0].begin_ns / 1e9 if period.faults else period.begin_ns / 1e9
+        first = (
+            f"{outages.describe_onset(outages.find_nearest_fault(earlier, since, since), since)}, {errors}"
+        )
+        nodes, error = nodes or outages.list_failing_nodes(history, period), ""
+    else:
+        return None
+    ending = _describe_ending(history, period, nodes, spans) if outage else ""
+    sentences = [first, ending, *_describe_nodes(run, nodes, since, end, earlier, logs), error]
+    return OutageStory(since, math.nextafter(end, 0), [*filter(None, sentences)])
+
+
+def _count_errors(history: History, period: Period, nodes: Sequence[str]) -> str:
+    """Compare the errors of a period that had some service with those before the faults, or return ""."""
+    requests = outages.select_requests(history)
+    requests = requests.on_nodes(nodes) if nodes else requests
+    before = requests.measure(0, get_service_account(history).periods[0].end_ns)
+    during = requests.measure(period.begin_ns, period.end_ns)
+    if period.kind == "baseline" or not outages.has_more_errors(during, before):
+        return ""
+    when = "with no fault active" if period.kind == "recovery" else "during the fault"
+    return (
+        f"{during.errors:,} of {during.attempts:,} requests failed {when}. "
+        f"Before the faults, {before.errors:,} of {before.attempts:,} did."
+    )
+
+
+def _describe_ending(
+    history: History, period: Period, nodes: Sequence[str], spans: Sequence[FaultSpan]
+) -> str:
+    """Say when every operation that failed in the period was answered again, and after what."""
+    requests, end = outages.select_requests(history).on_nodes(nodes), period.end_ns / 1e9
+    returns = [
+        later.returned
+        for attempts in requests.group_by_operation().values()
+        if attempts.measure(period.begin_ns, period.end_ns).outage
+        if (later := attempts.measure(period.end_ns, int(history.time[-1]))).attempts
+    ]
+    if not returns or None in returns:
+        return ""
+    at = end + max(filter(None, returns), default=0.0)
+    if period.kind == "fault":
+        is_healed = all(fault.end_ns / 1e9 <= at for fault in period.faults)
+        return f"Service returned only at {at:.1f} s, after the fault had ended." if is_healed else ""
+    if not (later_faults := [span for span in spans if end <= span.requested <= at]):
+        return ""
+    last = later_faults[-1]
+    if _ends_processes(last) and last.hit_nodes and last.end <= at:
+        cause = f"another fault had restarted {outages.join_nodes(sorted(last.hit_nodes))}"
+    else:
+        cause = outages.name_fault(last)
+    return f"Service returned only at {at:.1f} s, after {cause}."
+
+
+def _ends_processes(span: FaultSpan) -> bool:
+    return get_fault_kind(span.kind).kills
+
+
+def _describe_nodes(
+    run: StoredRun,
+    nodes: Sequence[str],
+    since: float,
+    until: float,
+    spans: Sequence[FaultSpan],
+    logs: Sequence[Log],
+) -> Iterator[str]:
+    """Yield for the first nodes whether they ran between the two times, and their last words."""
+    assert run.history is not None
+    is_at_end = until * 1e9 >= get_service_account(run.history).periods[-1].begin_ns
+    for node in nodes[:_NODES_MAX]:
+        log = next((log for log in logs if log.node == node and not log.error), None)
+        words = _describe_last_line(log, math.inf if is_at_end else until) if log else ""
+        if clauses := [*filter(None, [_describe_process(run, node, since, until, spans), words])]:
+            yield f"{node} {', and '.join(clauses)}."
+
+
+def _describe_process(
+    run: StoredRun, node: str, since: float, until: float, spans: Sequence[FaultSpan]
+) -> str:
+    """Return a predicate such as "kept running", or "" if the run does not show it."""
+    assert run.results is not None
+    problems = (*run.results.problems, *run.results.tolerated)
+    if any(one.kind in ("crash", "probe") and one.node == node for one in problems):
+        return "exited during the run"
+    own = [span for span in spans if node in span.nodes and span.requested < until and since <= span.end]
+    if kills := [span for span in own if _ends_processes(span)]:
+        return f"was started again at {kills[-1].end:.1f} s" if kills[-1].end < until else "was down"
+    kinds = [get_fault_kind(span.kind) for span in own]
+    if node not in run.nodes or any(kind.restarts != "never" or kind.pauses for kind in kinds):
+        return ""
+    return "kept running"
+
+
+def _describe_last_line(log: Log, until: float) -> str:
+    """Quote the last line up to a time. The indented lines of a stack trace say little on their own."""
+    if not log.size:
+        return "logged nothing"
+    telling = [
+        position
+        for position, line in enumerate(log.lines)
+        if line[:1].strip() and any(map(str.isalpha, line))
+    ]
+    timed = [(position, at) for position in telling if (at := log.times[position]) is not None]
+    if timed and math.isfinite(until):
+        telling = [position for position, at in timed if at <= until]
+    if not telling or any(position == telling[-1] + 1 for position, _ in log.gaps):
+        return ""
+    line = quote(log.lines[telling[-1]].strip())
+    return f"last logged {line}" if timed or math.isinf(until) else f"has a log that ends with {line}"

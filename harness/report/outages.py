@@ -1,0 +1,147 @@
+"""Finds in the account of service the requests that went unanswered, and names the fault before them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from splitbrain.checkers._invariant.run import STOP_LOAD
+from splitbrain.checkers.service_account import DECLINE, ERROR, Attempts, Period, Service, get_service_account
+from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.kinds.narration import join_words, quote
+from splitbrain.harness.history import History
+from splitbrain.harness.report.fault_spans import FaultSpan
+from splitbrain.harness.report.formatting import format_duration, format_nodes
+
+ATTEMPTS_MIN = 3
+"""Fewer failed attempts are no outage."""
+
+_ERROR_SHARE_MIN = 0.1
+_NAMES_MAX = 4
+_NEAR_SECONDS = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Outage:
+    """An unbroken series of requests without an answer. Times are in seconds since the run began."""
+
+    since: float
+    until: float
+    attempts: int
+    nodes: Sequence[str]
+    """The nodes that got the requests."""
+    last_error: str
+    subject: str = "request"
+    """Which requests, such as "request via n2"."""
+
+    def describe(self) -> str:
+        """Return a clause such as "no request was answered for 25.0 s (249 were sent)"."""
+        duration = format_duration(self.until - self.since)
+        return f"no {self.subject} was answered for {duration} ({self.attempts:,} were sent)"
+
+    def describe_error(self) -> str:
+        return f"The last error was {quote(self.last_error)}." if self.last_error else ""
+
+
+def select_requests(history: History) -> Attempts:
+    """Return the attempts without an application's checks, which may go straight to its database."""
+    attempts = get_service_account(history).attempts
+    if "submit" not in history.fs and "probe" not in history.fs:
+        return attempts
+    return attempts.of_operations({*attempts.operations} - {"check", STOP_LOAD})
+
+
+def find_lasting_outage(
+    history: History, begin_ns: int, end_ns: int, nodes: Sequence[str] = ()
+) -> Outage | None:
+    """Return the outage that lasted to the end of an interval: of all `nodes`, of some, or of one operation.
+
+    It may have begun before the interval. Without `nodes`, all count.
+    """
+    requests = select_requests(history).between(0, end_ns)
+    requests = requests.on_nodes(nodes) if nodes else requests
+
+    def find(attempts: Attempts) -> Outage | None:
+        return _find_unanswered_tail(history, attempts, begin_ns, end_ns)
+
+    by_node = requests.group_by_node()
+    silent = [node for node, attempts in by_node.items() if find(attempts)]
+    if outage := find(requests.on_nodes(silent) if silent else requests):
+        if not nodes and len(outage.nodes) == len(by_node):
+            return outage
+        return replace(outage, subject=f"request via {join_nodes(outage.nodes)}")
+    for name, attempts in requests.group_by_operation().items():
+        if (attempts.result <= DECLINE).any() and (outage := find(attempts)):
+            return replace(outage, subject=quote(name))
+    return None
+
+
+def _find_unanswered_tail(history: History, attempts: Attempts, begin_ns: int, end_ns: int) -> Outage | None:
+    answers = np.flatnonzero((attempts.result <= DECLINE) & (attempts.ended_ns <= end_ns))
+    tail = attempts.take(slice(answers[-1] + 1, None)) if len(answers) else attempts
+    errors = tail.take((tail.result == ERROR) & (tail.ended_ns <= end_ns))
+    recent = tail.between(begin_ns, end_ns - int(_NEAR_SECONDS * 1e9))
+    # The latest requests of a healthy system are in flight too.
+    if len(errors.between(begin_ns)) < ATTEMPTS_MIN and (
+        len(tail) < ATTEMPTS_MIN or not (recent.result == ERROR).any()
+    ):
+        return None
+    error = history.ops[int(history.operations.complete[errors.row[-1]])].error if len(errors) else ""
+    until_ns = min(end_ns, int(tail.ended_ns.max()))
+    return Outage(
+        int(tail.began_ns[0]) / 1e9, until_ns / 1e9, len(tail), [*tail.group_by_node()], error or ""
+    )
+
+
+def has_more_errors(service: Service, before: Service) -> bool:
+    """Return whether errors are so much more frequent than before that a story should mention them."""
+    share = before.errors / max(before.attempts, 1) + _ERROR_SHARE_MIN
+    return service.errors >= max(ATTEMPTS_MIN, share * service.attempts)
+
+
+def list_failing_nodes(history: History, period: Period) -> list[str]:
+    """Return the nodes with errors in the period, the one with the most first."""
+    requests = select_requests(history).between(period.begin_ns, period.end_ns)
+    errors = requests.take(requests.result == ERROR).group_by_node()
+    return sorted(errors, key=lambda node: -len(errors[node]))
+
+
+def find_nearest_fault(spans: Sequence[FaultSpan], begin: float, end: float) -> FaultSpan | None:
+    """Return the fault that best explains a change between two times, or None if all came later."""
+
+    def rank(span: FaultSpan) -> tuple[bool, bool, float]:
+        is_over = span.end + _NEAR_SECONDS < begin
+        distance = begin - span.end if is_over else min(abs(span.requested - begin), abs(span.begin - begin))
+        return is_over, span.is_ambient, distance
+
+    return min((span for span in spans if span.requested <= end + _NEAR_SECONDS), key=rank, default=None)
+
+
+def name_fault(span: FaultSpan) -> str:
+    """Return the words that follow "after", such as "redis was killed at 2.0 s"."""
+    kind, nodes = get_fault_kind(span.kind), sorted(span.hit_nodes)
+    subject = f"{join_nodes(nodes)} {'was' if len(nodes) == 1 else 'were'}" if nodes else ""
+    if not nodes or span.is_action or not (kind.kills or kind.pauses):
+        event = f"the {span.text}"
+    elif kind.loses_unsynced:
+        event = f"{join_nodes(nodes)} lost power"
+    elif kind.is_graceful:
+        event = f"{subject} stopped gracefully"
+    else:
+        event = f"{subject} {'killed' if kind.kills else 'frozen'}"
+    return f"{event} at {span.begin:.1f} s"
+
+
+def describe_onset(fault: FaultSpan | None, since: float) -> str:
+    """Return the start of a sentence on something that began at the time `since`."""
+    if fault is None:
+        return f"From {since:.1f} s on"
+    if since > fault.begin + _NEAR_SECONDS:
+        return f"From {since:.1f} s on, after {name_fault(fault)}"
+    return f"After {name_fault(fault)}"
+
+
+def join_nodes(nodes: Sequence[str]) -> str:
+    return join_words(nodes) if len(nodes) <= _NAMES_MAX else format_nodes(nodes)
