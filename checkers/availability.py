@@ -11,30 +11,26 @@ Does not verify
     every kind of operation works again (`checkers.evidence.operations`).
 
 Algorithm and source
-    A scan of the operations against `harness.faults.timeline`. The idea of a liveness phase after the safety
+    The counts come from `checkers.service_account`. The idea of a liveness phase after the safety
     phase comes from TigerBeetle's VOPR.
 
 Complexity
-    O(operations x log faults).
+    O(operations x nodes).
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
-from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.faults.timeline import (
-    find_last_heal_time_ns,
-    is_fault_operation,
-    list_cluster_fault_states,
-)
-from splitbrain.harness.history import History, Op
-from splitbrain.harness.verdict import UNTESTED, Evidence, Verdict
+import numpy as np
 
-_Pair = tuple[Op, Op | None]
+from splitbrain.checkers.deadlines import allow_for_backoff
+from splitbrain.checkers.service_account import SUCCESS, Attempts, get_service_account
+from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns, is_fault_operation
+from splitbrain.harness.history import History
+from splitbrain.harness.verdict import UNTESTED, Evidence, Verdict
 
 _CONDITIONAL = frozenset(
     {
@@ -67,16 +63,21 @@ class Availability:
     within this time has recovered, even if it was sent too late to test the bound."""
     origin: str = ""
     """Where `recovery` comes from, such as "the default of `recovery`"."""
+    is_default: bool = False
+    """Whether `recovery` is no promise, and so grows after a long outage."""
 
     @property
     def name(self) -> str:
         return "availability"
 
     def check(self, history: History) -> Verdict:
-        pairs = list(history.pairs())
+        if self.is_default:
+            extended = replace(self, recovery=allow_for_backoff(history, self.recovery), is_default=False)
+            return extended.check(history)
+        attempts = get_service_account(history).attempts
         details: dict[str, Any] = {
             "recovery seconds bound": self.recovery,
-            **_count_successes_by_node_and_fault(history, pairs),
+            **_count_successes_by_node_and_fault(history),
         }
         heal = find_last_heal_time_ns(history)
         if heal is None:
@@ -84,7 +85,7 @@ class Availability:
                 "Recovery cannot be judged: a fault was not healed, or may have left lasting damage.", details
             )
         bound = heal + int(self.recovery * 1e9)
-        nodes = self.nodes or _find_nodes_with_checkable_recovery(pairs, heal, bound)
+        nodes = self.nodes or _find_nodes_with_checkable_recovery(attempts, heal, bound)
         if not nodes:
             return self._build_unknown_verdict(
                 "No client talked to any node: there is nothing to judge.", details
@@ -98,26 +99,22 @@ class Availability:
         silent: list[str] = []
         evidence: list[Evidence] = []
         for node in nodes:
-            tried = [
-                (invoke, completion)
-                for invoke, completion in pairs
-                if invoke.node == node and heal <= invoke.time <= bound
-            ]
-            answers = [done.time for _, done in tried if done is not None and done.type == "ok"]
-            if answers and min(answers) <= bound:
-                recovered[node] = round((min(answers) - heal) / 1e9, 3)
-            elif (first := self._find_prompt_first_success(pairs, node, heal)) is not None:
-                recovered[node] = round((first.time - heal) / 1e9, 3)
+            healed = attempts.between(heal).on_nodes([node])
+            tried = healed.between(heal, bound + 1)
+            if (seconds := tried.measure(heal, bound).first_success) is not None:
+                recovered[node] = seconds
+            elif self._begins_with_prompt_success(healed):
+                recovered[node] = round((int(healed.ended_ns[0]) - heal) / 1e9, 3)
                 note = f"{node} was asked too late to test the bound on recovery: raise --rate."
                 details.setdefault(UNTESTED, []).append(note)
             elif (
                 not tried
                 or int(history.time[-1]) < bound
-                or _may_have_recovered_in_time(pairs, node, heal, bound)
+                or _may_have_recovered_in_time(history, healed, bound)
             ):
                 silent.append(node)
             else:
-                evidence.append(self._build_unrecovered_node_evidence(node, tried, heal, since))
+                evidence.append(self._build_unrecovered_node_evidence(history, node, tried, heal, since))
         details["recovered seconds"] = recovered
         if evidence:
             names = ", ".join(str(one.details["node"]) for one in evidence)
@@ -149,18 +146,17 @@ class Availability:
             details=details,
         )
 
-    def _find_prompt_first_success(self, pairs: Iterable[_Pair], node: str, heal_ns: int) -> Op | None:
-        for invoke, done in pairs:
-            if invoke.node == node and invoke.time >= heal_ns:
-                if done is None or done.type != "ok":
-                    return None
-                return done if done.time - invoke.time < self.response_seconds * 1e9 else None
-        return None
+    def _begins_with_prompt_success(self, attempts: Attempts) -> bool:
+        if not attempts or attempts.result[0] != SUCCESS:
+            return False
+        return int(attempts.ended_ns[0] - attempts.began_ns[0]) < self.response_seconds * 1e9
 
     def _build_unrecovered_node_evidence(
-        self, node: str, tried: list[_Pair], heal: int, since: str
+        self, history: History, node: str, tried: Attempts, heal: int, since: str
     ) -> Evidence:
-        last, answer = tried[-1]
+        last = history.ops[int(history.operations.invoke[tried.row[-1]])]
+        completion = int(history.operations.complete[tried.row[-1]])
+        answer = history.ops[completion] if completion >= 0 else None
         ended = f"{answer.type}: {answer.error}" if answer is not None else "no answer"
         return Evidence(
             kind="not-recovered",
@@ -169,7 +165,7 @@ class Availability:
                 f"{heal / 1e9:.3f} s, and none succeeded by then; the last: "
                 f"{last.f} at {last.time / 1e9:.3f} s ({ended})."
             ),
-            operations=[op.index for op in tried[-1] if op is not None],
+            operations=[op.index for op in (last, answer) if op is not None],
             details={"node": node, "tried": len(tried)},
         )
 
@@ -179,76 +175,52 @@ class Availability:
         )
 
 
-def _may_have_recovered_in_time(pairs: Iterable[_Pair], node: str, heal_ns: int, deadline_ns: int) -> bool:
-    """Return whether a node whose first success came late may still have recovered by `deadline_ns`.
+def _may_have_recovered_in_time(history: History, attempts: Attempts, deadline_ns: int) -> bool:
+    """Return whether a node whose first success after the heal came late may still have recovered in time.
 
-    Only the node's operations that began at or after `heal_ns`, the time of the last heal, count. The result
-    is True if both of these hold:
-
-    - the first successful operation began after the deadline;
-    - every earlier operation completed, and none that ended at or after the deadline is a sign of an outage
-      (see `_is_sign_of_outage`).
+    That is so if that operation began after the deadline, and no earlier one shows an outage at the deadline.
     """
-    for invoke, completion in pairs:
-        if invoke.node != node or invoke.time < heal_ns:
-            continue
-        if completion is None:
-            return False
-        if completion.type == "ok":
-            return invoke.time > deadline_ns
-        if completion.time >= deadline_ns and _is_sign_of_outage(completion):
-            return False
-    return False
-
-
-def _is_sign_of_outage(completion: Op) -> bool:
-    """Return whether an operation that did not succeed shows that its node was out of service."""
-    if completion.type == "info" or completion.error_code == ErrorCode.NO_CONNECTION:
-        return True
-    return completion.f not in _CONDITIONAL and completion.error_code not in (
-        ErrorCode.NOT_SENT,
-        ErrorCode.CONFLICT,
-    )
+    successes_ns = attempts.began_ns[attempts.result == SUCCESS]
+    if not len(successes_ns) or successes_ns[0] <= deadline_ns:
+        return False
+    earlier = attempts.between(0, int(successes_ns[0]))
+    late = earlier.take(earlier.ended_ns >= deadline_ns)
+    is_conditional = np.array([f in _CONDITIONAL for f in history.fs])[history.operations.f[late.row]]
+    may_be_healthy = is_conditional | late.has_code(ErrorCode.NOT_SENT, ErrorCode.CONFLICT)
+    return bool((late.is_refused & may_be_healthy & ~late.has_code(ErrorCode.NO_CONNECTION)).all())
 
 
 def _find_nodes_with_checkable_recovery(
-    pairs: Iterable[_Pair], heal_ns: int, deadline_ns: int
+    attempts: Attempts, heal_ns: int, deadline_ns: int
 ) -> tuple[str, ...]:
     """Return the nodes whose recovery can be checked, because clients sent operations to them.
-
-    `pairs` has the invocation and completion of each operation. `heal_ns` is the time of the last heal, and
-    `deadline_ns` is the deadline for recovery.
 
     A node is left out if its very first operation began after the heal and succeeded after the deadline. Such
     a node had no client until the final reads, so the late success says nothing about when it recovered. If
     that would leave out every node, all are returned.
     """
-    first: dict[str, _Pair] = {}
-    for pair in pairs:
-        if pair[0].node is not None:
-            first.setdefault(pair[0].node, pair)
+    by_node = attempts.group_by_node()
     late = {
         node
-        for node, (invoke, done) in first.items()
-        if invoke.time > heal_ns and done is not None and done.type == "ok" and done.time > deadline_ns
+        for node, own in by_node.items()
+        if own.began_ns[0] > heal_ns and own.result[0] == SUCCESS and own.ended_ns[0] > deadline_ns
     }
-    return tuple(sorted(first.keys() - late or first))
+    return tuple(sorted(by_node.keys() - late or by_node))
 
 
-def _count_successes_by_node_and_fault(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]:
-    """Count the successful operations and all operations, for the verdict's details.
-
-    The two numbers are given for each node, for the operations that began during a fault, and for the
-    operations that began while no fault was active.
-    """
-    broken = [condition for condition in list_cluster_fault_states(history) if not condition.is_fault_free]
-    begins = [condition.begin_ns for condition in broken]
-    counts: dict[str, list[int]] = {}
-    for invoke, completion in pairs:
-        before = bisect_right(begins, invoke.time)
-        fault = before > 0 and invoke.time <= broken[before - 1].end_ns
-        for group in ("during faults" if fault else "without faults", f"node {invoke.node}"):
-            tally = counts.setdefault(group, [0, 0])
-            tally[0] += completion is not None and completion.type == "ok"
-            tally[1] += 1
-    return {"succeeded": {group: {"ok": ok, "of": of} for group, (ok, of) in sorted(counts.items())}}
+def _count_successes_by_node_and_fault(history: History) -> dict[str, Any]:
+    """Count the successful operations and all operations: on each node, during faults, and without any."""
+    account = get_service_account(history)
+    attempts = account.attempts
+    is_during = np.zeros(len(attempts), np.bool_)
+    for period in account.periods:
+        if period.kind == "fault":
+            is_during[attempts.between(period.begin_ns, period.end_ns + 1).row] = True
+    groups = {f"node {node}": attempts.node == code for code, node in enumerate(attempts.nodes)}
+    groups |= {"during faults": is_during, "without faults": ~is_during}
+    counts = {
+        name: {"ok": int((attempts.result[is_member] == SUCCESS).sum()), "of": int(is_member.sum())}
+        for name, is_member in sorted(groups.items())
+        if is_member.any()
+    }
+    return {"succeeded": counts}

@@ -10,6 +10,7 @@ Rules
    node, such as a failed compare-and-set. An *error* is any other result that the system caused.
 3. An attempt that ended after its period is *in flight*. It is neither an answer nor an error of that period,
    because the next fault may have broken it, or the heal may have saved it.
+4. A constant skew of the clocks is never healed, so it ends neither the baseline nor a recovery.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.kinds import ClockRecord
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.timeline import (
     ClusterFaultState,
@@ -86,6 +88,8 @@ class Attempts:
     began_ns: NDArray[np.int64]
     ended_ns: NDArray[np.int64]
     result: NDArray[np.int8]
+    is_refused: NDArray[np.bool_]
+    """Whether the attempt certainly had no effect."""
     operation: NDArray[np.int32]
     """Index into `operations`."""
     node: NDArray[np.int32]
@@ -107,6 +111,7 @@ class Attempts:
             self.began_ns[which],
             self.ended_ns[which],
             self.result[which],
+            self.is_refused[which],
             self.operation[which],
             self.node[which],
             self.code[which],
@@ -120,6 +125,11 @@ class Attempts:
         """Return the attempts that began at or after `begin_ns`, and before `end_ns`."""
         return self.take(slice(*self.began_ns.searchsorted([begin_ns, end_ns]).tolist()))
 
+    def within(self, period: Period) -> Attempts:
+        """Return the attempts that both began and ended in the period."""
+        begun = self.between(period.begin_ns, period.end_ns + 1)
+        return begun.take(begun.ended_ns <= period.end_ns)
+
     def on_nodes(self, nodes: Iterable[str | None]) -> Attempts:
         return self.take(_is_among(self.node, self.nodes, nodes))
 
@@ -128,6 +138,12 @@ class Attempts:
 
     def has_code(self, *codes: str) -> NDArray[np.bool_]:
         return _is_among(self.code, self.codes, codes)
+
+    def has_mostly(self, *codes: str) -> bool:
+        return 2 * int(self.has_code(*codes).sum()) > len(self)
+
+    def get_last_completion(self, history: History) -> Op:
+        return history.ops[int(history.operations.complete[self.row].max())]
 
     def group_by_node(self) -> dict[str, Attempts]:
         return self._group(self.node, self.nodes)
@@ -212,7 +228,8 @@ def list_periods(history: History) -> list[Period]:
     for begin_ns, end_ns, state in _iter_intervals(history):
         while waiting and periods and waiting[-1].begin_ns < max(end_ns, begin_ns + 1):
             active.append(waiting.pop())
-            unrecovered.append(active[-1])
+            if not is_constant_skew(active[-1].record):
+                unrecovered.append(active[-1])
         active = [fault for fault in active if fault.end_ns > begin_ns]
         if state is None or not state.is_fault_free:
             periods.append(Period("fault" if state else "change", begin_ns, end_ns, state, tuple(active)))
@@ -224,11 +241,17 @@ def list_periods(history: History) -> list[Period]:
     return periods
 
 
+def is_constant_skew(record: object) -> bool:
+    return isinstance(record, ClockRecord) and record.constant
+
+
 def _iter_intervals(history: History) -> Iterator[tuple[int, int, ClusterFaultState | None]]:
     """Yield each state and each gap. A stop that had nothing to heal does not interrupt a healthy state."""
-    changes = (one for one in list_fault_operations(history) if one.is_start or one.record.restarted)
+    starts = [one for one in list_fault_operations(history) if one.is_start or one.record.restarted]
+    changes = [one for one in starts if not is_constant_skew(one.record)]
     changes_ns = np.array([one.begun.time for one in changes], np.int64)
-    current, *later = list_cluster_fault_states(history)
+    constant = {one.fault.kind for one in starts} - {one.fault.kind for one in changes}
+    current, *later = (replace(one, vague=one.vague - constant) for one in list_cluster_fault_states(history))
     for state in later:
         first, last = changes_ns.searchsorted([current.end_ns, state.begin_ns + 1])
         if current.is_fault_free and state.is_fault_free and first == last:
@@ -258,6 +281,7 @@ def _read_attempts(history: History) -> Attempts:
         began_ns=history.time[operations.invoke],
         ended_ns=np.where(operations.complete >= 0, history.time[operations.complete], NEVER_NS),
         result=result,
+        is_refused=operations.outcome == FAIL,
         operation=operation,
         node=history.node[operations.invoke],
         code=code,

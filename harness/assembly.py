@@ -615,6 +615,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
     if test.promise is not None and test.promise.cutoff_seconds is not None:
         judges.append(apply_terms(Cutoff(test.promise.cutoff_seconds, test.nodes), survival))
     may_lag = isinstance(test.workload, Converging) and not test.requires_fresh_reads
+    service = apply_terms(_build_service_checker(test), survival)
     evidence = EvidenceForPass(
         [*list_requirements(test), NoForeignValues()],
         test.system.get_max_recovery_seconds(test.options),
@@ -626,7 +627,25 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         lag_advice=advise_on_lag(test.workload.name) if may_lag else "",
         safety_only=test.nemesis.safety_only,
     )
-    return [*judges, *own, faults, apply_terms(evidence, survival), *survived]
+    return [*judges, *own, faults, apply_terms(evidence, survival), service, *survived]
+
+
+def _build_service_checker(test: Test) -> Checker:
+    from splitbrain.checkers.evidence.operations import OperationsRecover
+    from splitbrain.checkers.service import ServiceOverTime
+    from splitbrain.harness.run.client_restarts import PATIENCE_SECONDS
+    from splitbrain.harness.run.evidence import list_requirements
+
+    return ServiceOverTime(
+        test.system.get_max_recovery_seconds(test.options),
+        [one for one in list_requirements(test) if isinstance(one, OperationsRecover)],
+        recovery_origin=declared.get_bound_origins(test.system).get("recovery", ""),
+        recovery_limit_seconds=declared.get_recovery_limit_seconds(test.system) or 0.0,
+        time_limit=test.time_limit,
+        client_restart_seconds=test.time_limit + PATIENCE_SECONDS if test.options.client else None,
+        is_advisory=test.keeps_earlier_pass or not test.collects_evidence,
+        is_required=test.requires_evidence,
+    )
 
 
 def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:

@@ -50,6 +50,13 @@ UNSURVIVED_NODES_FROM = "nothing promised of nodes from"
 RECOVERY_EXEMPT_FROM = "recovery exempt from"
 """The key in `Verdict.details` for the time, in seconds, of the fault behind `Verdict.recovery_exempt`."""
 
+OUTAGE_PROVEN_AT = "outage proven at"
+"""The key in `Verdict.details` for the time, in seconds, by which a failure of liveness was certain. Nothing
+that happened later excuses it."""
+
+UNTESTED_RECOVERY = "untested recovery"
+"""The key in `Verdict.details` for those sentences under `UNTESTED` that a failure to recover explains."""
+
 LATE = "late checks"
 """The key in `Verdict.details` that maps each check which held only after a default bound to a sentence."""
 ADVICE = "advice"

@@ -63,7 +63,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "nemesis": ("nemesis", "harness"),
     "workloads": ("workloads", "checkers", "harness"),
     "harness/assembly.py": OURS,
-    "harness/run/evidence.py": ("harness", "checkers.evidence"),
+    "harness/run/evidence.py": ("harness", "checkers.evidence", "checkers.deadlines"),
     "harness/test.py": ("harness", "checkers.evidence.requirement"),
     "harness/cli/check.py": OURS,
     "harness/plugin.py": OURS,

@@ -16,4 +16,8 @@ def build_common_checkers(test: Test, blocking_seconds: float = 0.0) -> tuple[Ch
     latency. `blocking_seconds` is the longest time for which an operation is meant to wait."""
     response_seconds = _RESPONSE_SECONDS + blocking_seconds if test.collects_evidence else 0.0
     bound, origin = declared.find_longest_recovery(test.system, test.options)
-    return Availability(bound, response_seconds=response_seconds, origin=origin), Stats(), Performance()
+    is_default = bound > test.system.get_max_recovery_seconds(test.options)
+    availability = Availability(
+        bound, response_seconds=response_seconds, origin=origin, is_default=is_default
+    )
+    return availability, Stats(), Performance()

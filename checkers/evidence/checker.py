@@ -18,9 +18,10 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.harness.history import History
-from splitbrain.harness.verdict import TESTED, UNTESTED, Evidence, Verdict
+from splitbrain.harness.verdict import TESTED, UNTESTED, UNTESTED_RECOVERY, Evidence, Verdict
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +54,7 @@ class EvidenceForPass:
             self.recovery_seconds,
             self.time_limit_min,
             self.recovery_origin,
-            self.recovery_limit_seconds,
+            self.recovery_limit_seconds and allow_for_backoff(history, self.recovery_limit_seconds),
         )
         findings = [finding for requirement in self.requirements for finding in requirement.check(run)]
         if self.is_advisory:
@@ -63,6 +64,8 @@ class EvidenceForPass:
         tested = [finding.sentence for finding in findings if finding.status == "tested"]
         untested = [finding.sentence for finding in findings if finding.status in ("untested", "missing")]
         details: dict[str, Any] = {TESTED: tested} | ({UNTESTED: untested} if untested else {})
+        if unproven := [one.sentence for one in findings if one.needs_recovery and one.sentence in untested]:
+            details[UNTESTED_RECOVERY] = unproven
         unrecovered = [finding for finding in findings if finding.status == "unrecovered"]
         missing = [finding for finding in findings if finding.status == "missing" and self.is_required]
         # The lack that no fault excuses comes first, so that a run that need not recover still reports it.

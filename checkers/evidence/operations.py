@@ -17,11 +17,14 @@ Rules
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from splitbrain.checkers.evidence._attempts import Answers, Bounds, Successes, have_mostly
-from splitbrain.checkers.evidence._subjects import DECLINES, Subject, Subjects
+from splitbrain.checkers.evidence._attempts import Successes
+from splitbrain.checkers.evidence._shortfall_watch import ShortfallWatch
+from splitbrain.checkers.evidence._shortfalls import Stretch, iter_stretches
+from splitbrain.checkers.evidence._subjects import Subject, Subjects
 from splitbrain.checkers.evidence.requirement import (
     DRAWS_MAX,
     RUN_LONGER,
@@ -31,6 +34,7 @@ from splitbrain.checkers.evidence.requirement import (
     Progress,
     Requirement,
 )
+from splitbrain.checkers.service_account import DECLINES, classify_attempts
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.history import Op
 from splitbrain.harness.judge import recovery
@@ -42,8 +46,6 @@ PROBABILITY_MAX = recovery.PROBABILITY_MAX
 """How improbable a series of failures must be for a healthy system."""
 
 _LISTED_MAX = 8
-_EXTRA_DRAWS = 3 * DRAWS_MAX
-"""A failing kind must be watched until its time is up, and chance may spare its node for long."""
 _SEVERITY = ("unrecovered", "missing", "untested")
 _USE_CONFLICT = " If a healthy system may refuse so, give that `Refused` the code `ErrorCode.CONFLICT`."
 
@@ -86,24 +88,28 @@ class OperationsRecover(Requirement):
             yield Finding("untested", "recovery", "Recovery was not tested: a fault may have lasted.")
             return
         subjects = Subjects(self, run.list_earliest())
-        tallies = self._count_outcomes(run, subjects, run.heal_ns)
-        findings: dict[str, Finding] = {}
+        attempts = classify_attempts(run.history, self.classify)
+        bounds = run.compute_bounds(run.heal_ns, self.grace_seconds)
+        found: dict[str, list[Finding]] = defaultdict(list)
         recovered, untried = [], []
-        for subject, (attempts, answers) in sorted(tallies.items()):
-            kind, node = subject
-            lack_of_success = self._find_lack(run, subject, attempts)
-            shortfall = None
-            if tallies[Subject(kind)][0].successes:
-                shortfall = self._describe_shortfall(run, subject, answers, subjects)
-            if found := [one for one in (findings.get(kind), lack_of_success, shortfall) if one]:
-                findings[kind] = min(found, key=lambda one: _SEVERITY.index(one.status))
-            elif not node and attempts.has_recovered:
-                recovered.append(kind)
-            elif not node and attempts.successes:
-                if answers.shortfall.answers and (declines := _describe_declines(run, self, kind)):
-                    findings[kind] = declines
+        for subject, some in subjects.group(attempts).items():
+            successes = Successes(subjects.select_needing_success(subject, some), bounds)
+            if lack := self._find_lack(run, subject, successes):
+                found[subject.kind].append(lack)
+            elif not subject.node and successes.has_recovered:
+                recovered.append(subject.kind)
+            elif not subject.node and successes.successes:
+                is_declined = some.between(run.heal_ns).has_code(*DECLINES).any()
+                if is_declined and (declines := _describe_declines(run, self, subject.kind)):
+                    found[subject.kind].append(declines)
                 else:
-                    untried.append(kind)
+                    untried.append(subject.kind)
+        for subject, some in subjects.group_answers(attempts).items():
+            for stretch in iter_stretches(some.between(run.heal_ns), subjects.get_standard(subject), bounds):
+                if shortfall := self._describe_shortfall(run, subject, stretch, subjects):
+                    found[subject.kind].append(shortfall)
+        findings = _pick_most_severe(found)
+        untried = [kind for kind in untried if kind not in findings]
         yield from findings.values()
         lacks = {finding.status for finding in findings.values()}
         if recovered := [kind for kind in recovered if kind not in findings]:
@@ -119,47 +125,31 @@ class OperationsRecover(Requirement):
             sentence = f"Too few attempts after the last heal to test recovery: {_format_kinds(untried)}."
             yield Finding("untested" if recovered else "missing", "recovery", sentence, needs_recovery=True)
 
-    def _count_outcomes(
-        self, run: ObservedRun, subjects: Subjects, heal_ns: int
-    ) -> dict[Subject, tuple[Successes, Answers]]:
-        seconds = run.recovery_seconds, run.recovery_limit_seconds
-        bounds = Bounds(heal_ns, *(round((one + self.grace_seconds) * 1e9) for one in seconds))
-
-        def create(subject: Subject) -> tuple[Successes, Answers]:
-            return Successes(bounds), Answers(bounds, subjects.create_shortfall(subject))
-
-        tallies = {Subject(kind): create(Subject(kind)) for kind in self.required}
-        for began_ns, op in run.iter_completed():
-            for subject in subjects.list_subjects(op):
-                successes, answers = tallies.get(subject) or tallies.setdefault(subject, create(subject))
-                if subjects.needs_success(subject, op):
-                    successes.record(op, began_ns)
-                if began_ns >= heal_ns and (is_answer := subjects.read_answer(subject, op)) is not None:
-                    answers.record(op, began_ns, is_answer)
-        return tallies
-
     def _describe_shortfall(
-        self, run: ObservedRun, subject: Subject, answers: Answers, subjects: Subjects
+        self, run: ObservedRun, subject: Subject, stretch: Stretch, subjects: Subjects
     ) -> Finding | None:
-        is_proven = answers.has_outlasted_bound()
-        if not (is_proven or answers.is_unresolved()):
+        # Probes and final operations stop at their first success, so they cannot make up for their errors.
+        if not (stretch.may_go_on or stretch.is_intermittent):
             return None
-        errors = [one.completion for one in answers.attempts if not one.is_answer]
-        last, count = errors[-1], len(answers.attempts)
-        share = subjects.get_earlier_share(subject)
-        earlier = f", against at least {share:.0%} at first" if share >= recovery.SHARE_MIN else ""
+        if not ((judgement := stretch.judge()) or stretch.is_unresolved()):
+            return None
+        last, standard = stretch.errors.get_last_completion(run.history), stretch.standard
+        earlier = (
+            f", against {standard.answers:,} of {standard.attempts:,} at first" if standard.answers else ""
+        )
         sentence = (
-            f"Only {count - len(errors):,} of the last {count:,} attempts at {subject.kind} got an answer on "
-            f"{', '.join(sorted({str(op.node) for op in errors}))}{earlier}. That lasted "
-            f"{(last.time - answers.since_ns) / 1e9:.1f} s{run.after_heal} "
+            f"Only {stretch.answers:,} of the last {len(stretch.attempts):,} {subject.describe()} got an "
+            f"answer on {', '.join(stretch.errors.group_by_node())}{earlier}. That lasted "
+            f"{(last.time - stretch.since_ns) / 1e9:.1f} s{run.after_heal} "
             f"({run.describe_bound(self.grace_seconds)}); the last error: {last.error}."
         )
-        if not is_proven:
+        if judgement is None:
             sentence += " That is too little to blame the system: raise --time-limit or --rate."
-        elif subject.kind not in self.required and have_mostly(errors, ErrorCode.REFUSED):
+        elif judgement == "doubtful":
+            sentence += f" {standard.explain_doubt()}"
+        elif subjects.has_plain_refusals(stretch):
             sentence += _USE_CONFLICT
-            is_proven = len(errors) < count  # what is sold out does not return now and then
-        if is_proven:
+        if judgement == "failed" and not subjects.may_be_sold_out(stretch):
             return Finding("unrecovered", "not-recovered", sentence, needs_recovery=True, example=last)
         return Finding("missing", "recovery", sentence, needs_recovery=True, example=last)
 
@@ -169,7 +159,7 @@ class OperationsRecover(Requirement):
             return None
         if not attempts.has_stopped_working():
             is_doubtful = attempts.successes and (
-                attempts.late >= LATE_FAILURES_MIN or attempts.has_timed_out_late
+                len(attempts.late) >= LATE_FAILURES_MIN or attempts.has_timed_out_late
             )
             if attempts.has_recovered or not (is_doubtful or (is_required and not subject.node)):
                 return None
@@ -179,7 +169,7 @@ class OperationsRecover(Requirement):
                 "`list_requirements`. Otherwise raise --rate or --concurrency."
             )
             return Finding("missing", "recovery", sentence, needs_recovery=True)
-        last, nodes = attempts.failures[-1], sorted({str(op.node) for op in attempts.failures})
+        last, nodes = attempts.failures.get_last_completion(run.history), attempts.failures.group_by_node()
         sentence = (
             f"No {kind} succeeded on {', '.join(nodes)} in {len(attempts.failures):,} attempts and "
             f"{(last.time - attempts.failing_since_ns) / 1e9:.1f} s{run.after_heal} "
@@ -203,6 +193,18 @@ class OperationsRecover(Requirement):
             return Finding("unrecovered", "not-recovered", sentence, needs_recovery=True, example=last)
         advice = " That is too few attempts to blame the system: raise --rate." if attempts.successes else ""
         return Finding("missing", "recovery", sentence + advice, needs_recovery=True, example=last)
+
+
+def _pick_most_severe(found: dict[str, list[Finding]]) -> dict[str, Finding]:
+    """Return one finding for each kind. That on all kinds together is left out unless it shows more."""
+
+    def rank(finding: Finding) -> int:
+        return _SEVERITY.index(finding.status)
+
+    findings = {kind: min(found[kind], key=rank) for kind in sorted(found)}
+    if "" in findings and any(rank(one) <= rank(findings[""]) for kind, one in findings.items() if kind):
+        del findings[""]
+    return findings
 
 
 def _describe_declines(run: ObservedRun, requirement: OperationsRecover, kind: str) -> Finding | None:
@@ -246,24 +248,16 @@ class ServiceCollector:
             for node in self._subjects.nodes_by_kind.get(kind, ())
         }
         """For each subject without a success, the count of operations at its last attempt."""
-        self._short_at: dict[Subject, int] = {}
-        """The same for each subject with too few answers."""
         self._declined_at: dict[Subject, int] = {}
         """The same for each kind that has only been declined."""
         self._are_declines_suspect: bool | None = None
-        self._shortfalls: dict[Subject, recovery.Shortfall] = {}
-        self._count = -len(progress.latest)
-        self.served_ns = 0
-        """When the last shortfall ended."""
-        for completion in progress.latest:
-            self._count += 1
-            for subject in self._subjects.list_subjects(completion):
-                self._record_answer(subject, completion)
+        self._count = 0
+        self.shortfalls = ShortfallWatch(self._subjects, self._required, progress)
 
     def record(self, completion: Op) -> None:
         self._count += 1
+        self.shortfalls.record(completion)
         for subject in self._subjects.list_subjects(completion):
-            self._record_answer(subject, completion)
             is_awaited = subject not in self._succeeded and completion.f in self._progress.functions
             if not self._subjects.needs_success(subject, completion):
                 if is_awaited and not subject.node and completion.error_code in DECLINES:
@@ -280,35 +274,12 @@ class ServiceCollector:
     def is_complete(self) -> bool:
         if not self._succeeded.issuperset(self._required) or (self._undrawn and self._count < DRAWS_MAX):
             return False
-        if self._is_still_sent(self._tried_at) or self._is_still_sent(self._short_at):
+        if self._is_still_sent(self._tried_at) or not self.shortfalls.is_complete():
             return False
         return not (self._is_still_sent(self._declined_at) and self._has_suspect_declines())
 
-    def has_shortfall(self) -> bool:
-        return self._is_still_sent(
-            {one: at for one, at in self._short_at.items() if self._shortfalls[one].debt}
-        )
-
     def _is_still_sent(self, last_attempts: dict[Subject, int]) -> bool:
         return bool(last_attempts) and self._count < max(last_attempts.values()) + DRAWS_MAX
-
-    def _record_answer(self, subject: Subject, completion: Op) -> None:
-        if (is_answer := self._subjects.read_answer(subject, completion)) is None:
-            return
-        if subject not in self._shortfalls:
-            self._shortfalls[subject] = self._subjects.create_shortfall(subject)
-        shortfall = self._shortfalls[subject]
-        was_open = shortfall.is_open
-        shortfall.record(is_answer)
-        if was_open and not shortfall.is_open:
-            self.served_ns = completion.time
-        is_watched = subject in self._required or (shortfall.debt > 0 and not subject.node)
-        is_short = shortfall.is_open or (is_watched and shortfall.answers < recovery.ATTEMPTS_MIN)
-        if is_short and (shortfall.answers or completion.f in self._progress.functions):
-            is_failing = shortfall.is_open and not is_answer
-            self._short_at[subject] = self._count + (_EXTRA_DRAWS if is_failing else 0)
-        else:
-            self._short_at.pop(subject, None)
 
     def _has_suspect_declines(self) -> bool:
         """Return whether the declines would cost the pass. This reads the whole history, so only once."""

@@ -11,6 +11,8 @@ from typing import Literal, Protocol
 
 import numpy as np
 
+from splitbrain.checkers.evidence._shortfalls import Bounds
+from splitbrain.checkers.service_account import get_service_account
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_cluster_fault_states
 from splitbrain.harness.history import History, Op
 
@@ -58,6 +60,10 @@ class ObservedRun:
         origin = f", {self.recovery_origin}" + f" plus {grace_seconds:g} s" * bool(grace_seconds)
         return f"bound {self.recovery_seconds + grace_seconds:g} s" + origin * bool(self.recovery_origin)
 
+    def compute_bounds(self, heal_ns: int, grace_seconds: float) -> Bounds:
+        seconds = self.recovery_seconds, self.recovery_limit_seconds
+        return Bounds(heal_ns, *(round((one + grace_seconds) * 1e9) for one in seconds))
+
     @cached_property
     def heal_ns(self) -> int | None:
         """When the last fault ended: 0 without faults, and None if a fault may have lasted."""
@@ -88,7 +94,7 @@ class ObservedRun:
         return list(islice(self._iter_before_faults(), BASELINE_MAX))
 
     def _iter_before_faults(self) -> Iterator[Op]:
-        end_ns = list_cluster_fault_states(self.history)[0].end_ns
+        end_ns = get_service_account(self.history).periods[0].end_ns
         return takewhile(lambda op: op.time <= end_ns, (op for _, op in self.iter_completed()))
 
     def list_fault_changes_ns(self) -> list[int]:
@@ -122,6 +128,8 @@ class Progress:
     """The last completions, back to the end of the last fault."""
     read_run: Callable[[], ObservedRun] | None = None
     """Reads the whole history so far, which is slow."""
+    has_had_faults: bool = False
+    """Whether the recovery should look for errors that are too rare for its first few operations."""
 
 
 class Collector(Protocol):

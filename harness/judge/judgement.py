@@ -22,7 +22,7 @@ from splitbrain.harness.judge.outages import SURVIVES, ExemptOutages, note_unsur
 from splitbrain.harness.judge.outcomes import WEIGHT, problem_to_outcome, verdict_to_outcome
 from splitbrain.harness.store import KEPT, Outcome, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import classify_anomalies
-from splitbrain.harness.verdict import TESTED, UNTESTED, Verdict
+from splitbrain.harness.verdict import TESTED, UNTESTED, UNTESTED_RECOVERY, Verdict
 
 _TOLERATING_RULES = ("restart-policy", "ignored-log")
 """The exemptions for what a healthy system does too. Such a problem leaves a run `valid`."""
@@ -70,6 +70,9 @@ def judge_run(
         decision = decide(verdicts, [*problems, doubts.SATURATION], safety_only)
     counts = _count_outcomes(history)
     advice = [] if crash else collect_sentences(verdicts, UNTESTED)  # no option makes an image's run longer
+    if any(one.kind == "recovery" for one in problems) or decision.outcome == "no liveness":
+        explained = collect_sentences(verdicts, UNTESTED_RECOVERY)
+        advice = [sentence for sentence in advice if sentence not in explained]
     return Results(
         **decision._asdict(),
         operations=sum(sum(count.values()) for count in counts.values()),
@@ -100,11 +103,7 @@ def decide(verdicts: Sequence[Verdict], problems: Sequence[ProblemRecord], safet
     ]
     verdicts, problems = doubts.doubt_outages(verdicts, problems)
     is_safety_only = bool(exempt.safety_only_from)
-    reasons = [
-        *_list_reasons(
-            [one for one in verdicts if not (is_safety_only and one.outcome == "liveness")], problems
-        )
-    ]
+    reasons = [*_list_reasons([one for one in verdicts if not exempt.is_unchecked(one)], problems)]
     if not verdicts:
         reasons.append(("unknown", "nothing was checked"))
     elif is_safety_only:

@@ -27,6 +27,7 @@ from splitbrain.harness.faults.timeline import (
 from splitbrain.harness.history import History
 from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.verdict import (
+    OUTAGE_PROVEN_AT,
     RECOVERY_EXEMPT_FROM,
     SAFETY_ONLY_FROM,
     UNSURVIVED_FROM,
@@ -82,11 +83,16 @@ class ExemptOutages:
         is_covered = at is None or is_node_exit_excused_by_fault(self.safety_only_from, node, at)
         return _SAFETY_ONLY if self.safety_only_from and problem.kind in OUTAGES and is_covered else None
 
+    def is_unchecked(self, verdict: Verdict) -> bool:
+        """Return whether the verdict is about liveness at a time when only safety is checked."""
+        proven_at = verdict.details.get(OUTAGE_PROVEN_AT, float("inf"))
+        return verdict.outcome == "liveness" and any(at < proven_at for at in self.safety_only_from.values())
+
     def excuse_verdict(self, verdict: Verdict, *, has_exempt_outage: bool) -> Excuse | None:
         """Return the exemption for a verdict that only reports an outage or the results that it has cost."""
         if verdict.valid in ("valid", "allowed"):
             return None
-        if self.safety_only_from and verdict.outcome == "liveness":
+        if self.is_unchecked(verdict):
             return _SAFETY_ONLY
         is_explained = has_exempt_outage and ANY_NODE in self.unsurvived_from
         return _UNSURVIVED if is_explained and _is_lack_of_results(verdict) else None

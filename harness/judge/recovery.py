@@ -5,10 +5,11 @@ the recovery phase both use these functions, so a run waits for what its verdict
 
 Rules
 -----
-1. An operation's *expected share* of answers is the highest that its attempts before the first fault prove.
-2. After the last heal, it must get at least `MARGIN` times that share. A *shortfall* begins with an error,
-   and ends when later answers have made up for it.
-3. A shortfall counts only if it is too large for chance.
+1. An operation's attempts before the first fault set its `Standard`. If nearly all were answered, it may lose
+   `TOLERANCE` of that share. Otherwise its errors depend on the load and the data, and the margin is wider.
+2. A *shortfall* begins with an error, and ends when later answers have made up for it. A *relapse* is an
+   error that follows an answer to the same operation on the same node.
+3. A shortfall counts only if chance explains neither its errors, nor their absence before the faults.
 4. Stock runs out at any time, but seldom just as a fault begins or ends. Declines that begin then and
    never end are no proof of a recovery.
 """
@@ -20,12 +21,24 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 
+TOLERANCE = 0.05
+UNRELIABLE_MARGIN = 0.75
+"""The part of its proven share of answers that an operation must keep if it often failed before."""
 MARGIN = 0.5
+"""An operation with a smaller part of its share has an outage."""
 SHARE_MIN = 0.1
 """The share of definite responses that is expected even of an operation that never had it."""
 ATTEMPTS_MIN = 3
 PROBABILITY_MAX = 1e-5
 """How improbable a series of failures must be for a healthy system."""
+LATE_PROBABILITY_MAX = 1e-3
+"""The same for only those after the deadline."""
+BASELINE_PROBABILITY_MAX = 0.01
+"""How improbable the baseline must be for a system that always had the later errors. A baseline has only a
+few dozen attempts. This risk is not run by a system whose errors are within `TOLERANCE`."""
+ANSWERS_AFTER_OUTAGE = 4
+ANSWERS_AFTER_FAULTS = 40
+"""How many answers a run awaits. If one request in five fails, so many in a row have a chance of 0.01%."""
 
 EFFECTS_MIN = 10
 """How many effects must precede the declines."""
@@ -35,7 +48,13 @@ ONSET_NS = 1_000_000_000
 """How soon after the start or end of a fault the declines must begin."""
 
 _DEVIATIONS = 3.0
-_FIRST_DEBT_MAX = 2.0
+_RELIABLE_SHARE = 0.92
+_RELIABLE_ATTEMPTS_MIN = 8
+_LUCKY_BASELINE = 0.2
+"""A share of errors is tolerated if the baseline had this chance to miss them all."""
+_SUSPICIOUS_PROBABILITY = 0.2
+_LUCKY_STREAK = 1e-6
+_DEBT_MIN, _DEBT_MAX = 30, 150
 
 
 def estimate_share(answered: Iterable[bool]) -> float:
@@ -61,35 +80,116 @@ def serves_worse(answers: int, attempts: int, expected: float) -> bool:
 
     `expected` must be below 1. Without any answer, the bound is exact.
     """
-    if not is_below_margin(answers, attempts, expected):
-        return False
-    outcomes = (answers, expected), (attempts - answers, 1 - expected)
-    surprise = sum(count * math.log(count / attempts / share) for count, share in outcomes if count)
-    return surprise > -math.log(PROBABILITY_MAX)
+    is_improbable = _bound_probability(answers, attempts, expected) < PROBABILITY_MAX
+    return is_improbable and is_below_margin(answers, attempts, expected)
+
+
+def _bound_probability(count: int, attempts: int, share: float) -> float:
+    """Return Chernoff's bound on the chance of at most `count` events, if each attempt has that `share`."""
+    if count >= share * attempts:
+        return 1.0
+    outcomes = (count, share), (attempts - count, 1 - share)
+    return math.exp(-sum(some * math.log(some / attempts / chance) for some, chance in outcomes if some))
+
+
+def is_reliable(answered: Sequence[bool]) -> bool:
+    return len(answered) >= _RELIABLE_ATTEMPTS_MIN and sum(answered) >= _RELIABLE_SHARE * len(answered)
+
+
+@dataclass(frozen=True, slots=True)
+class Standard:
+    """The service that an operation gave before the faults, and owes after them."""
+
+    answers: int
+    attempts: int
+    expected: float
+    """The share of answers against which chance is computed."""
+    tolerated: float
+    """The least share that is as good as before."""
+    is_proven: bool
+    """Whether `expected` already allows for a lucky baseline."""
+
+    @classmethod
+    def for_reliable(cls, answered: Sequence[bool]) -> Standard:
+        answers, attempts = sum(answered), len(answered)
+        share = min(answers / attempts - TOLERANCE, _LUCKY_BASELINE ** (1 / attempts))
+        return cls(answers, attempts, share, share, is_proven=False)
+
+    @classmethod
+    def for_unreliable(cls, answered: Sequence[bool], share_min: float, margin: float) -> Standard:
+        share = estimate_share(answered)
+        tolerated = max(margin * share, MARGIN * share_min)
+        return cls(sum(answered), len(answered), max(share, share_min), tolerated, is_proven=True)
+
+    def compute_chance(self, answers: int, attempts: int) -> float:
+        """Return how likely a system that serves as before is to give so few answers."""
+        if attempts - answers < ATTEMPTS_MIN or answers >= self.tolerated * attempts:
+            return 1.0
+        return _bound_probability(answers, attempts, self.expected)
+
+    def is_missed(self, answers: int, attempts: int) -> bool:
+        return self.compute_chance(answers, attempts) < PROBABILITY_MAX
+
+    def is_still_missed(self, answers: int, attempts: int) -> bool:
+        """Return whether the attempts after a deadline show that a proven shortfall goes on."""
+        is_improbable = self.compute_chance(answers, attempts) < LATE_PROBABILITY_MAX
+        return is_improbable or is_below_margin(answers, attempts, self.expected)
+
+    def is_far_missed(self, answers: int, attempts: int) -> bool:
+        """Return whether a shortfall is so large that it costs the pass without a proof."""
+        return self.is_proven or answers / attempts < self.answers / self.attempts - 3 * TOLERANCE
+
+    def was_better(self, answers: int, attempts: int) -> bool:
+        """Return whether the baseline and these attempts are too different to have one share of errors."""
+        if self.is_proven:
+            return True
+        share = (self.answers + answers) / (self.attempts + attempts)
+        chance = _bound_probability(self.attempts - self.answers, self.attempts, 1 - share)
+        return chance * _bound_probability(answers, attempts, share) < BASELINE_PROBABILITY_MAX
+
+    def explain_doubt(self) -> str:
+        return (
+            f"The {self.attempts:,} attempts before the first fault are too few to show that these errors "
+            "are new: raise --rate, or start the faults later."
+        )
 
 
 @dataclass(slots=True)
 class Shortfall:
-    """The answers that an operation owes since the last heal, as a cumulative sum.
+    """The answers that an operation owes, as a cumulative sum, and the counts of its latest shortfall.
 
-    It owes at most two more than it has given. So a few answers end the outage that follows a fault, however
-    long that was, but a system that serves only now and then stays behind.
+    A few answers end the outage that follows a fault, however long that was. After a relapse, it takes a
+    series of answers that would be improbable if the errors went on.
     """
 
-    expected: float
-    answers: int = 0
+    standard: Standard
     debt: float = 0.0
-    is_open: bool = False
-    """Whether a whole answer has been owed since the debt was last paid."""
+    answers: int = 0
+    errors: int = 0
+    relapses: int = 0
 
-    def record(self, is_answer: bool) -> None:
-        self.answers += is_answer
-        debt = self.debt + MARGIN * self.expected - is_answer
-        if debt <= 0:
-            self.debt, self.is_open = 0.0, False
-        else:
-            self.debt = min(debt, _FIRST_DEBT_MAX + self.answers)
-            self.is_open |= debt >= 1
+    @property
+    def is_suspicious(self) -> bool:
+        """Whether the shortfall is open, and more than the stray errors of a healthy system."""
+        attempts = self.answers + self.errors
+        return (
+            self.debt > 0 and self.standard.compute_chance(self.answers, attempts) < _SUSPICIOUS_PROBABILITY
+        )
+
+    def record_answers(self, count: int) -> None:
+        self.answers += count
+        self.debt = max(0.0, self.debt - count)
+
+    def record_error(self, *, is_relapse: bool) -> None:
+        cost = self.standard.tolerated / (1 - self.standard.tolerated)
+        if not self.debt:
+            self.answers = self.errors = self.relapses = 0
+            self.debt = cost / 2  # a head start, so that a little luck does not end a new shortfall
+        self.errors += 1
+        self.relapses += is_relapse
+        share = (self.answers + 1) / (self.answers + self.errors + 1)
+        streak = min(max(math.log(_LUCKY_STREAK, share), _DEBT_MIN), _DEBT_MAX)
+        self.debt = min(self.debt + cost, streak if self.relapses else ANSWERS_AFTER_OUTAGE)
 
 
 def find_lasting_declines(answers: Sequence[tuple[int, bool]], changes_ns: Iterable[int]) -> int | None:

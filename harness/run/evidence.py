@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.evidence.detection import FailureOutlastsBound
 from splitbrain.checkers.evidence.operations import OperationsRecover, ServiceCollector, classify_operation
 from splitbrain.checkers.evidence.requirement import (
@@ -18,6 +19,7 @@ from splitbrain.checkers.evidence.requirement import (
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds import FaultRecord
+from splitbrain.harness.faults.operations import FaultOperation
 from splitbrain.harness.faults.timeline import is_fault_start
 from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import History, Op
@@ -42,7 +44,12 @@ def extend_baseline(baseline: list[Op], event: Op) -> bool:
     """Add a success to `Progress.baseline`. Return whether later events may belong to it too."""
     if event.type == "ok":
         baseline.append(event)
-    return len(baseline) < BASELINE_MAX and not is_fault_start(event.f)
+    return len(baseline) < BASELINE_MAX and (not is_fault_start(event.f) or _starts_constant_skew(event))
+
+
+def _starts_constant_skew(event: Op) -> bool:
+    is_constant = event.value.get("constant") if isinstance(event.value, dict) else event.value == "constant"
+    return bool(is_constant) and FaultOperation.decode(event, event).kind.skews_clocks
 
 
 def keep_completion(driver: PhaseDriver, completion: Op, *, is_before_faults: bool) -> None:
@@ -62,6 +69,23 @@ def may_be_unserved(completions: Sequence[Op]) -> bool:
     return bool(declined - {classify_operation(op) for op in completions if op.type == "ok"})
 
 
+def _list_completions_since(driver: PhaseDriver, heal_ns: int, concurrency: int) -> list[Op]:
+    """Return the completions after a heal. A thread's first error is left out: it may have begun before."""
+    completions, threads = [], set()
+    for op in driver.latest:
+        if op.time > heal_ns:
+            thread = int(op.process) % concurrency
+            if op.type == "ok" or thread in threads:
+                completions.append(op)
+            threads.add(thread)
+    return completions
+
+
+def extend_default_deadline(driver: PhaseDriver, seconds: float) -> float:
+    """Return the longest wait for a recovery, with the time for backoff. This reads the whole history."""
+    return allow_for_backoff(driver.recorder.read_history(), seconds)
+
+
 class EvidenceCollection:
     """The requirements' collectors during a recovery. A replay has none, because its operations are fixed."""
 
@@ -77,13 +101,17 @@ class EvidenceCollection:
         functions = {f for f, count in driver.recorder.counts.items() if count["ok"]}
         nodes = {test.get_node_of_thread(thread) for thread in range(test.concurrency)}
         since_ns = driver.now() if fault_free_since_ns is None else fault_free_since_ns
-        latest = [op for op in driver.latest if op.time > since_ns]
+        latest = _list_completions_since(driver, since_ns, test.concurrency)
 
         def read_run() -> ObservedRun:
             bound_seconds = test.system.get_max_recovery_seconds(test.options)
             return ObservedRun(driver.recorder.read_history(), bound_seconds)
 
-        progress = Progress(nodes, functions, driver.baseline, driver.earliest, latest, read_run)
+        # A crash image has its own moment of the workload.
+        has_had_faults = since_ns > 0 and test.resumption is None
+        progress = Progress(
+            nodes, functions, driver.baseline, driver.earliest, latest, read_run, has_had_faults
+        )
         collectors = (requirement.create_collector(progress) for requirement in requirements)
         self._collectors = [collector for collector in collectors if collector is not None]
         self._services = [one for one in self._collectors if isinstance(one, ServiceCollector)]
@@ -100,10 +128,14 @@ class EvidenceCollection:
 
     def has_shortfall(self) -> bool:
         """Return whether some operation still gets fewer answers than before the faults."""
-        return any(one.has_shortfall() for one in self._services)
+        return any(one.shortfalls.has_shortfall() for one in self._services)
+
+    def has_undecided_shortfall(self, bound_ns: int, deadline_ns: int) -> bool:
+        bounds = bound_ns + self.grace_ns, deadline_ns + self.grace_ns
+        return any(one.shortfalls.is_undecided(*bounds) for one in self._services)
 
     def find_end_of_shortfalls_ns(self) -> int:
-        return max((one.served_ns for one in self._services), default=0)
+        return max((one.shortfalls.served_ns for one in self._services), default=0)
 
     def _record(self, source: Generator, context: Context, event: Op) -> Source:
         if event.type == "invoke":

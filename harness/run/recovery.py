@@ -2,7 +2,7 @@
 
 The phase is a state machine. Each state is a method that returns the next state, or None at the end:
 
-    probe quietly -> run clients -> ask silent nodes -> await settling -> conclude
+    probe quietly -> run clients -> ask silent nodes -> await settling -> (watch errors) -> conclude
           ^               ^                            | |    ^   |
           |               +------- restart client <----+ |    |   v
           +----------------------- wait longer <---------+  work overtime
@@ -24,7 +24,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.run.client_restarts import HEALTHY_CODES, ClientRestarts
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver
-from splitbrain.harness.run.evidence import EvidenceCollection
+from splitbrain.harness.run.evidence import EvidenceCollection, extend_default_deadline
 from splitbrain.harness.run.lateness import OVERLOADED, Overtime, note_missed_default
 from splitbrain.harness.run.settling import SettlingPoller
 from splitbrain.harness.run.slow_reads import GrowingTimeout
@@ -40,6 +40,7 @@ QUIET = 0.5
 """The share of runs in which every node must serve again before any write."""
 
 _PROBE_RATE_MIN = 2.0
+_WATCH_SECONDS = 30.0
 _TIMEOUT_FACTOR_MAX = 4
 """How many operation timeouts a probe may get once the default of `recovery` is over."""
 
@@ -215,10 +216,11 @@ class RecoveryPhase:
         running = map(self.cluster.is_process_running, set(self.test.nodes) - self.left_out)
         if self._is_overdue() and self._overtime.request(are_nodes_running=all(running)):
             return self._work_overtime
-        return self._conclude
+        return self._watch_errors if self._has_undecided_errors() else self._conclude
 
     async def _wait_longer(self) -> _State:
         """Go on until the longest wait is over, because the bound that has passed was only a default."""
+        self._limit_seconds = extend_default_deadline(self.driver, self._limit_seconds)
         self.bound_seconds, self._is_sparing = self._limit_seconds, self._spares
         self._promised_ns = self._healed_ns + gen.nanoseconds(self.bound_seconds)
         timeout_ns = gen.nanoseconds(self.test.operation_timeout)
@@ -241,10 +243,21 @@ class RecoveryPhase:
             await self._probe_silent_nodes(self._deadline_ns)
         return self._await_settling
 
+    async def _watch_errors(self) -> _State:
+        """Run the clients past the deadline, to see whether occasional errors outlast it."""
+        self._is_sparing = False
+        self._clients = await self.driver.run_generator(
+            self._clients,
+            deadline=self.driver.now() + gen.nanoseconds(_WATCH_SECONDS),
+            stop_when=lambda event: not self._has_undecided_errors(),
+        )
+        return self._conclude
+
     async def _conclude(self) -> None:
         served_ns = max(self._served_ns, self._evidence.find_end_of_shortfalls_ns())
         seconds = (max(served_ns, self._settling.settled_ns or 0) - self._healed_ns) / 1e9
-        if self._has_recovered() and self._first_bound_seconds < seconds <= self._limit_seconds:
+        is_serving = self._has_recovered() and not self._evidence.has_shortfall()
+        if is_serving and self._first_bound_seconds < seconds <= self._limit_seconds:
             note_missed_default(self.test, self.problems, "recover", seconds)
         if (
             self._overtime.excuse(self.problems, has_recovered=self._has_recovered())
@@ -278,6 +291,16 @@ class RecoveryPhase:
         is_late = not self._has_recovered() or (is_catching_up and not self._evidence.is_complete())
         awaited = set(self.test.nodes) - self.left_out
         return is_late and all(is_running_or_restarting(self.cluster, node) for node in awaited)
+
+    def _has_undecided_errors(self) -> bool:
+        if (
+            not self._has_recovered()
+            or self.test.nemesis.safety_only
+            or self.problems.has_kind("interrupted")
+        ):
+            return False
+        bound_ns = gen.nanoseconds(self._first_bound_seconds)
+        return self._evidence.has_undecided_shortfall(bound_ns, self._promised_ns)
 
     def _may_client_be_broken(self) -> bool:
         if self._restarts is None or not self.test.options.client or self.problems.has_kind("interrupted"):

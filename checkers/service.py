@@ -1,0 +1,310 @@
+"""Checks that the system recovered each time that its faults had ended, and stores the account of service.
+
+Verifies
+    that in each period without a fault, every operation was served as before by the deadline, whatever
+    repaired it later. A recovery that the next fault interrupted before its deadline is reported as not seen.
+
+Does not verify
+    service during faults. A system that still serves worse when the run ends is reported by
+    `checkers.evidence.operations`, for whose evidence the run has waited.
+
+Algorithm and source
+    The law of `harness.judge.recovery`, on each period of `checkers.service_account`.
+
+Complexity
+    O(n log n + periods x kinds of operation x nodes) for n operations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.deadlines import allow_for_backoff, list_setback_ends_ns
+from splitbrain.checkers.evidence._shortfalls import Stretch, iter_stretches
+from splitbrain.checkers.evidence._subjects import Subject, Subjects
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.evidence.requirement import ObservedRun
+from splitbrain.checkers.service_account import (
+    ERROR,
+    NEVER_NS,
+    Attempts,
+    Period,
+    classify_attempts,
+    get_service_account,
+)
+from splitbrain.checkers.service_record import (
+    PERIODS,
+    PERIODS_MAX,
+    SERVICE,
+    PeriodRecord,
+    RecoveryStatus,
+    record_period,
+)
+from splitbrain.harness.faults.timeline import Fault
+from splitbrain.harness.history import History
+from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
+from splitbrain.harness.verdict import OUTAGE_PROVEN_AT, UNTESTED, Evidence, Verdict
+
+_EVIDENCE_MAX = 5
+
+
+@dataclass(slots=True)
+class _Recovery:
+    """What the subjects have shown about one period without a fault."""
+
+    period: Period
+    run: ObservedRun
+    """The run, with the deadline of this period."""
+    served_ns: int | None = None
+    """When the last subject was served as before, or None if nothing was answered."""
+    is_pending: bool = False
+    has_failed: bool = False
+    failures: list[Evidence] = field(default_factory=list)
+    doubts: list[Evidence] = field(default_factory=list)
+
+    @property
+    def status(self) -> RecoveryStatus:
+        if self.has_failed:
+            return "failed"
+        return "not seen" if self.is_pending or self.served_ns is None else "recovered"
+
+    @property
+    def seconds(self) -> float | None:
+        if self.is_pending or self.served_ns is None:
+            return None
+        return round((self.served_ns - self.period.begin_ns) / 1e9, 3)
+
+    @property
+    def deadline_seconds(self) -> float:
+        return max(self.run.recovery_seconds, self.run.recovery_limit_seconds)
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceOverTime:
+    """Checks every recovery of a run."""
+
+    recovery_seconds: float
+    requirements: Sequence[OperationsRecover] = (OperationsRecover(),)
+    recovery_origin: str = ""
+    """Where `recovery_seconds` comes from, such as "the default of `recovery`"."""
+    recovery_limit_seconds: float = 0.0
+    """If `recovery_seconds` is only a default, the time within which a later recovery still counts."""
+    time_limit: float = NEVER_NS / 1e9
+    """The end of the main phase. Probes and final reads follow, which are retried until they succeed."""
+    client_restart_seconds: float | None = None
+    """From when on the run restarts a failing client program. Errors that last until then may be its own."""
+    is_advisory: bool = False
+    """True for a run of an earlier release, which keeps its verdict. A failure is then only reported."""
+    is_required: bool = True
+    """False for a replay, in which a doubt is only reported."""
+
+    @property
+    def name(self) -> str:
+        return SERVICE
+
+    def check(self, history: History) -> Verdict:
+        recoveries = self._list_recoveries(history)
+        for requirement in self.requirements if recoveries else ():
+            subjects = Subjects(requirement, recoveries[0].run.list_earliest())
+            groups = subjects.group_answers(classify_attempts(history, requirement.classify))
+            for subject, attempts in groups.items():
+                for recovery in recoveries:
+                    self._judge(recovery, requirement, subjects, subject, attempts)
+        failures = [one.failures[0] for one in recoveries if one.failures][:_EVIDENCE_MAX]
+        doubts = [one.doubts[0] for one in recoveries if one.doubts and not one.failures][:_EVIDENCE_MAX]
+        notes = _describe_unseen(history, recoveries)
+        if self.is_advisory or not (failures or self.is_required):
+            notes += [one.summary for one in (failures or doubts)[:1]]
+            failures, doubts = [], []
+        details: dict[str, Any] = {PERIODS: msgspec.to_builtins(_record_periods(history, recoveries))}
+        if notes:
+            details[UNTESTED] = notes
+        if failures:
+            details[OUTAGE_PROVEN_AT] = failures[0].details["until"]
+        evidence = failures or doubts
+        return Verdict(
+            checker=self.name,
+            valid="invalid" if failures else "unknown" if doubts else "valid",
+            outcome="liveness",
+            summary=evidence[0].summary if evidence else _summarize(recoveries),
+            evidence=evidence,
+            details=details,
+        )
+
+    def _list_recoveries(self, history: History) -> list[_Recovery]:
+        setbacks = list_setback_ends_ns(history)
+        usual = ObservedRun(history, self.recovery_seconds, recovery_origin=self.recovery_origin)
+        recoveries = []
+        for position, period in enumerate(get_service_account(history).periods):
+            if period.kind != "recovery":
+                continue
+            limit = self.recovery_limit_seconds
+            if limit:
+                limit = allow_for_backoff(history, limit, position)
+            waits_ns = [until - period.begin_ns for at, until in setbacks if at <= period.begin_ns < until]
+            if waits_ns:
+                limit = max(limit, self.recovery_seconds) + round(max(waits_ns) / 1e9, 1)
+            recoveries.append(_Recovery(period, replace(usual, recovery_limit_seconds=limit)))
+        return recoveries
+
+    def _judge(
+        self,
+        recovery: _Recovery,
+        requirement: OperationsRecover,
+        subjects: Subjects,
+        subject: Subject,
+        attempts: Attempts,
+    ) -> None:
+        """Add to the recovery what one subject's attempts show."""
+        period, run = recovery.period, recovery.run
+        if not (during := attempts.within(period)):
+            return
+        if recovery.served_ns is None and (during.result != ERROR).any():
+            everything = get_service_account(run.history).attempts.within(period)
+            recovery.served_ns = _find_first_answer_ns(everything) or _find_first_answer_ns(during)
+        bounds = run.compute_bounds(period.begin_ns, requirement.grace_seconds)
+        for stretch in iter_stretches(during, subjects.get_standard(subject), bounds):
+            judgement = stretch.judge()
+            if not (judgement or stretch.is_outage or stretch.is_significant):
+                continue
+            recovery.is_pending |= stretch.may_go_on
+            if recovery.served_ns is not None and stretch.since_ns < period.begin_ns + bounds.bound_ns:
+                recovery.served_ns = max(recovery.served_ns, stretch.until_ns)
+            if judgement is None or self._is_in_final_operations(recovery, stretch):
+                continue
+            returned_ns = _find_first_answer_ns(attempts.between(int(stretch.attempts.began_ns[-1])))
+            if self._may_be_client_program(returned_ns) or (
+                returned_ns is None and subjects.may_be_sold_out(stretch)
+            ):
+                continue
+            recovery.has_failed |= judgement == "failed"
+            if self._is_last(recovery) and (stretch.may_go_on or stretch.is_intermittent):
+                continue
+            evidence = _build_evidence(recovery, requirement, subject, stretch, returned_ns)
+            if judgement == "failed":
+                recovery.failures.append(evidence)
+            else:
+                summary = f"{evidence.summary} {stretch.standard.explain_doubt()}"
+                recovery.doubts.append(msgspec.structs.replace(evidence, kind="recovery", summary=summary))
+
+    def _is_last(self, recovery: _Recovery) -> bool:
+        """Return whether the run itself has waited for this recovery."""
+        return recovery.period.end_ns >= max(int(recovery.run.history.time[-1]), self.time_limit * 1e9)
+
+    def _is_in_final_operations(self, recovery: _Recovery, stretch: Stretch) -> bool:
+        is_after_main_phase = int(stretch.attempts.began_ns[0]) >= self.time_limit * 1e9
+        return is_after_main_phase and self._is_last(recovery) and not stretch.may_go_on
+
+    def _may_be_client_program(self, returned_ns: int | None) -> bool:
+        if self.client_restart_seconds is None or returned_ns is None:
+            return False
+        return returned_ns >= self.client_restart_seconds * 1e9
+
+
+def _find_first_answer_ns(attempts: Attempts) -> int | None:
+    answers_ns = attempts.ended_ns[attempts.result < ERROR]
+    return int(answers_ns.min()) if len(answers_ns) else None
+
+
+def _build_evidence(
+    recovery: _Recovery,
+    requirement: OperationsRecover,
+    subject: Subject,
+    stretch: Stretch,
+    returned_ns: int | None,
+) -> Evidence:
+    period, history = recovery.period, recovery.run.history
+    last = stretch.errors.get_last_completion(history)
+    nodes = [*stretch.errors.group_by_node()]
+    answered = f"only {stretch.answers:,}" if stretch.answers else "none"
+    summary = (
+        f"After {_name_cause(period)}, {answered} of {len(stretch.attempts):,} {subject.describe()} got an "
+        f"answer on {', '.join(nodes)} in {(stretch.until_ns - stretch.since_ns) / 1e9:.1f} s without any "
+        f"fault ({recovery.run.describe_bound(requirement.grace_seconds)}); the last error: {last.error}."
+    )
+    if returned_ns is not None and not stretch.answers:
+        periods = get_service_account(history).periods
+        later = [one for one in periods if period.end_ns <= one.begin_ns <= returned_ns and one.faults]
+        repair = f", after {_name_cause(later[-1])}" if later else ""
+        summary += f" Service returned only at {returned_ns / 1e9:.1f} s{repair}."
+    return Evidence(
+        kind="not-recovered",
+        summary=summary,
+        operations=[int(history.operations.invoke[stretch.errors.row[-1]]), last.index],
+        details={
+            "node": last.node,
+            "nodes": nodes,
+            "operation": subject.kind or None,
+            "at": round(period.begin_ns / 1e9, 3),
+            "since": round(stretch.since_ns / 1e9, 3),
+            "until": stretch.until_ns / 1e9,
+            "deadline": recovery.deadline_seconds + requirement.grace_seconds,
+            "attempts": len(stretch.attempts),
+            "answers": stretch.answers,
+            "returned": None if returned_ns is None or stretch.answers else round(returned_ns / 1e9, 3),
+        },
+    )
+
+
+def _name_cause(period: Period) -> str:
+    if not period.faults:
+        return f"the heal at {period.begin_ns / 1e9:.1f} s"
+    first, *others = period.faults
+    if len(others) > 1:
+        return f"{_name_fault(first)} and {len(others):,} more faults"
+    return " and ".join(map(_name_fault, period.faults))
+
+
+def _name_fault(fault: Fault) -> str:
+    victims = f" on {', '.join(sorted(fault.nodes))}" if fault.nodes else ""
+    return f"the fault {fault.kind}{victims} at {fault.begin_ns / 1e9:.1f} s"
+
+
+def _describe_unseen(history: History, recoveries: Sequence[_Recovery]) -> list[str]:
+    """Return a sentence on the longest recovery that a fault interrupted, if there is one."""
+    account = get_service_account(history)
+    unseen = [
+        one
+        for one in recoveries
+        if one.status == "not seen" and one.period is not account.periods[-1]
+        if len(account.select(one.period)) >= ATTEMPTS_MIN
+    ]
+    if not unseen:
+        return []
+    longest = max(unseen, key=lambda one: one.period.seconds)
+    sentence = (
+        f"The recovery from {_name_cause(longest.period)} was not seen: the system did not yet serve as "
+        f"before when the next fault came {longest.period.seconds:.1f} s after the heal, and it may take "
+        f"{longest.deadline_seconds:g} s."
+    )
+    if len(unseen) > 1:
+        sentence += f" In all, {len(unseen):,} recoveries were not seen."
+    return [sentence]
+
+
+def _summarize(recoveries: Sequence[_Recovery]) -> str:
+    if not recoveries:
+        return "There was no recovery to judge."
+    seconds = [one.seconds or 0.0 for one in recoveries if one.status == "recovered"]
+    slowest = f", within {max(seconds):.1f} s" if seconds else ""
+    return f"The system was seen to recover after {len(seconds):,} of {len(recoveries):,} heals{slowest}."
+
+
+def _record_periods(history: History, recoveries: Sequence[_Recovery]) -> list[PeriodRecord]:
+    account = get_service_account(history)
+    periods = [period for period in account.periods if period.kind != "change"]
+    by_period = {id(one.period): one for one in recoveries}
+    first_failed = next((one.period for one in recoveries if one.has_failed), None)
+    records = []
+    for position, period in enumerate(periods):
+        if position < PERIODS_MAX or period is first_failed or period is periods[-1]:
+            records.append(record := record_period(account, period))
+            if recovery := by_period.get(id(period)):
+                record.recovery = recovery.status
+                record.recovered = recovery.seconds
+                record.deadline = recovery.deadline_seconds
+    return records
