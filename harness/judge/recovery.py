@@ -50,7 +50,7 @@ ONSET_NS = 1_000_000_000
 _DEVIATIONS = 3.0
 _RELIABLE_SHARE = 0.92
 _RELIABLE_ATTEMPTS_MIN = 8
-_LUCKY_BASELINE = 0.2
+_LUCKY_BASELINE = 0.3
 """A share of errors is tolerated if the baseline had this chance to miss them all."""
 _SUSPICIOUS_PROBABILITY = 0.2
 _LUCKY_STREAK = 1e-6

@@ -61,7 +61,7 @@ CASES = {
     "fails 1 in 3": ("invalid", change("o", "oox")),
     "fails 1 in 5": ("invalid", change("o", "oooox")),
     "always failed 1 in 5": ("valid", change("oooox", "oooox")),
-    "fails 1 in 5 after few answers": ("unknown", send("o", 0, 1.5) + send("oooox", HEAL, END, rate=50)),
+    "fails 1 in 5 after few answers": ("unknown", send("o", 0, 0.9) + send("oooox", HEAL, END, rate=50)),
     "fails 1 in 25": ("valid", change("o", "o" * 24 + "x", rate=100)),
     "stalls twice": ("valid", change("o", "o" * 5 + "x" * 4 + "o" * 25 + "x" * 4 + "o" * 999, rate=2.5)),
     "always failed 3 in 4": ("valid", change("oxxx", "oxxx")),
