@@ -148,6 +148,7 @@ def _run_check(options: argparse.Namespace) -> int:
                 machine_output.add_results(options.document, history, results)
             headline, *details = _format_summary_lines(results)
             print_line(f"{history}: {results.outcome}: {headline}")
+            details += _format_service_lines(history, results)
             details += [*format_coverage_lines(results), *_format_response_lines(history, results)]
             notices = format_fallback_notices([read_fallback(history)])
             for line in (*notices, *details, *format_log_findings(results)):
@@ -167,10 +168,24 @@ def _load_secrets(history: Path) -> Secrets:
     return secrets
 
 
+def _find_run_directory(history: Path) -> Path | None:
+    directory = history if history.is_dir() else history.parent
+    is_run = (directory / "test.json").is_file() and history in (directory, directory / "history.jsonl")
+    return directory if is_run else None
+
+
+def _format_service_lines(history: Path, results: Results) -> list[str]:
+    """Return the lines on a stored run's outages."""
+    if (directory := _find_run_directory(history)) is None:
+        return []
+    from splitbrain.harness.report.overview import read_service_lines  # slow to import
+
+    return read_service_lines(directory, results)
+
+
 def _format_response_lines(history: Path, results: Results) -> list[str]:
     """Return the summary of a stored run's responses. A history alone has none."""
-    directory = history if history.is_dir() else history.parent
-    if not (directory / "test.json").is_file() or history not in (directory, directory / "history.jsonl"):
+    if (directory := _find_run_directory(history)) is None:
         return []
     from splitbrain.harness.report.responses import format_response_lines  # slow to import
 

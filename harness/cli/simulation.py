@@ -344,6 +344,7 @@ def _run_replay(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
     from splitbrain.harness.cli import images, proofs, scripts
     from splitbrain.harness.crash_images.image import is_image_file
+    from splitbrain.harness.report.overview import read_service_lines
     from splitbrain.harness.report.responses import format_response_lines
     from splitbrain.harness.report.story import TERMINAL_LINES_MAX, read_terminal_lines
     from splitbrain.harness.run.recorder import UnwritableHistory
@@ -379,7 +380,10 @@ def _run_replay(options: argparse.Namespace) -> int:
         print_line(f"note: {note}")
     print_line(f"{results.outcome}: {results.summary}")
     story = read_terminal_lines(directory, TERMINAL_LINES_MAX - 1) if results.outcome in FAILED else []
-    for line in (*story, *format_response_lines(directory, results)):
+    for line in (
+        *(story or read_service_lines(directory, results)),
+        *format_response_lines(directory, results),
+    ):
         print_line(line)
     print_line(f"report: {directory / 'report.html'}")
     return EXIT_CODES[results.outcome]

@@ -97,10 +97,14 @@ def run_once_in_store(
         execute = partial(
             _run_with_images if has_images else run_and_check, directory=directory, supervisor=supervisor
         )
-        if destination.second_try is None:
-            checked = execute(run)
-        else:
-            checked = run_with_second_try(run, directory, supervisor, destination.second_try, execute)
+        try:
+            if destination.second_try is None:
+                checked = execute(run)
+            else:
+                checked = run_with_second_try(run, directory, supervisor, destination.second_try, execute)
+        except KeyboardInterrupt:
+            _print_what_was_missing(directory, supervisor)
+            raise
         with supervisor.watch_compilation(run):
             if not destination.review(checked.history, checked.results):
                 store.write_results(directory, checked.results)
@@ -113,6 +117,14 @@ def run_once_in_store(
         if traits.is_simulated or (traits.is_local and has_anomaly):  # others need hosts or an image
             _write_scenario(checked, directory / "scenario.json", supervisor.terminal)
     return directory, results
+
+
+def _print_what_was_missing(directory: Path, supervisor: TerminalSupervisor) -> None:
+    """Print the outages and the missing work of a run that a second Ctrl-C has left without a verdict."""
+    from splitbrain.harness.report.overview import read_service_lines
+
+    if lines := read_service_lines(directory, None):
+        supervisor.terminal.write("\n".join([*lines, f"The run's files are kept in {directory}\n"]))
 
 
 def _run_with_images(run: Run, directory: Path, supervisor: TerminalSupervisor) -> CheckedRun:

@@ -6,12 +6,14 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.service_account import DECLINE, Attempts, Service
+from splitbrain.checkers.service_record import read_periods
 from splitbrain.harness.faults.kinds.narration import quote
 from splitbrain.harness.history import History
 from splitbrain.harness.report import outages
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.fault_table import FaultRow
 from splitbrain.harness.report.formatting import format_duration, pluralize
+from splitbrain.harness.store import Results
 
 _SECONDS_MIN = 1.0
 _OPERATION_ERRORS_MIN = 5
@@ -45,6 +47,16 @@ def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
         f"{service.successes:,} of {service.attempts:,} succeeded during that fault."
     )
     return f"{text} {pluralize(len(found) - 1, 'other fault')} had an outage too." if found[1:] else text
+
+
+def list_stored_downtime(results: Results | None) -> list[str]:
+    """Return a sentence on the longest outage of all requests, if any, without reading the history."""
+    periods = [one for one in read_periods(results.verdicts if results else ()) if one.kind == "fault"]
+    longest = max(periods, key=lambda period: period.service.outage, default=None)
+    if longest is None or longest.service.outage < _SECONDS_MIN:
+        return []
+    duration = format_duration(longest.service.outage)
+    return [f"During the fault at {longest.at:.1f} s, no request was answered for {duration}."]
 
 
 def _measure(requests: Attempts, row: FaultRow, span: FaultSpan, end_ns: int) -> Iterator[_Downtime]:

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections import Counter
 
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.report.outage_evidence import find_outage_evidence
 from splitbrain.harness.report.raft_rules import RULES
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.spec import IDLE
@@ -42,6 +44,13 @@ def describe_expectation(test: TestRecord | None, results: Results) -> str:
     if results.outcome == "crashed":
         return "A node does not exit by itself, and it starts again after it was stopped."
     if results.outcome == "no liveness":
+        outage = find_outage_evidence(results)
+        if outage and outage.away and outage.within is not None:
+            return f"The system serves without {join_words(outage.away)}, after at most {outage.within:g} s."
+        if outage and outage.deadline is not None:
+            return (
+                f"The system works again within {outage.deadline:g} s each time that its faults have ended."
+            )
         bound = test and test.said and max(test.said.recovery_bound, test.said.recovery_limit or 0)
         return (
             f"The system works again {f'within {bound:g} s ' if bound else ''}after the last fault has ended."

@@ -44,6 +44,7 @@ _CONFLICTS = (
 _SIGNS_OF_DIVERGENCE = ("shared-revision", "inconsistent-revision", "divergent", "incompatible-order")
 """The kinds of anomaly in which two nodes show different histories, which lag cannot explain."""
 _OLDEST_DIFFERENCE = "Oldest known difference"
+_UNSERVED = "Unserved requests"
 _CHECK_REASON_MAX = 390
 """A failed check has no diagram, so its reason may fill a line of the story."""
 _SHORT_REASON_MAX = 160
@@ -95,7 +96,7 @@ class Finding:
     @property
     def has_short_reason(self) -> bool:
         """Whether `reason` can head the report. A longer one stands beside the evidence's diagram."""
-        limit = _CHECK_REASON_MAX if self.title == FAILED_CHECK else _SHORT_REASON_MAX
+        limit = _CHECK_REASON_MAX if self.title in (FAILED_CHECK, _UNSERVED) else _SHORT_REASON_MAX
         return 0 < len(self.reason) <= limit
 
     @property
@@ -272,6 +273,8 @@ def _build_anomaly_findings(operations: _OperationIndex, anomaly: ClassifiedAnom
         title=ANOMALY if is_uncertain else WRONG_EVENT,
         event=event.index,
     )
+    if anomaly.verdict.outcome == "liveness" and event.type != "ok":  # no single failed request is wrong
+        finding = replace(finding, title=_UNSERVED, reason=evidence.summary)
     if is_about_final_check(evidence):
         first = f"{begun.key} {begun.value}, sent {operations.describe_node_and_time(begun)}"
         text = f"The first affected request is {first}. {evidence.details.get(ADVICE, '')}".strip()

@@ -15,6 +15,7 @@ from splitbrain.harness.faults.wording import format_duration as format_duration
 from splitbrain.harness.faults.wording import format_nodes as format_nodes
 from splitbrain.harness.faults.wording import format_seconds as format_seconds
 from splitbrain.harness.history import OK, OPEN, Op
+from splitbrain.harness.report.outage_evidence import find_outage_evidence
 from splitbrain.harness.store import Outcome, Results
 from splitbrain.harness.store.anomalies import (
     classify_anomalies,
@@ -78,6 +79,8 @@ def build_headline(results: Results | None) -> tuple[str, Tone, str]:
     words, tone = _HEADLINES[results.outcome]
     if results.outcome == "invalid":
         words = next((one.title for one in list_red_failures(results)), words)
+    elif results.outcome == "no liveness" and (outage := find_outage_evidence(results)) and outage.away:
+        words = f"Did not serve without {format_nodes(outage.away)}"
     elif results.outcome == "allowed":
         allowed = [one for one in results.verdicts if one.valid == "allowed"]
         words = next((_format_allowed_anomaly_headline(one) for one in allowed), words)
@@ -207,10 +210,10 @@ def format_value(value: Any, limit: int = 48) -> str:
 def list_verdict_details(verdict: Verdict) -> list[tuple[str, str]]:
     """Return a verdict's details as (name, text) pairs, for the checker's section of the report.
 
-    The detail "faults" is left out, because the report shows it in a table of its own.
+    The faults and the periods of service are left out, because the report has a table for them.
     """
     named = {_SETTINGS.get((verdict.checker, name), name): one for name, one in verdict.details.items()}
-    named.pop("faults", None)
+    named.pop("periods" if verdict.checker == "service" else "faults", None)
     return flatten_details(named) if named else []
 
 

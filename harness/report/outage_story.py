@@ -6,9 +6,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-
-import msgspec
+from dataclasses import dataclass, replace
 
 from splitbrain.checkers._invariant.stalls import STALL, Stall
 from splitbrain.checkers.service_account import Period, get_service_account
@@ -19,11 +17,14 @@ from splitbrain.harness.report import outages
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.logs import Log
+from splitbrain.harness.report.outage_evidence import OutageEvidence, find_outage_evidence
 from splitbrain.harness.report.run_files import StoredRun
 from splitbrain.harness.store import Results
 from splitbrain.harness.verdict import Evidence
 
-_NODES_MAX = 2
+_NODES_MAX = 3
+_SELF_REPAIR_NS = 100_000_000
+"""An outage that ends at least so long before its period has not lasted to the next change of the faults."""
 _ROUNDING_NS = 1_000_000
 
 
@@ -40,13 +41,6 @@ class OutageStory:
         return Finding("", self.since, (), self.sentences[0], (self.since, self.until))
 
 
-class _Place(msgspec.Struct):
-    """The details with which the evidence of an outage in mid-run names its period."""
-
-    at: float
-    nodes: list[str] = []
-
-
 def may_be_outage(results: Results) -> bool:
     """Return whether `tell_outage` may have a story, which needs the logs."""
     details = (evidence.details for verdict in results.verdicts for evidence in verdict.evidence)
@@ -61,24 +55,10 @@ def tell_outage(
     if results is None or history is None or not len(history):
         return None
     if results.outcome == "no liveness":
-        return _tell_missing_service(run, history, _find_place(results), spans, logs)
+        return _tell_missing_service(run, history, find_outage_evidence(results), spans, logs)
     if finding and finding.evidence and STALL in finding.evidence.details:
         with suppress(TypeError):  # a user's checker may have other data there
             return _tell_stall(run, finding.evidence, finding.detected_at, spans, logs)
-    return None
-
-
-def find_outage_evidence(results: Results) -> Evidence | None:
-    """Return the evidence of the failed recovery or failover that gave the run its outcome, if any."""
-    failed = [one for one in results.verdicts if one.valid == "invalid" and one.outcome == "liveness"]
-    deciding = (one for one in failed if one.summary in results.summary and not one.excuse)
-    return next((evidence for verdict in deciding for evidence in verdict.evidence), None)
-
-
-def _find_place(results: Results) -> _Place | None:
-    if (evidence := find_outage_evidence(results)) is not None:
-        with suppress(msgspec.ValidationError):
-            return msgspec.convert(evidence.details, _Place)
     return None
 
 
@@ -94,7 +74,9 @@ def _tell_stall(
     what = f"no {'job' if workers else 'work'} was finished"
     if evidence.kind != "missing":
         what = f"every request stayed in the check “{evidence.details.get('check')}”"
-    suspects = sorted(workers or hosts, key=lambda node: node not in spared)
+    active = {log.node for log in logs if any(at is None or at >= stall.since - 1 for at in log.times[-1:])}
+    suspects = [node for node in workers or hosts if node in spared or node in active] or workers or hosts
+    suspects = sorted(suspects, key=lambda node: (node not in spared, node not in active))
     sentences = [
         f"{outages.describe_onset(fault, stall.since)}, {what}.",
         *_describe_nodes(run, suspects, stall.since, until, spans, logs),
@@ -103,11 +85,17 @@ def _tell_stall(
 
 
 def _tell_missing_service(
-    run: StoredRun, history: History, place: _Place | None, spans: Sequence[FaultSpan], logs: Sequence[Log]
+    run: StoredRun,
+    history: History,
+    place: OutageEvidence | None,
+    spans: Sequence[FaultSpan],
+    logs: Sequence[Log],
 ) -> OutageStory | None:
     periods = get_service_account(history).periods
     at_ns = place.at * 1e9 + _ROUNDING_NS if place else math.inf
     period = next((one for one in reversed(periods) if one.begin_ns <= at_ns and one.state), periods[-1])
+    if place and period.end_ns - place.until * 1e9 > _SELF_REPAIR_NS:
+        period = replace(period, end_ns=round(place.until * 1e9) - _ROUNDING_NS)
     end = period.end_ns / 1e9
     earlier = [span for span in spans if span.requested < end]
     nodes = place.nodes if place else []
@@ -161,10 +149,10 @@ def _describe_ending(
         return ""
     at = end + max(filter(None, returns), default=0.0)
     if period.kind == "fault":
-        is_healed = all(fault.end_ns / 1e9 <= at for fault in period.faults)
-        return f"Service returned only at {at:.1f} s, after the fault had ended." if is_healed else ""
+        is_healed = any(fault.end_ns / 1e9 <= at for fault in period.faults)
+        return f"Service returned only at {at:.1f} s, {'after' if is_healed else 'before'} the fault ended."
     if not (later_faults := [span for span in spans if end <= span.requested <= at]):
-        return ""
+        return f"Service returned by itself at {at:.1f} s."
     last = later_faults[-1]
     if _ends_processes(last) and last.hit_nodes and last.end <= at:
         cause = f"another fault had restarted {outages.join_nodes(sorted(last.hit_nodes))}"

@@ -19,6 +19,8 @@ ATTEMPTS_MIN = 3
 """Fewer failed attempts are no outage."""
 
 _ERROR_SHARE_MIN = 0.1
+_RELAPSE_NS_MIN = 2_000_000_000
+"""After answers, a shorter series of errors may be chance."""
 _NAMES_MAX = 4
 _NEAR_SECONDS = 1.0
 
@@ -89,10 +91,10 @@ def _find_unanswered_tail(history: History, attempts: Attempts, begin_ns: int, e
     ):
         return None
     error = history.ops[int(history.operations.complete[errors.row[-1]])].error if len(errors) else ""
-    until_ns = min(end_ns, int(tail.ended_ns.max()))
-    return Outage(
-        int(tail.began_ns[0]) / 1e9, until_ns / 1e9, len(tail), [*tail.group_by_node()], error or ""
-    )
+    since_ns, until_ns = int(tail.began_ns[0]), min(end_ns, int(tail.ended_ns.max()))
+    if len(attempts.between(begin_ns, since_ns)) > len(tail) and until_ns - since_ns < _RELAPSE_NS_MIN:
+        return None
+    return Outage(since_ns / 1e9, until_ns / 1e9, len(tail), [*tail.group_by_node()], error or "")
 
 
 def has_more_errors(service: Service, before: Service) -> bool:

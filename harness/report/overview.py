@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from splitbrain.checkers.service_account import get_service_account
@@ -15,7 +15,7 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.history import FAIL
 from splitbrain.harness.report import explanation, run_files, run_logs
-from splitbrain.harness.report.downtime import describe_downtime
+from splitbrain.harness.report.downtime import describe_downtime, list_stored_downtime
 from splitbrain.harness.report.expectations import describe_expectation
 from splitbrain.harness.report.fault_spans import list_fault_spans
 from splitbrain.harness.report.fault_table import FaultRow, count_faults, list_fault_rows
@@ -46,6 +46,8 @@ _REJECTIONS = {
     ErrorCode.NO_CONNECTION: "could not connect",
 }
 """The words for the usual reasons why an operation has no effect."""
+_QUICK_HISTORY_BYTES = 8 << 20
+"""A larger history is not read a second time just for the lines on service."""
 _TERMINAL_FAULTS_MAX = 4
 _FIRST_SCREEN_LINES = 4
 _LINE_LENGTH = 115
@@ -74,6 +76,14 @@ class Overview:
         if self.run.history is None and not self.faults:
             return "The faults are unknown, because the history cannot be read."
         return count_faults(self.faults)
+
+    def describe_promise(self) -> str:
+        """Return the promise about the data, and that of availability if the user has made one."""
+        assert self.run.test is not None
+        promise, available = self.run.test.promise, self.run.test.roles.available
+        return (
+            f"{promise} {available}" if available and available.adds_faults and available.without else promise
+        )
 
     def describe_cluster(self) -> str:
         """Say which system ran on which nodes, and where, or return ""."""
@@ -169,10 +179,13 @@ def _format_service_lines(overview: Overview) -> list[str]:
     return [f"{label}: {text}" for label, text in notes.items()]
 
 
-def read_service_lines(directory: Path) -> list[str]:
+def read_service_lines(directory: Path, results: Results | None) -> list[str]:
     """Return the lines on the outages of the run in `directory`, and on what it missed if it was ended."""
     try:
-        return [*map(make_printable, _format_service_lines(build_overview(run_files.load(directory), ())))]
+        if (directory / "history.jsonl").stat().st_size > _QUICK_HISTORY_BYTES:
+            return [f"outage: {text}" for text in list_stored_downtime(results)]
+        run = replace(run_files.load(directory), results=results)
+        return [*map(make_printable, _format_service_lines(build_overview(run, ())))]
     except Exception:  # no error may hide the verdict, and writing the report has recorded it
         return []
 

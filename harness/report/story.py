@@ -178,7 +178,8 @@ def _build_story(run: StoredRun, logs: Sequence[Log], main: Explanation | None) 
     elif finding.evidence is None:
         proof = [why, finding.text]
     else:
-        proof = [finding.reason, finding.text] if finding.has_short_reason else [finding.text, finding.reason]
+        is_reason_first = finding.has_short_reason or results.outcome == "no liveness"
+        proof = [finding.reason, finding.text] if is_reason_first else [finding.text, finding.reason]
         if (advice := str(finding.evidence.details.get(ADVICE, ""))) in proof[0]:
             proof[1] = proof[1].replace(advice, "").strip()
         proof += [

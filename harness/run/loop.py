@@ -60,6 +60,7 @@ from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.exit_watch import ExitWatch
 from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.final_phase import HasLongFinalPhase
+from splitbrain.harness.run.last_wait import may_finish_wait
 from splitbrain.harness.run.measured_writes import MeasuredWrites
 from splitbrain.harness.run.phases import PhaseRunner, get_burst_size
 from splitbrain.harness.run.probe_restarts import report_probe_restarts
@@ -557,6 +558,8 @@ class _TestRunner:
                 raise
 
     def _cut_off(self) -> None:
+        if self._cuttable is not None and may_finish_wait(self.phases):
+            return
         task, self._cuttable = self._cuttable, None
         if task is None:
             return
