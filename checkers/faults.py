@@ -10,7 +10,7 @@ Verifies
       for long enough. The unlike services of an application have no majority. A request to a host that is
       no node, such as a proxy, counts for the majority.
     Otherwise the verdict is `unknown`: the run is evidence neither for nor against the system. The summary
-    also reports if no fault aimed at the leader caused a failover, the partitions that dropped nothing, and
+    also reports if no fault that hit the leader caused a failover, the partitions that dropped nothing, and
     the services that were spared.
 
 Does not verify
@@ -36,7 +36,9 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.absences import has_hit_leader
 from splitbrain.checkers._common.operator_actions import describe_unperformed_actions, list_failing_actions
+from splitbrain.checkers.majority_service import UNASKED, find_idle_majority
 from splitbrain.checkers.service_account import SUCCESS, Attempts, get_service_account
 from splitbrain.harness.faults.kinds import ClockRecord, FaultId, PartitionRecord
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
@@ -46,7 +48,6 @@ from splitbrain.harness.faults.replayed import MISSED_FAULT, get_replayed_name, 
 from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
     DROPPED,
-    LEADER_TARGETS,
     OPTIONAL,
     PLANNED_FAULT,
     ClusterFaultState,
@@ -58,6 +59,7 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
 )
 from splitbrain.harness.history import History
+from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.verdict import FINDINGS, SAFETY_ONLY_FROM, TESTED, UNTESTED, Evidence, Verdict
 
 FAULTS_MAX = 200
@@ -97,6 +99,8 @@ class FaultEffectiveness:
     """Whether all requests go to the service that a system file names, so that more clients do not help."""
     origin: str = ""
     """Where `seconds` comes from, if the user can change it."""
+    available: AvailabilityPromise | None = None
+    """The system's promise to serve during faults, which `checkers.promised_service` judges."""
 
     @property
     def name(self) -> str:
@@ -106,6 +110,11 @@ class FaultEffectiveness:
     def _requested(self) -> list[frozenset[str]]:
         """The entries of `asked` that are not those of a replay."""
         return [entry for entry in self.asked if get_replayed_name(entry) is None]
+
+    @property
+    def _expects_failover(self) -> bool:
+        """False if the user's own promise says which nodes may be away, and for how long."""
+        return self.available is None or not self.available.adds_faults
 
     def check(self, history: History) -> Verdict:
         done = list_injected_faults(history)
@@ -169,16 +178,15 @@ class FaultEffectiveness:
             )
         during = [clients.measure(begin_ns, end_ns) for begin_ns, end_ns in _merge_fault_intervals(effective)]
         begun, served = sum(one.attempts for one in during), sum(one.successes for one in during)
-        if (
-            not served
-            and (unserved := self._find_unavailable_majority(history, clients, effective)) is not None
-        ):
+        if not served and (unserved := self._find_idle_majority(history)) is not None:
             advice = (
                 " Raise --concurrency, so that each node has a client."
-                if unserved.kind == "majority-unasked"
+                if unserved.kind == UNASKED
                 else " If a failover takes longer, raise `failover` in the system file."
             )
-            if self.has_via or self._list_proxies(clients):
+            if self.available and unserved.kind != UNASKED:
+                advice = ""
+            elif self.has_via or self._list_proxies(clients):
                 advice = " If the nodes are unlike services, name those that get requests in `requests_to`."
             return self._build_inadequate_test_verdict(
                 "No operation succeeded during the faults, although a majority of the servers was connected: "
@@ -202,12 +210,16 @@ class FaultEffectiveness:
         if acting := Counter(one.kind for one in effective if _count_dropped(one) != 0):
             listed = ", ".join(f"{kind} ({count:,})" for kind, count in acting.items())
             details[TESTED] = f"Faults that took effect: {listed}."
-        failover = None if cut_short else self._describe_missing_failover(effective)
+        failover = (
+            None if cut_short or not self._expects_failover else self._describe_missing_failover(effective)
+        )
         notes = [failover, _describe_unverified_faults(effective), describe_unperformed_actions(done)]
         cut_short |= CRASH_IMAGES.name in acting  # no operation can begin during an image's crash
         if not (begun or cut_short):
             notes.append("No operation began during a fault.")
-        elif not (served or cut_short or self.requests_to) and len(self.servers) > 2:
+        elif (
+            not (served or cut_short or self.requests_to) and len(self.servers) > 2 and self._expects_failover
+        ):
             notes.append(
                 "No operation succeeded during the faults, and none of them left a majority connected for "
                 f"the {self.seconds:g} s that a failover may take{f' ({self.origin})' * bool(self.origin)}."
@@ -250,13 +262,15 @@ class FaultEffectiveness:
     def _find_leader_candidates(self, fault: Fault) -> frozenset[str]:
         """Return the nodes among which a new leader can be elected while this fault isolates the old one.
 
-        The set is empty if the fault is not aimed at the leader, or leaves no majority connected.
+        The set is empty if the fault did not hit the leader, or leaves no majority connected.
         """
         record = fault.record
-        if not fault.kind_definition.isolates_nodes or record.target not in LEADER_TARGETS or record.note:
+        if not fault.kind_definition.isolates_nodes:
             return frozenset()
         left = ClusterFaultState(0, 0, cut=frozenset(record.cut or ()), dead=fault.nodes)
         largest = next(filter(self._is_majority, left.find_connected_components(self.nodes)), frozenset())
+        if not has_hit_leader(fault, frozenset(self.nodes) - largest):
+            return frozenset()
         # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
         return frozenset() if largest.issuperset(self.servers) else largest
 
@@ -380,40 +394,11 @@ class FaultEffectiveness:
     def _is_majority(self, nodes: frozenset[str]) -> bool:
         return not self.requests_to and 2 * sum(node in nodes for node in self.servers) > len(self.servers)
 
-    # --- Whether a majority could have gone on
-
-    def _find_unavailable_majority(
-        self, history: History, clients: Attempts, effective: Sequence[Fault]
-    ) -> Evidence | None:
-        """Return evidence that a majority of the servers served no request during a fault, or None.
-
-        A majority counts only if its servers could all reach each other, and clients sent requests meanwhile.
-        Call this method only if no operation succeeded during the faults.
-        """
-        others = [fault for fault in effective if not fault.kind_definition.isolates_nodes]
-        unasked = None
-        for condition in list_cluster_fault_states(history):
-            seconds = (condition.end_ns - condition.begin_ns) / 1e9
-            if condition.is_fault_free or seconds < _DURATION_SHARE_MIN * self.seconds:
-                continue
-            if any(one.begin_ns < condition.end_ns and condition.begin_ns < one.end_ns for one in others):
-                continue
-            for group in condition.find_connected_components(self.nodes):
-                if not (self._is_majority(group) and _is_fully_connected(group, condition)):
-                    continue
-                hosts = [*group, *self._list_proxies(clients)]
-                tried = clients.on_nodes(hosts).measure(condition.begin_ns, condition.end_ns)
-                together = " ".join(node for node in self.nodes if node in group)
-                when = (
-                    f"From {condition.begin_ns / 1e9:.1f} s on {together} were together for {seconds:.1f} s"
-                )
-                if tried.attempts and not tried.successes:
-                    what = f"none of the {tried.attempts:,} operations that their clients began succeeded meanwhile"
-                    return Evidence(kind="majority-unserved", summary=f"{when}, and {what}.")
-                if self._requested and clients.between(condition.begin_ns, condition.end_ns):
-                    what = "all requests went to other nodes"
-                    unasked = unasked or Evidence(kind="majority-unasked", summary=f"{when}, but {what}.")
-        return unasked
+    def _find_idle_majority(self, history: History) -> Evidence | None:
+        if self.requests_to or not self._expects_failover:
+            return None
+        found = find_idle_majority(history, self.nodes, self.servers, _DURATION_SHARE_MIN * self.seconds)
+        return found if found and (self._requested or found.kind != UNASKED) else None
 
 
 def _abridge(sentences: Sequence[str]) -> Sequence[str]:
@@ -561,11 +546,6 @@ def _merge_fault_intervals(effective: Sequence[Fault]) -> list[tuple[int, int]]:
         else:
             found.append((fault.begin_ns, fault.end_ns))
     return found
-
-
-def _is_fully_connected(group: frozenset[str], condition: ClusterFaultState) -> bool:
-    """Return whether no link within the group is cut."""
-    return not any(sender in group and receiver in group for sender, receiver in condition.cut)
 
 
 # The names of earlier releases.

@@ -585,6 +585,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         nodes=test.nodes,
         requests_to=() if roles.has_majority and roles.has_replicas else test.options.client_nodes,
         has_via=bool(roles.requests_to),
+        available=roles.available,
         datacenters={
             test.options.get_datacenter_of(one.nodes[0]): one.nodes
             for one in (test.options.split_by_datacenter() if test.options.datacenters > 1 else ())
@@ -614,6 +615,7 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         judges.append(restricted if test.options.speed == 1 else TimingSensitiveChecker(restricted))
     if test.promise is not None and test.promise.cutoff_seconds is not None:
         judges.append(apply_terms(Cutoff(test.promise.cutoff_seconds, test.nodes), survival))
+    judges += [apply_terms(checker, survival) for checker in _list_availability_checkers(test)]
     may_lag = isinstance(test.workload, Converging) and not test.requires_fresh_reads
     service = apply_terms(_build_service_checker(test), survival)
     evidence = EvidenceForPass(
@@ -646,6 +648,24 @@ def _build_service_checker(test: Test) -> Checker:
         is_advisory=test.keeps_earlier_pass or not test.collects_evidence,
         is_required=test.requires_evidence,
     )
+
+
+def _list_availability_checkers(test: Test) -> list[Checker]:
+    """Return the checker of the service during faults, if the system declares anything about that."""
+    from splitbrain.checkers.majority_service import MajorityService
+    from splitbrain.checkers.promised_service import PromisedService
+
+    roles = test.options.roles
+    if roles.available is not None:
+        recovery_seconds = test.system.get_max_recovery_seconds(test.options)
+        return (
+            [PromisedService(roles.available, test.options, recovery_seconds)]
+            if roles.available.without
+            else []
+        )
+    if roles.failover_seconds is not None and roles.has_majority and roles.has_replicas:
+        return [MajorityService(roles.failover_seconds, test.nodes)]
+    return []
 
 
 def _may_serve_stale_reads(promise: Promise | None, options: Options) -> bool:

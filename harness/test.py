@@ -474,6 +474,9 @@ class Package:
     """Faults that hit while the cluster forms. Its generator is a list of operations with explicit values."""
     rotations: frozenset[str] = frozenset()
     """The faults that should hit every server in turn, named as in `asked`."""
+    untimed: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The kinds that take nodes away, and whose timing the user has left open, each with the user's targets.
+    A run may add such faults, to test a promise of availability."""
 
     @property
     def kinds(self) -> frozenset[str]:

@@ -9,7 +9,7 @@ from random import Random
 
 from msgspec import structs
 
-from splitbrain.harness.faults.kinds import STALLED_DISK, get_fault_kind
+from splitbrain.harness.faults.kinds import KINDS, STALLED_DISK, get_fault_kind
 from splitbrain.harness.faults.plan import FaultOption, FaultPlan, InvalidFault, PlannedFault
 from splitbrain.harness.faults.plan_text import format_place, format_plan, parse_plan
 from splitbrain.harness.faults.survival import Survival
@@ -83,7 +83,7 @@ def build_package(
             from_record=from_record,
             forbidden=forbidden,
         )
-        return replace(live, name=name, capabilities=live.capabilities | {DISK_JOURNAL})
+        return replace(live, name=name, capabilities=live.capabilities | {DISK_JOURNAL}, untimed={})
     if nodes < 2:
         capabilities -= _LINK_CAPABILITIES
     if plan.is_empty:
@@ -159,10 +159,24 @@ def build_package(
             raise InvalidFault(one.position, "kind", f"{kind}: {skipped[kind]}; change the fault or the run")
     if skipped and not plan.mixture:
         raise NemesisError("; ".join(f"{kind}: {why}" for kind, why in skipped.items()))
+    untimed = _list_untimed_targets(given, {one.fault.kind for one in chosen})
     if not is_plain:
-        return compose_tracks(plan, chosen, name=name, skipped=in_part)
+        return replace(compose_tracks(plan, chosen, name=name, skipped=in_part), untimed=untimed)
     whole = compose([one.package for one in chosen], name=name, skipped=skipped | in_part, moment=plan.moment)
-    return replace(whole, rotations=frozenset(one.fault.kind for one in chosen if is_rotation(one.fault)))
+    rotations = frozenset(one.fault.kind for one in chosen if is_rotation(one.fault))
+    return replace(whole, rotations=rotations, untimed=untimed)
+
+
+def _list_untimed_targets(plan: FaultPlan, kinds: set[str]) -> dict[str, tuple[str, ...]]:
+    """Return the value of `Package.untimed` for a plan of which these kinds can run."""
+    if plan.interval or plan.duration or plan.moment:
+        return {}
+    options = [fault for fault in plan.faults if isinstance(fault, FaultOption)]
+    return {
+        kind: tuple(word for fault in options if fault.kind == kind for word in fault.words)
+        for kind in sorted(kinds & KINDS.keys())
+        if KINDS[kind].isolates_nodes and (plan.mixture or any(fault.kind == kind for fault in options))
+    }
 
 
 def _should_take_turns(fault: PlannedFault) -> bool:

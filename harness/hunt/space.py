@@ -37,7 +37,7 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.store.redaction import redact_setting
-from splitbrain.harness.systems import (
+from splitbrain.harness.systems import StaysAvailable, (
     Exemption,
     Operated,
     Options,
@@ -130,6 +130,8 @@ class TrialSpace:
     survival: Survival = field(default_factory=Survival)
     bounded_losses: Sequence[tuple[str, Exemption]] = ()
     """The exemptions that limit the age of a lost write, each with its workload."""
+    available_workloads: Collection[str] = ()
+    """The workloads that the user's system promises to serve while nodes are away."""
 
     def estimate_failover_seconds(self, experience: TrialStatistics) -> float:
         """Return `fault_seconds`, or more if a system file's majority served nothing during such faults."""
@@ -354,6 +356,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         },
         services=map_services(test.nodes, test.options.roles),
         survival=survival,
+        available_workloads=[name for name in promises if _needs_long_absences(system, test.options, name)],
         bounded_losses=[
             (name, exemption)
             for name, promise in promises.items()
@@ -361,6 +364,11 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
             if exemption.only_loses_writes and exemption.window_seconds is not None
         ],
     )
+
+
+def _needs_long_absences(system: System, options: Options, workload: str) -> bool:
+    promise = system.get_availability_promise(options, workload) if isinstance(system, StaysAvailable) else None
+    return bool(promise and promise.without and promise.adds_faults)
 
 
 def _list_unavailable_operations(system: System, options: Options) -> set[str]:

@@ -1,9 +1,9 @@
 """Decides what a hunt does next: the least tried.
 
 A *goal* is something that a hunt must try: a kind of fault, a maintenance operation, a named plan, crash
-images, durability, requests, or the other learned places. Each has a `Pace`, and the next trial serves the
-goal that is furthest behind its pace. All places share one goal, so that thousands of them cannot crowd out a
-named plan.
+images, durability, availability, requests, or the other learned places. Each has a `Pace`, and the next trial
+serves the goal that is furthest behind its pace. All places share one goal, so that thousands of them cannot
+crowd out a named plan.
 
 Rules
 -----
@@ -27,6 +27,7 @@ from typing import NamedTuple
 
 from splitbrain.harness.faults.kinds import REQUEST, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
+from splitbrain.harness.hunt.absences import ABSENCES, draw_absence_trial, list_absence_plans
 from splitbrain.harness.hunt.draw import HIGH_LOAD_SECONDS as HIGH_LOAD_SECONDS
 from splitbrain.harness.hunt.draw import TIME_LIMIT_SECONDS as TIME_LIMIT_SECONDS
 from splitbrain.harness.hunt.draw import Settings as Settings
@@ -58,6 +59,8 @@ _REQUESTS = Pace(0, 1)
 _BASIC_FAULT = Pace(0.5, 10, faults_per_trial=2)
 _DURABILITY = Pace(0.75, 6)
 """It comes early, while the budget has room for a long trial. The longer that is, the rarer."""
+_ABSENCES = Pace(0.4, 3)
+"""Once each kind of fault has had its long trial, this goal is stale."""
 _IMAGES = Pace(1.5, 3.5)
 _POWER_CUT = Pace(2.5, 30)
 _NAMED_PLANS = Pace(3, 1.8)
@@ -126,6 +129,9 @@ def generate_trials(
             length = max(TIME_LIMIT_SECONDS, *(late.seconds for late in late_faults)) / TIME_LIMIT_SECONDS
             pace = _DURABILITY._replace(every=_DURABILITY.every * length)
             goals.append(Goal(OLD_WRITES, pace, draw_durability_trial))
+        if settings != "all" and (plans := list_absence_plans(usable)):
+            is_fresh = experience.trials_by_plan[ABSENCES] < len(plans)
+            goals.append(Goal(ABSENCES, _ABSENCES, draw_absence_trial, is_fresh))
         goal = min(goals, key=lambda goal: goal.compute_due_time(experience))
         if trial := goal.draw(usable, seed, settings, experience):
             offered_workloads.add(trial.entry.workload)

@@ -53,6 +53,7 @@ from splitbrain.harness import store
 from splitbrain.harness.errors import ErrorCode, describe_exception
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.run import capacity
+from splitbrain.harness.run.absences import compute_longest_absence_seconds
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.disk_limits import report_disk_limits
@@ -201,6 +202,7 @@ def _compute_longest_wait_seconds(test: Test) -> float:
     with suppress(Exception):  # the phase that needs the time reports a bug in these methods
         waits.append(recovery := test.system.get_max_recovery_seconds(test.options))
         waits.append(recovery + test.seconds_after_heal)
+        waits.append(compute_longest_absence_seconds(test))
         if isinstance(workload, HasLongFinalPhase):
             waits.append(workload.get_final_seconds(test))
     return max(waits)

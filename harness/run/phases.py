@@ -12,7 +12,7 @@ from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.generator.timing import stagger_bursts
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
-from splitbrain.harness.run import aftermath, assertions, final_phase, lateness, replicas, rotations
+from splitbrain.harness.run import absences, aftermath, assertions, final_phase, lateness, replicas, rotations
 from splitbrain.harness.run.client_restarts import ClientRestarts
 from splitbrain.harness.run.continuation import Continuation, ContinuationPhase
 from splitbrain.harness.run.crowding import CpuLoadMonitor
@@ -225,13 +225,16 @@ class PhaseRunner:
                     clients = await self._inject_fallback_faults(clients, kind, attempt)
         if clients is not None and not (problems.has_kind("interrupted") or problems.is_fatal()):
             clients = await self._inject_long_fault(clients)
+        may_recover = True
+        if clients is not None and absences.compute_longest_absence_seconds(test):
+            clients, may_recover = await self._test_availability(clients)
         # Fewer than three servers have no minority to leave out.
         roles = test.options.roles
         has_minority = test.options.servers >= 3 and roles.has_majority and roles.has_replicas
         has_core = test.nemesis.core is not None and (script is not None or has_minority)
-        if clients is not None and has_core and not problems.is_fatal():
+        if clients is not None and may_recover and has_core and not problems.is_fatal():
             clients = await self._check_recovery_with_nodes_down(clients)
-        if clients is not None and not problems.is_fatal():
+        if clients is not None and may_recover and not problems.is_fatal():
             clients = await self._run_recovery_phase(test, clients)
             if clients is not None and self.after_recovery is not None:
                 await self.after_recovery(clients)
@@ -339,6 +342,26 @@ class PhaseRunner:
             return await self.driver.run_generator(clients, deadline=deadline, await_clients=False)
         finally:
             await self._heal_all_faults()
+
+    async def _test_availability(self, clients: Generator) -> tuple[Generator | None, bool]:
+        """Add the faults that the promise of availability needs.
+
+        Return the clients' remaining operations, and False if the run has had its last recovery.
+        """
+        planner, problems = absences.AbsencePlanner(self.test), self.problems
+        left: Generator | None = clients
+        while left is not None and not (problems.has_kind("interrupted", "crash") or problems.is_fatal()):
+            if (fault := planner.choose_fault(self.driver.recorder.read_history())) is None:
+                break
+            left = await self._run_recovery_phase(self.test, left)
+            if left is None or not self._has_recovered or problems.has_kind("interrupted"):
+                return left, False
+            self.driver.begin_phase("redraw")
+            try:
+                left = await absences.inject_and_watch(self.test, self.driver, planner.checker, fault, left)
+            finally:
+                await self._heal_all_faults()
+        return left, True
 
     async def _observe_last_heal(self, clients: Generator) -> Generator | None:
         """Let a passive workload see whether the system converges in time, which another fault would hide."""

@@ -144,7 +144,7 @@ class Recorder:
             self._on_error(self._failure)
 
     def read_history(self) -> History:
-        """Return the events so far. It reads the file, so a run calls it at most once."""
+        """Return the events so far. It reads the file, so a run calls it only a few times."""
         self.flush()
         return History.read(self._path)
 

@@ -117,6 +117,7 @@ KINDS: Mapping[str, FailureKind] = {
     "cutoff": FailureKind("An isolated node kept serving", "cutoff:served-in-isolation"),
     "total-availability": FailureKind("Nodes did not serve", "total-availability:unserved"),
     CRASH: FailureKind("A node crashed: {}"),
+    f"{NOT_RECOVERED}:unavailable": FailureKind("Did not serve during a fault"),
     NOT_RECOVERED: FailureKind("Did not recover", is_family=True),
     # The rest are no failures of the system, but the reasons why a run has no verdict.
     NOT_SET_UP: FailureKind("The cluster did not come up"),

@@ -124,3 +124,12 @@ def has_known_timing(system: object, adapter: type, options: Options, workload: 
     """
     is_own = type(system) is adapter and not options.adopted and not options.client
     return is_own and options.speed == 1 and workload in SELF_CONTAINED_WORKLOADS
+
+
+def promise_majority(
+    voters: Sequence[str], seconds: float, source: str, rejoin_seconds: float = 0.0
+) -> AvailabilityPromise:
+    """Return a built-in adapter's promise to serve without a minority of its voters."""
+    return AvailabilityPromise(
+        (MINORITY,), math.ceil(seconds), source, voters, rejoin_seconds, adds_faults=False
+    )

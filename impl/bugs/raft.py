@@ -63,6 +63,15 @@ class ForgetsVotes(Raft):
         return effects
 
 
+class WaitsForEveryVoter(Raft):
+    """An election starts only when every voter has replied to the pre-vote, so a leader that is away gets no
+    successor."""
+
+    def _start_election(self, transfer: bool = False) -> None:
+        if transfer or self._votes.keys() >= set(self.configuration.voters):
+            super()._start_election(transfer)
+
+
 class VotesTwice(Raft):
     """Bug 3. Votes are not recorded, so every candidate in a term gets one."""
 

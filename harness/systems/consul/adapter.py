@@ -17,8 +17,10 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.systems import MembershipBounds, Options, Promise
+from splitbrain.harness.systems.availability import AvailabilityPromise, has_known_timing
 from splitbrain.harness.systems.consul.search import SEARCH_SPACE
 from splitbrain.harness.systems.consul_api import promises as consul_promises
+from splitbrain.harness.systems.consul_api.availability import build_availability_promise
 from splitbrain.harness.systems.consul_api.client import ConsulKV
 from splitbrain.harness.systems.consul_api.timing import (
     PROBE_INTERVAL,
@@ -42,6 +44,8 @@ WAN_PUSH_PULL_INTERVAL = 60.0
 WAN_TCP_TIMEOUT = 30.0
 DEAD_NODE_RECLAIM_TIME = 30.0
 """Seconds for which gossip refuses a new address for a dead member (agent/consul/config.go)."""
+RAFT_TRANSPORT_TIMEOUT = 10.0
+"""Seconds for which a server waits on a connection to a lost one (agent/consul/server.go)."""
 SYNC_INTERVAL = 120.0
 """Seconds until an agent repairs a failed sync with the catalog: the anti-entropy interval of a minute, and a
 random stagger of as much again (agent/ae/ae.go)."""
@@ -174,6 +178,14 @@ class Consul(Proconsul):
             discover=max(lan.detect, lan.converge, compute_max_leaderless_seconds(options))
             + SYNC_INTERVAL
             + SLACK,
+        )
+
+    def get_availability_promise(self, options: Options, workload: str) -> AvailabilityPromise | None:
+        if not has_known_timing(self, Consul, options, workload):
+            return None
+        gossip = self._get_gossip_bounds_if_known(options)
+        return build_availability_promise(
+            options, gossip, removes_servers=True, hold_seconds=RAFT_TRANSPORT_TIMEOUT
         )
 
     def get_max_recovery_seconds(self, options: Options) -> float:

@@ -22,6 +22,7 @@ import msgspec
 from splitbrain.harness import remedies
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
+from splitbrain.harness.systems.availability import AvailabilityPromise, has_known_timing, promise_majority
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.etcd.client import EtcdKV
 from splitbrain.harness.systems.etcd.gateway import GatewayConnection, NotFound
@@ -125,6 +126,9 @@ KNOWN = (
 )
 
 LOG_PATTERNS = raft_logs.ETCD_STYLE
+
+_ELECTION_ROUNDS = 4
+"""How many rounds an election may need, because votes can split."""
 
 
 class Etcd(System):
@@ -490,6 +494,16 @@ class Etcd(System):
     def get_fault_duration_seconds(self, options: Options) -> float:
         return 6.0  # an election takes 1 to 2 s, and as long again each time that votes split
 
+    def get_availability_promise(self, options: Options, workload: str) -> AvailabilityPromise | None:
+        """Promise service without a minority. A subclass inherits no such promise."""
+        timeouts = [*map(_read_election_seconds, (options, options.apply_upgrade()))]
+        if not (all(timeouts) and has_known_timing(self, Etcd, options, workload)):
+            return None
+        # A round takes up to two timeouts. Reads queue behind one that was sent to the lost leader, until
+        # that request's timeout of 5 s and two election timeouts (ServerConfig.ReqTimeout).
+        seconds = 2 * max(timeouts) * (_ELECTION_ROUNDS + 1) + 5
+        return promise_majority(options.nodes, seconds, "from `election-timeout`")
+
     def get_max_recovery_seconds(self, options: Options) -> float:
         # An election (1 to 2 s, several if votes split), and TCP's backoff on streams that outlived a cut.
         return 15.0
@@ -521,6 +535,14 @@ def _find_member_node_name(cluster: Cluster, member: Mapping[str, Any]) -> str:
 def _convert_settings_to_flags(options: Options) -> dict[str, str]:
     """Return the settings as command-line flags."""
     return {f"--{name.lstrip('-')}": value for name, value in (options.extra or {}).items()}
+
+
+def _read_election_seconds(options: Options) -> float:
+    """Return the election timeout in the settings or in `--agent`, or 0 if a file may set it."""
+    words = " ".join([*(options.agent or ()), *map("=".join, _convert_settings_to_flags(options).items())])
+    if re.search(r"(?i)config[-_]file", words):
+        return 0.0
+    return max(map(int, re.findall(r"(?i)election[-_]timeout[= ](\d{1,9})", words)), default=1000) / 1000
 
 
 def _is_fsync_disabled(options: Options) -> bool:

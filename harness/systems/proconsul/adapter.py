@@ -19,9 +19,11 @@ import msgspec
 from splitbrain._compat.moved import NEW_BUG_NAMES
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System, await_nodes
+from splitbrain.harness.systems.availability import AvailabilityPromise, has_known_timing
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.consul_api import promises as consul_promises
 from splitbrain.harness.systems.consul_api import timing as timing
+from splitbrain.harness.systems.consul_api.availability import build_availability_promise
 from splitbrain.harness.systems.consul_api.client import (
     DATACENTERS_MAX,
     MEMBER_STATUSES,
@@ -549,6 +551,20 @@ class Proconsul(System):
 
     def membership_bounds(self, options: Options) -> MembershipBounds:
         return timing.compute_membership_bounds(options)
+
+    def get_availability_promise(self, options: Options, workload: str) -> AvailabilityPromise | None:
+        """Promise service without a minority of the servers. A subclass inherits no such promise."""
+        if not has_known_timing(self, Proconsul, options, workload):
+            return None
+        # Autopilot removes a dead server only from an even number of voters.
+        may_leave = any(
+            (one.extra or {}).get("leave_on_terminate") == "true"
+            for one in (options, options.apply_upgrade())
+        )
+        removes_servers = options.servers % 2 == 0 or may_leave or bool(options.agent)
+        return build_availability_promise(
+            options, self._get_gossip_bounds_if_known(options), removes_servers=removes_servers
+        )
 
     def get_max_recovery_seconds(self, options: Options) -> float:
         return timing.compute_max_recovery_seconds(options)

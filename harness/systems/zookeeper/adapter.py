@@ -15,6 +15,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.harness.systems import Exemption, Options, Promise, System
+from splitbrain.harness.systems.availability import AvailabilityPromise, has_known_timing, promise_majority
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.promises import add_scheduling_margin
@@ -64,6 +65,18 @@ CONFIGURATION = {
 """The entries of zoo.cfg, unless a setting overrides them."""
 
 _TIMING = ("tickTime", "initLimit", "syncLimit")
+_QUORUM_SETTINGS = (
+    "group.",
+    "weight.",
+    "server.",
+    "peerType",
+    "cnxTimeout",
+    "connectToLearnerMasterLimit",
+    "fastleader.",
+)
+"""The settings that change which servers make a quorum, or how long they take to find it."""
+_CONNECT_SECONDS = 5.0
+"""The default of `cnxTimeout`, for the connections of an election."""
 _RECONFIGURATION_SECONDS = 20.0
 """The timeout for replacing a member, which may include an election."""
 _LOOKUP_SECONDS = 0.25
@@ -188,6 +201,20 @@ class ZooKeeper(System):
             if (found := re.search(r"Zxid: (0x\w+)\nMode: leader", status))
         }
         return max(epochs, key=epochs.__getitem__, default=None)
+
+    def get_availability_promise(self, options: Options, workload: str) -> AvailabilityPromise | None:
+        """Promise service without a minority. A subclass inherits no such promise."""
+        versions = (options, options.apply_upgrade())
+        has_own_quorum = any(name.startswith(_QUORUM_SETTINGS) for name in versions[-1].extra or {})
+        if has_own_quorum or not has_known_timing(self, ZooKeeper, options, workload):
+            return None
+        # The followers notice the loss after `syncLimit`. A candidate that gets no quorum gives up after
+        # `initLimit`. Old releases wait for a connection to each lost server, and clients for a session.
+        electing = max(tick * (sync + 2 * init) for tick, init, sync in map(_parse_timing, versions)) / 1000
+        connecting = _CONNECT_SECONDS * (len(options.nodes) // 2) + ANSWER_SECONDS
+        return promise_majority(
+            options.nodes, electing + connecting, "from `tickTime`, `syncLimit` and `initLimit`"
+        )
 
     def get_max_recovery_seconds(self, options: Options) -> float:
         """Return how many seconds the ensemble may take to recover from faults.

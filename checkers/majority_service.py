@@ -1,0 +1,101 @@
+"""Checks that a connected majority serves something, in a system that has made no promise of availability.
+
+Verifies
+    that no connected majority goes without any answer for three times the declared time of a failover, and
+    at least 15 seconds. Otherwise the verdict is `unknown`, whatever the other faults showed.
+
+Does not verify
+    any promise, so the verdict is never `invalid`. See `checkers.promised_service`.
+
+Algorithm and source
+    A scan of the periods of `checkers.service_account`. A majority counts only while it is fully connected,
+    has no link to other nodes, and no fault of another sort is active. A request to a host that is no node,
+    such as a proxy, counts for the majority.
+
+Complexity
+    O(operations x log operations).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from splitbrain.checkers._common.absences import Absence, list_absences, merge_equal_periods
+from splitbrain.checkers.service_account import Service, get_service_account
+from splitbrain.harness.history import History
+from splitbrain.harness.verdict import Evidence, Verdict
+
+UNSERVED, UNASKED = "majority-unserved", "majority-unasked"
+
+_FAILOVERS = 3
+_OUTAGE_SECONDS_MIN = 15.0
+
+
+@dataclass(frozen=True, slots=True)
+class MajorityService:
+    """Checks that the majority of a system file that sets only `failover` does fail over."""
+
+    failover_seconds: float
+    nodes: Sequence[str]
+
+    @property
+    def name(self) -> str:
+        return "available"
+
+    def check(self, history: History) -> Verdict:
+        bound = max(_FAILOVERS * self.failover_seconds, _OUTAGE_SECONDS_MIN)
+        for absence, service in _iter_majorities(history, self.nodes, self.nodes, bound):
+            if service.outage < bound:
+                continue
+            at, rest = round(absence.period.begin_ns / 1e9, 3), sorted(absence.rest)
+            summary = (
+                f"While {absence.describe()}, from {at:.1f} s on, the majority {', '.join(rest)} served "
+                f"nothing for {service.outage:.1f} s, although `failover` is {self.failover_seconds:g} s."
+            )
+            details = {"at": at, "within": bound, "away": sorted(absence.away), "nodes": rest}
+            details |= {"attempts": service.attempts, "answers": service.answers}
+            advice = (
+                "To make that a failure, promise the failover in [available]. If the system has none, write "
+                "`without = []` there; if it takes longer, raise `failover`."
+            )
+            return Verdict(
+                checker=self.name,
+                valid="unknown",
+                outcome="test",
+                summary=f"{summary} {advice}",
+                evidence=[Evidence(kind=UNSERVED, summary=summary, details=details)],
+            )
+        summary = f"No connected majority was out of service for {bound:g} s."
+        return Verdict(checker=self.name, valid="valid", summary=summary)
+
+
+def find_idle_majority(
+    history: History, nodes: Sequence[str], servers: Sequence[str], seconds: float
+) -> Evidence | None:
+    """Return evidence of a majority that was connected for `seconds`, and had no success or no request."""
+    unasked = None
+    for absence, service in _iter_majorities(history, nodes, servers, seconds):
+        period = absence.period
+        together = " ".join(node for node in nodes if node in absence.rest)
+        when = f"From {period.begin_ns / 1e9:.1f} s on {together} were together for {period.seconds:.1f} s"
+        if service.attempts and not service.successes:
+            what = f"none of the {service.attempts:,} operations that their clients began succeeded meanwhile"
+            return Evidence(kind=UNSERVED, summary=f"{when}, and {what}.")
+        if not service.attempts and get_service_account(history).select(period):
+            unasked = unasked or Evidence(
+                kind=UNASKED, summary=f"{when}, but all requests went to other nodes."
+            )
+    return unasked
+
+
+def _iter_majorities(
+    history: History, nodes: Sequence[str], servers: Sequence[str], seconds: float
+) -> Iterator[tuple[Absence, Service]]:
+    account = get_service_account(history)
+    proxies = [host for host in history.nodes if host and host not in nodes]
+    for period in merge_equal_periods(account.periods):
+        for absence in list_absences(period, nodes) if period.seconds >= seconds else ():
+            if 2 * len(absence.rest.intersection(servers)) > len(servers):
+                attempts = account.select(period).on_nodes([*absence.rest, *proxies])
+                yield absence, attempts.measure(period.begin_ns, period.end_ns)

@@ -1,0 +1,223 @@
+"""Adds the faults that a promise of availability still needs after the main phase.
+
+Most faults are shorter than the promised time. Making them all longer would slow every passing run, and
+change the schedule of every seed.
+
+Rules
+-----
+1. Only the kinds of fault whose timing the user has left open are added, and only with the user's targets.
+2. A fault is repeated if it ended before the rest served. It lasts until they do, or have broken the promise.
+3. With `AvailabilityPromise.adds_faults`, each entry gets one fault that outlasts the promised time, because
+   a service may fail only after a while. Its other victims and kinds get a fault as in rule 2.
+4. The system recovers before each such fault, so that the fault neither hides nor inherits an outage.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import product
+
+from splitbrain.checkers._common.absences import Absence
+from splitbrain.checkers.promised_service import PROOF_SECONDS, JudgedAbsence, PromisedService
+from splitbrain.harness import generator as gen
+from splitbrain.harness.faults.kinds import get_fault_kind
+from splitbrain.harness.faults.survival import Survival
+from splitbrain.harness.generator import Generator, Operation
+from splitbrain.harness.history import History
+from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.systems import availability
+from splitbrain.harness.systems.availability import LEADER, ONE
+from splitbrain.harness.test import Test
+
+FAULTS_MAX = 12
+
+_FIRST_LOOK_SECONDS = 2.5
+_AMPLE_SHARE = 0.9
+"""A fault that lasted this share of the system's time for a failover should have shown one."""
+_ANY_NODE_WORDS = frozenset({ONE, "rolling", "relapse", "straggler"})
+
+
+@dataclass(frozen=True, slots=True)
+class AddedFault:
+    """A fault on some nodes, or without `nodes` on the leader."""
+
+    kind: str
+    nodes: frozenset[str] = frozenset()
+    is_repetition: bool = False
+    is_long: bool = field(default=False, compare=False)
+    """Whether it lasts beyond the promised time even if the rest serves."""
+    not_before_ns: int = field(default=0, compare=False)
+
+    def is_like(self, absence: Absence) -> bool:
+        has_victims = absence.away == self.nodes if self.nodes else absence.has_leader
+        return has_victims and any(fault.kind == self.kind for fault in absence.period.faults)
+
+    def build_start(self, all_nodes: Sequence[str]) -> Operation:
+        kind, away = get_fault_kind(self.kind), sorted(self.nodes)
+        if not away:
+            return Operation(kind.start_operation_name, LEADER)
+        if not kind.cuts:
+            return Operation(kind.start_operation_name, {"target": "+".join(away), "nodes": away})
+        rest = [node for node in all_nodes if node not in away]
+        cut = [*product(away, rest), *product(rest, away)]
+        return Operation(kind.start_operation_name, {"target": "+".join(away), "cut": cut})
+
+
+def compute_longest_absence_seconds(test: Test) -> float:
+    """Return how long an added fault and the wait before it may take, or 0 if the run adds none."""
+    promise = test.options.roles.available
+    is_fixed = test.is_simulated or test.script is not None or test.resumption is not None
+    if is_fixed or not (promise and promise.without and test.nemesis.untimed):
+        return 0.0
+    waiting = max(promise.rejoin_seconds, test.system.get_max_recovery_seconds(test.options))
+    return waiting + 2 * (promise.within_seconds + PROOF_SECONDS) + test.operation_timeout
+
+
+class AbsencePlanner:
+    """Chooses the added faults of one run, from its history so far."""
+
+    def __init__(self, test: Test) -> None:
+        assert test.options.roles.available is not None
+        self._test, self._promise = test, test.options.roles.available
+        self.checker = PromisedService(
+            self._promise, test.options, test.system.get_max_recovery_seconds(test.options)
+        )
+        self._added: set[AddedFault] = set()
+
+    def choose_fault(self, history: History) -> AddedFault | None:
+        """Return the next fault, or None if the promise is tested or broken. No fault is returned twice."""
+        promised = self.checker.find_absences(history)
+        if promised.last_fault is not None or len(self._added) >= FAULTS_MAX:
+            return None
+        judged = self.checker.judge_absences(history, promised.absences)
+        if any(one.status == "broken" for one in judged):
+            return None
+        for fault in (*self._iter_repetitions(judged), *self._iter_untried(judged)):
+            if fault not in self._added:
+                self._added.add(fault)
+                must_wait = fault.is_repetition or self._promise.rejoin_seconds
+                ready_ns = promised.find_ready_ns(fault.nodes, int(history.time[-1])) if must_wait else 0
+                return replace(fault, not_before_ns=ready_ns)
+        return None
+
+    def _iter_repetitions(self, judged: Sequence[JudgedAbsence]) -> Iterator[AddedFault]:
+        ample_seconds = _AMPLE_SHARE * self._test.system.get_fault_duration_seconds(self._test.options)
+        for one in judged:
+            absence = one.absence
+            is_ample = absence.period.seconds >= ample_seconds
+            for fault in self._iter_equivalents(absence, is_ample) if one.status != "kept" else ():
+                alike = [other for other in judged if fault.is_like(other.absence)]
+                seconds = sum(other.absence.period.seconds for other in alike)
+                if is_ample or (seconds >= ample_seconds and all(other.status != "kept" for other in alike)):
+                    yield replace(fault, is_long=self._lacks_long_fault(judged, absence.entries))
+
+    def _iter_equivalents(self, absence: Absence, is_ample: bool) -> Iterator[AddedFault]:
+        """Yield the faults that repeat an absence. The leader may be another node by now."""
+        for fault in absence.period.faults:
+            words = self._test.nemesis.untimed.get(fault.kind)
+            if words is None or fault.record.planned_seconds is not None:
+                continue
+            follows_leader = absence.has_leader and (LEADER in words or absence.away.isdisjoint(words))
+            if follows_leader:
+                yield AddedFault(fault.kind, is_repetition=True)
+            if not follows_leader or (is_ample and len(absence.away) > 1):
+                yield AddedFault(fault.kind, absence.away, is_repetition=True)
+
+    def _iter_untried(self, judged: Sequence[JudgedAbsence]) -> Iterator[AddedFault]:
+        if not self._promise.adds_faults:
+            return
+        has_leader = any(one.absence.has_leader for one in judged)
+        faults = [
+            AddedFault(kind, nodes, is_long=self._lacks_long_fault(judged, [entry]))
+            for kind in sorted(self._test.nemesis.untimed)
+            for entry in self._promise.without
+            for nodes in self._list_victims(entry, has_leader)
+            if self._is_permitted(kind, entry, nodes)
+        ]
+        for fault in sorted(faults, key=lambda one: not one.is_long):
+            if fault.is_long or not any(
+                one.status == "kept" and fault.is_like(one.absence) for one in judged
+            ):
+                yield fault
+
+    def _lacks_long_fault(self, judged: Sequence[JudgedAbsence], entries: Sequence[str]) -> bool:
+        seconds = self._promise.within_seconds + PROOF_SECONDS
+        tested = {
+            entry for one in judged if one.absence.period.seconds >= seconds for entry in one.absence.entries
+        }
+        return self._promise.adds_faults and not tested.issuperset(entries)
+
+    def _list_victims(self, entry: str, has_leader: bool) -> list[frozenset[str]]:
+        """Return the sets of nodes that test an entry. The empty set stands for the leader."""
+        options = self._test.options
+        groups: list[Sequence[str]] = []
+        if not availability.is_target(entry, options):
+            return [frozenset(options.list_replicas(entry))]
+        if entry == availability.DATACENTER:
+            return [frozenset(one.nodes) for one in options.split_by_datacenter()]
+        if entry == ONE:
+            groups = [[node] for node in options.nodes]
+        elif entry != LEADER:
+            for voters in availability.iter_voting_groups(self._promise, options):
+                if size := availability.count_losable(entry, len(voters)):
+                    groups += [voters[start : start + size] for start in range(0, len(voters), size)]
+        leader: list[frozenset[str]] = [frozenset()] if entry == LEADER or (has_leader and groups) else []
+        return [*leader, *map(frozenset, groups)]
+
+    def _is_permitted(self, kind: str, entry: str, nodes: frozenset[str]) -> bool:
+        """Return whether the user's targets include these nodes, and their loss can be judged."""
+        options, words = self._test.options, self._test.nemesis.untimed[kind]
+        hosts = set(options.client_nodes) - nodes
+        if get_fault_kind(kind).cuts:
+            hosts &= set(options.nodes)
+        spared = Survival(options.roles.survives).find_spared_nodes(options.nodes, kind)
+        if not hosts or nodes & spared or not nodes.issubset(options.nodes):
+            return False
+        if not words or entry in words or (len(nodes) <= 1 and _ANY_NODE_WORDS.intersection(words)):
+            return True
+        if not nodes:
+            return LEADER in words
+        return nodes <= {node for word in words for node in options.list_replicas(word)}
+
+
+async def inject_and_watch(
+    test: Test, driver: PhaseDriver, checker: PromisedService, fault: AddedFault, clients: Generator
+) -> Generator | None:
+    """Start the fault, and run the clients until it has a result. Return their remaining operations.
+
+    The caller heals the fault.
+    """
+
+    def is_stopped() -> bool:
+        return driver.problems.has_kind("interrupted") or driver.problems.is_fatal()
+
+    left = await driver.run_generator(clients, deadline=fault.not_before_ns, await_clients=False)
+    if left is None or is_stopped():
+        return left
+    invoked_ns = driver.now()
+    await driver.run_generator(gen.nemesis(fault.build_start(test.nodes)), await_clients=False)
+    begin_ns, full_seconds = driver.now(), checker.promise.within_seconds + PROOF_SECONDS
+    for seconds in _list_looks(full_seconds, compute_longest_absence_seconds(test), is_long=fault.is_long):
+        if left is None or is_stopped():
+            break
+        left = await driver.run_generator(
+            left, deadline=begin_ns + gen.nanoseconds(seconds), await_clients=False
+        )
+        history = driver.recorder.read_history()
+        own = [one for one in checker.find_absences(history).absences if one.period.begin_ns >= invoked_ns]
+        judged = checker.judge_absences(history, own)
+        # A broken promise gets its full time, so that a replay of the fault fails too.
+        if all(one.is_served or (one.status == "broken" and seconds >= full_seconds) for one in judged):
+            break
+        if seconds >= full_seconds + test.operation_timeout and all(one.status == "kept" for one in judged):
+            break  # its errors are the usual ones
+    return left
+
+
+def _list_looks(full_seconds: float, longest_seconds: float, *, is_long: bool) -> list[float]:
+    """Return the times at which to judge the fault. They are few, because each look reads the history."""
+    steps = [_FIRST_LOOK_SECONDS * 2**power for power in range(10)]
+    early = [] if is_long else [step for step in steps if step < full_seconds]
+    late = [full_seconds + step for step in (0.0, *steps) if full_seconds + step < longest_seconds]
+    return [*early, *late, longest_seconds]
