@@ -32,6 +32,7 @@ _EXCESS_MIN = 0.1
 """By how much the share of unserved attempts must have grown."""
 _CALM_NS, _CALM_ANSWERS = 2_000_000_000, 40
 """A calm stretch has at least this length, and so many answers from all hosts."""
+_STRAY_ERRORS = 4
 _HANG_NS = 1_500_000_000
 """After how long an attempt hangs, unless the system was slow before the faults."""
 _LATEST_ATTEMPTS = 10
@@ -144,9 +145,7 @@ class OutageFinder:
         is_served = _is_answered(attempts, end_ns) & ~is_unserved
         served_ns = attempts.began_ns[is_served]
         times_ns = np.r_[begin_ns, attempts.began_ns[is_unserved]]
-        is_calm = (np.diff(times_ns) >= _CALM_NS) & (np.diff(served_ns.searchsorted(times_ns)) > 0)
-        is_calm &= np.diff(answered_ns.searchsorted(times_ns)) >= _CALM_ANSWERS
-        for series_ns in np.split(times_ns, np.flatnonzero(is_calm) + 1):
+        for series_ns in _split_at_calm(times_ns, served_ns, answered_ns):
             since_ns, last_ns = int(series_ns[0]), int(series_ns[-1])
             deadline_ns = since_ns + self._bound_ns
             is_late = (attempts.began_ns >= deadline_ns) & (attempts.began_ns <= last_ns)
@@ -165,6 +164,19 @@ class OutageFinder:
                 yield Outage(
                     since_ns, deadline_ns, until_ns, subject.operation, unserved, count, has_ended, is_proven
                 )
+
+
+def _split_at_calm(
+    unserved_ns: NDArray[np.int64], served_ns: NDArray[np.int64], all_answered_ns: NDArray[np.int64]
+) -> list[NDArray[np.int64]]:
+    """Split the times of unserved attempts at each calm stretch. A long one may have a few stray errors."""
+    served = served_ns.searchsorted(unserved_ns)
+    is_calm = (np.diff(unserved_ns) >= _CALM_NS) & (np.diff(served) > 0)
+    is_calm &= np.diff(all_answered_ns.searchsorted(unserved_ns)) >= _CALM_ANSWERS
+    gaps = _STRAY_ERRORS + 1
+    is_long = unserved_ns[gaps:] - unserved_ns[:-gaps] >= _CALM_NS
+    is_calm[_STRAY_ERRORS:] |= is_long & (served[gaps:] - served[:-gaps] >= 2 * _CALM_ANSWERS)
+    return np.split(unserved_ns, np.flatnonzero(is_calm) + 1)
 
 
 def _select_requests(history: History, attempts: Attempts) -> Attempts:

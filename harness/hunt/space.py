@@ -37,12 +37,13 @@ from splitbrain.harness.options import (
 )
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.store.redaction import redact_setting
-from splitbrain.harness.systems import StaysAvailable, (
+from splitbrain.harness.systems import (
     Exemption,
     Operated,
     Options,
     Promise,
     Reconfigurable,
+    StaysAvailable,
     System,
     get_unknown_setting_error,
 )
@@ -367,7 +368,9 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
 
 
 def _needs_long_absences(system: System, options: Options, workload: str) -> bool:
-    promise = system.get_availability_promise(options, workload) if isinstance(system, StaysAvailable) else None
+    promise = (
+        system.get_availability_promise(options, workload) if isinstance(system, StaysAvailable) else None
+    )
     return bool(promise and promise.without and promise.adds_faults)
 
 
