@@ -89,6 +89,7 @@ nav:
       - reference/kept-failures.md
       - reference/explanations.md
       - reference/log-errors.md
+      - reference/findings.md
       - reference/checkers.md
       - reference/transactions.md
       - reference/data-types.md

@@ -24,6 +24,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.run.checking import check_history_on_shared_machine
 from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.harms import add_harms
 from splitbrain.harness.run.loop import Inspect, Observer, run_synchronously
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder
@@ -122,6 +123,7 @@ def run_and_check(run: Run, directory: Path | None, supervisor: Supervisor | Non
             results = check_history_on_shared_machine(
                 history, build(run.test), problems, run.test.nemesis.safety_only, watchers.crowding
             )
+            results = add_harms(results, history, run.test, file.parent)
     return CheckedRun(run, history, phases, results)
 
 

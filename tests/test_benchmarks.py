@@ -31,6 +31,7 @@ BENCHMARKS = {
         "restart of all",
     ),
     "gossip_scale": ("benchmarks/gossip_scale.py --agents=10 --seconds=2 --output={out}", "| 10"),
+    "harms": ("-m benchmarks.harms leaks-sockets", "1 of 1 harms"),
     "hostile": ("-m benchmarks.hostile --inputs=100", "no findings"),
     "judgement": (
         "-m benchmarks.judgement --keep={out} --check drops-writes.early.set.none.none.kill"
@@ -48,7 +49,7 @@ BENCHMARKS = {
     "mutants": ("-m benchmarks.mutants --seeds=1 --only=AdvancesMatchIndexOnSend --output={out}", "| 22 |"),
 }
 """Each with something that it prints when all went well."""
-NEED_NETNS = ("failover", "partition", "links", "soak", "watched_calls")
+NEED_NETNS = ("failover", "harms", "partition", "links", "soak", "watched_calls")
 
 
 @pytest.mark.parametrize("name", BENCHMARKS)

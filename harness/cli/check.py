@@ -409,8 +409,9 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
     from splitbrain.harness import index, store
     from splitbrain.harness.assembly import build_checkers
     from splitbrain.harness.execution.recheck import load_stored_test
-    from splitbrain.harness.results import check_and_write_results
+    from splitbrain.harness.results import write_results_and_report
     from splitbrain.harness.run.checking import check_history_and_decide_outcome, copy_run_observations
+    from splitbrain.harness.run.harms import add_harms
     from splitbrain.harness.run.problems import Problem
     from splitbrain.harness.run.speed import list_speed_problems
     from splitbrain.harness.store import file_locks
@@ -423,9 +424,11 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
         earlier = store.read_results(path)
     except FileNotFoundError:
         problems: list[Problem | store.ProblemRecord] = [*list_unfinished_problems(path), *faster]
+        results = check_history_and_decide_outcome(history, checkers, problems, safety_only)
+        results = add_harms(results, history, test, path)
         if file_locks.is_held(path / store.LOCK):  # the run goes on, and will write its own results
-            return check_history_and_decide_outcome(history, checkers, problems, safety_only)
-        results = check_and_write_results(path, history, checkers, problems, safety_only)
+            return results
+        results = write_results_and_report(path, results)
         if index.exists(root := path.resolve().parents[1]):
             index.update_or_print_error(root, sys.stderr)
         return results
@@ -435,7 +438,7 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
         checkers = build_checkers(replace(test, keeps_earlier_pass=True))
         results = check_history_and_decide_outcome(history, checkers, problems, safety_only)
     copy_run_observations(earlier, results)
-    return results
+    return add_harms(results, history, test, path)
 
 
 def _lacks_only_newer_evidence(earlier: Results, results: Results) -> bool:

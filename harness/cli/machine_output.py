@@ -152,6 +152,7 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
     from dataclasses import replace
 
     from splitbrain.harness.index.hunt import summarize
+    from splitbrain.harness.index.remarks import list_findings
     from splitbrain.harness.options.stored import suggest_trust_flag
     from splitbrain.harness.store.former_names import get_symptom_name
 
@@ -189,6 +190,10 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
         hunt["log_findings"] = [
             {"error": one.error, "trials": one.trial_count, "run": root / one.run, "log": root / one.log}
             for one in summary.log_findings
+        ]
+        hunt["findings"] = [
+            {"title": one.topic, "sentence": one.sentence, "runs": one.count, "run": root / one.run}
+            for one in list_findings(root, summary.run_directories)
         ]
         starts = summary.failed_starts.runs if summary.failed_starts else ()
         hunt["ended_waits"] = [

@@ -23,7 +23,7 @@ from splitbrain.harness.index.failures import FailureGroup as FailureGroup
 from splitbrain.harness.index.failures import format_duration as format_duration
 from splitbrain.harness.index.listing import build_hunt_failure, list_portability_findings
 from splitbrain.harness.index.problems import list_problems
-from splitbrain.harness.index.remarks import list_remarks
+from splitbrain.harness.index.remarks import list_findings
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
@@ -93,6 +93,7 @@ class HuntSummary:
     """The longest wait for the system that the cut-off has ended, if it is too long for a pass."""
     is_finished: bool = False
     ended_waits: Sequence[EndedWait] = ()
+    finding_count: int = 0
 
     @property
     def red_failures(self) -> list[FailureGroup]:
@@ -176,6 +177,8 @@ class HuntSummary:
             )
         if self.log_findings:
             counts += f" {pluralize(len(self.log_findings), 'error')} in the logs."
+        if self.finding_count:
+            counts += f" {pluralize(self.finding_count, 'finding')}."
         untried = self.describe_untried(with_names=True)
         return [counts, f"Not tried: {untried}."] if untried else [counts]
 
@@ -302,6 +305,9 @@ def summarize(record: NightRecord) -> HuntSummary:
         kept=tally_kept_failures([record]),
         run_directories=sorted(record.list_runs()),
         hang_seconds=_find_hang_seconds(record),
+        finding_count=len(
+            {title for run in record.list_first_runs() if run.trial for title in run.trial.findings}
+        ),
         ended_waits=list_ended_waits(record),
         is_finished=record.finished is not None,
         unconfirmed=[
@@ -335,8 +341,8 @@ def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) 
     ]
     blocks += format_ended_waits(summary.ended_waits, root)
     topics = [terminal.list_kept_notes(summary.kept), *list_terminal_topics(summary, root)]
-    remarks = list_remarks(root, summary.run_directories, {*summary.run_directories})
-    topics.insert(1, [remark.format_note() for remark in remarks])
+    remarks = list_findings(root, summary.run_directories)
+    topics.insert(1, [remark.format_note(root) for remark in remarks])
     findings = list_portability_findings(root, summary.run_directories)
     topics.append(terminal.list_portability_notes(root, findings))
     return terminal.format_screen(summary.format_head(), blocks, topics)

@@ -12,6 +12,7 @@ from xml.etree.ElementTree import Element, SubElement
 from splitbrain.harness.index import words
 from splitbrain.harness.index.bugs import FAILED
 from splitbrain.harness.index.digests import RunSummary
+from splitbrain.harness.index.remarks import FINDING
 from splitbrain.harness.index.view import NightView
 from splitbrain.harness.store import KEPT
 from splitbrain.harness.store.failure_kinds import format_title
@@ -47,6 +48,12 @@ def format_junit(view: NightView) -> str:
         )
         text = f"{finding.error.title}\n{finding.description}\n{finding.log}:{finding.error.line}"
         SubElement(case, "system-err").text = _sanitize_for_xml(text)
+    for remark in view.remarks:
+        if remark.label == FINDING:
+            name = _sanitize_for_xml(remark.topic)
+            case = SubElement(suite, "testcase", classname="splitbrain.findings", name=name)
+            text = f"{remark.heading}: {remark.sentence}\n{remark.run}"
+            SubElement(case, "system-err").text = _sanitize_for_xml(text)
     coverage = [f"{heading}: {text}" for one in view.hunts for heading, text in one.coverage_sections]
     if lines := [*view.fallback_notices, *coverage]:
         SubElement(suite, "system-out").text = _sanitize_for_xml("\n".join(lines))

@@ -41,7 +41,7 @@ def format_night_summary(
     progress = [terminal.wrap(text, 2) for text in words.describe_plan_progress(view)]
     of_hunts = zip(*(list_terminal_topics(hunt, view.store.root) for hunt in view.hunts), strict=True)
     topics = [untried, terminal.list_kept_notes(view.kept), doubts, progress]
-    topics.append([remark.format_note() for remark in view.remarks])
+    topics.append([remark.format_note(view.store.root) for remark in view.remarks])
     topics += [[*chain(*notes)] for notes in of_hunts]
     topics.append(terminal.list_portability_notes(view.store.root, view.portability_findings))
     head = terminal.wrap(f"{word}. {why}", 3)

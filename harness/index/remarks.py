@@ -1,4 +1,4 @@
-"""Collects the findings of runs that are not red, and what their checkers could not test."""
+"""Collects the findings of runs, and what the checkers of passing runs could not test."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from splitbrain.harness.index import terminal
 from splitbrain.harness.judge.judgement import collect_sentences
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import KEPT, StoreError, read_results
-from splitbrain.harness.store.coverage import collect_findings
+from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.secret_index import load_secrets
 from splitbrain.harness.verdict import UNTESTED
 
@@ -26,13 +26,17 @@ class Remark:
     sentence: str
     run: str
     count: int = 0
+    topic: str = ""
+    """What those sentences have in common, such as a finding's title."""
 
     @property
     def heading(self) -> str:
         return f"{self.label} in {pluralize(self.count, 'run')}"
 
-    def format_note(self) -> terminal.Note:
-        return terminal.wrap(f"{self.heading}: {self.sentence}", 4)
+    def format_note(self, root: Path) -> terminal.Note:
+        note = terminal.wrap(f"{self.heading}: {self.sentence}", 4)
+        report = root / self.run / "report.html"
+        return [*note, f"  report: {report}"] if self.label == FINDING and report.is_file() else note
 
 
 def list_remarks(root: Path, runs: Iterable[str], trials: Collection[str]) -> list[Remark]:
@@ -41,10 +45,20 @@ def list_remarks(root: Path, runs: Iterable[str], trials: Collection[str]) -> li
     for run in runs:
         for label, topic, sentence in _iter_remarks(root / run):
             if label == FINDING or run not in trials:
-                if (label, topic) not in remarks:
-                    remarks[label, topic] = Remark(label, load_secrets(root / run).hide(sentence), run)
+                known = remarks.get((label, topic))
+                if known is None or (_has_report(root / run) and not _has_report(root / known.run)):
+                    hide, count = load_secrets(root / run).hide, known.count if known else 0
+                    remarks[label, topic] = Remark(label, hide(sentence), run, count, hide(topic))
                 remarks[label, topic].count += 1
     return sorted(remarks.values(), key=lambda remark: remark.label != FINDING)
+
+
+def list_findings(root: Path, runs: Collection[str]) -> list[Remark]:
+    return list_remarks(root, runs, {*runs})
+
+
+def _has_report(directory: Path) -> bool:
+    return (directory / "report.html").is_file()
 
 
 def _iter_remarks(directory: Path) -> Iterator[tuple[str, str, str]]:
@@ -52,9 +66,9 @@ def _iter_remarks(directory: Path) -> Iterator[tuple[str, str, str]]:
         results = read_results(directory)
     except (OSError, StoreError):  # the run may have been deleted
         return
+    for title, sentence in collect_passing_findings(results.verdicts).items():
+        yield FINDING, title, sentence
     if results.counted_outcome not in KEPT:
         return
-    for title, sentence in collect_findings(results.verdicts).items():
-        yield FINDING, title, sentence
     for note in collect_sentences(results.verdicts, UNTESTED):
         yield NOT_TESTED, re.sub(r"\d[\d.,]*", "N", note), note

@@ -31,6 +31,8 @@ class TrialContext(msgspec.Struct, kw_only=True):
     """The `ImageStatistics.sign` of each failed crash image."""
     log_findings: dict[str, int] = {}
     """How many trials had each error in their logs."""
+    findings: dict[str, int] = {}
+    """The same for the title of each other finding."""
     has_started_system: bool = False
     workload: str = ""
     """The trial's workload. The `TrialRecord.workload_symptoms` of other workloads are new to it."""
@@ -65,6 +67,7 @@ class TrialContext(msgspec.Struct, kw_only=True):
             known_symptoms=sorted(symptoms),
             known_signs=sorted({one.images.sign for one in trials if one.images and one.images.sign}),
             log_findings=dict(Counter(error.name for one in trials for error in one.log_findings)),
+            findings=dict(Counter(title for one in trials for title in one.findings)),
             has_started_system=record.has_started_system(),
             share=find_needed_share(record),
             vain_sharings=sum(SHARING_IN_VAIN in one.problems for one in trials),

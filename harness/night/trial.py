@@ -19,6 +19,7 @@ from splitbrain.harness.faults.timeline import list_effective_faults, list_injec
 from splitbrain.harness.history import History
 from splitbrain.harness.night.log_templates import read_templates
 from splitbrain.harness.store import Results, read_test_record
+from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.former_names import map_symptom_names
 from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialRecord
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
@@ -75,6 +76,7 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
         hit=sorted(hit),
         tried=sorted(tried),
         log_findings=[replace(one, excerpt="") for one in results.log_findings],
+        findings=[*collect_passing_findings(results.verdicts)],
         events=sorted(happened),
         problems=sorted({one.code for one in results.problems if one.code}),
         has_files=_find_whether_nodes_wrote(directory, history) if results.operations else None,

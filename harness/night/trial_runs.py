@@ -34,6 +34,7 @@ from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.secrecy.process import hide_recent_secrets
 from splitbrain.harness.store import Results, TestRecord, calls
+from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.former_names import add_former_names
 from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.store.records import FailureRecord
@@ -175,7 +176,7 @@ class TrialRuns(EntryRuns):
     def _review(self, done: RunRecord, record: TestRecord, history: History, results: Results) -> bool:
         """Add a run's failures to its results, and return whether it shows anything new to the hunt."""
         super()._review(done, record, history, results)
-        if results.outcome in store.KEPT and not results.log_findings:
+        if results.outcome in store.KEPT and not self._count_earlier_findings(results):
             return False
         known = self.context = self.context.read_latest()
         open_keys = {standing.key for standing in results.standings if standing.status == "open"}
@@ -202,8 +203,15 @@ class TrialRuns(EntryRuns):
             own.union(known.known_symptoms).issuperset(list_keys(results))
             and open_keys.issubset(known.reported_open_keys)
             and all(one.follows or one.symptom in (*own, *known.known_causes) for one in results.failures)
-            and all(one.name in known.log_findings for one in results.log_findings)
+            and all(self._count_earlier_findings(results))
         )
+
+    def _count_earlier_findings(self, results: Results) -> list[int]:
+        """Return, for each of a run's findings, the number of earlier trials that had it."""
+        logged = [self.context.log_findings.get(one.name, 0) for one in results.log_findings]
+        return logged + [
+            self.context.findings.get(title, 0) for title in collect_passing_findings(results.verdicts)
+        ]
 
     def _record_outcome(self, done: RunRecord, directory: Path, results: Results) -> None:
         done.trial = trial.collect_statistics(directory, results, self.context.events)
@@ -218,7 +226,7 @@ class TrialRuns(EntryRuns):
         self.send_update(self.entry)
         if done.missing:
             return
-        counts = (self.context.log_findings.get(one.name, 0) for one in results.log_findings)
+        counts = self._count_earlier_findings(results)
         if results.outcome in store.KEPT and all(count >= _RUNS_PER_LOG_FINDING for count in counts):
             trial.delete_run_files_except_records(directory)
         elif not ([done] == self.entry.trial_runs and self.list_new_causes(done)):

@@ -31,6 +31,7 @@ from splitbrain.harness.report.figures import (
 from splitbrain.harness.report.figures import serialize_document as bokeh_document
 from splitbrain.harness.report.formatting import format_duration
 from splitbrain.harness.report.member_views import PoolViews
+from splitbrain.harness.report.usage import USAGE_LABELS, Usage, assign_usage_colours
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -61,13 +62,15 @@ def build_bokeh_document(
     *,
     pools: Sequence[PoolViews] = (),
     label: Callable[[str], str] = str,
+    usage: Usage | None = None,
 ) -> dict[str, Any]:
     """Draw all charts of a run, and return them as a Bokeh document of JSON values.
 
     Each chart is named after the HTML element that shows it. `seconds` is the run's length, and `marks` gives
     the style of each kind of fault. Three arguments describe the cluster over time: `bands` the status of
     each member, `answers` the datacenters that served queries, and `offsets` the nodes' clock offsets.
-    `pools` replaces `bands` with a chart for each gossip pool. `label` names a node on an axis.
+    `pools` replaces `bands` with a chart for each gossip pool. `label` names a node on an axis. `usage` has
+    the samples of the nodes' processes.
     """
     whole = max(seconds, 1e-6)
     span = BokehModel(
@@ -95,6 +98,8 @@ def build_bokeh_document(
         if rates.ok.any():
             roots.append(charts.draw_latency_quantiles(rates))
         roots += [charts.draw_throughput(rates), charts.draw_timeline(operations)]
+    if usage:
+        roots += [charts.draw_usage(usage, field) for field in USAGE_LABELS]
     if offsets:
         roots.append(charts.draw_clock_offsets(offsets))
     if bands:
@@ -294,6 +299,23 @@ class _ChartFactory:
                 )
             )
         plot.add_tooltips(drawn, "<b>@what</b><br>@when")
+        return plot
+
+    def draw_usage(self, usage: Usage, field: str) -> Figure:
+        """Draw one field of the samples, with a line for each node."""
+        label = USAGE_LABELS[field]
+        high = max(0.1, *(float(np.nanmax(columns[field])) for columns in usage.values()))
+        plot = self._new_figure(field, 170, _make_axis_range(0, high * 1.08), label=label)
+        drawn = []
+        for node, colour in assign_usage_colours(usage).items():
+            times = usage[node]["end"]
+            source = BokehDataSource({"x": times, "y": usage[node][field], "who": [node] * len(times)})
+            columns = map_glyph_attributes_to_columns("x", "y")
+            plot.add_glyph("Line", source, columns, line_color=colour, line_width=1.5)
+            drawn.append(
+                plot.add_glyph("Scatter", source, columns, size=3, fill_color=colour, line_color=colour)
+            )
+        plot.add_tooltips(drawn, f"<b>@who: @y{{0,0.[00]}} {label}</b><br>@x{{0.0}} s")
         return plot
 
     def draw_membership(

@@ -31,6 +31,7 @@ from splitbrain.harness.store import (
     paths,
     protocol_trace,
     repeats,
+    samples,
     setup_record,
 )
 from splitbrain.harness.store.public_files import PublicFiles
@@ -46,6 +47,7 @@ FILES = (
     "history.jsonl",
     protocol_trace.FILE,
     calls.FILE,
+    samples.FILE,
     setup_record.FILE,
     repeats.FILE,
     SIGHTINGS,

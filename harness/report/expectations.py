@@ -58,6 +58,8 @@ def describe_expectation(test: TestRecord | None, results: Results) -> str:
     broken = {one.checker for one in results.verdicts if one.valid == "invalid"}
     if broken == {"replicas"}:
         return "After the last fault has ended, all replicas come to hold the same data."
+    if broken == {"harm"}:
+        return "Faults cause no lasting latency, busy loop or leak, and a node exits on its stop signal."
     if broken == {"assertions"}:
         return "The system's own assertions hold."
     if not broken and any(one.code == "log-pattern" for one in results.problems):

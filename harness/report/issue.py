@@ -36,6 +36,7 @@ from splitbrain.harness.store import (
     read_results,
     redaction,
 )
+from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.failure_kinds import format_title, is_key
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.former_names import list_matching_keys
@@ -151,6 +152,7 @@ def render_issue(analysis: Analysis, variants: Sequence[str] = ()) -> str | None
         ]
         text.add_table(("number of faults", "their kinds", "reruns that failed"), rows[:_OTHER_FAULTS_MAX])
     text.add_heading("Logs")
+    _add_findings(text, analysis)
     _add_logs(text, analysis, story)
     text.add_heading("Commands and configuration")
     _add_configuration(text, run, setup)
@@ -310,6 +312,12 @@ def _add_variants(text: Document, story: Story, variants: Sequence[str]) -> None
         text.add_paragraph(f"{len(rest)} more are left out.")
     if others := [title for title in story.other_symptoms if title not in titles]:
         text.add_paragraph(f"The run also showed: {'; '.join(others)}.")
+
+
+def _add_findings(text: Document, analysis: Analysis) -> None:
+    verdicts = analysis.run.results.verdicts if analysis.run.results else []
+    for sentence in collect_passing_findings(verdicts).values():
+        text.add_paragraph(f"A finding, which did not fail the run: {sentence}")
 
 
 def _add_logs(text: Document, analysis: Analysis, story: Story) -> None:

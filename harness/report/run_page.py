@@ -20,7 +20,7 @@ from splitbrain.harness.report.run_files import (
 from splitbrain.harness.report.trust_advice import advise_on_trust
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.commands import format_published_command, make_command_portable
-from splitbrain.harness.store.coverage import collect_findings, list_untested
+from splitbrain.harness.store.coverage import collect_passing_findings, list_untested
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.public_files import PublicFiles
@@ -93,7 +93,7 @@ def _render(analysis: Analysis, *, has_issue: bool) -> str:
         tone=tone,
         why=why,
         fallback_notices=format_fallback_notices([run.test.fallback] if run.test is not None else []),
-        findings=collect_findings(run.results.verdicts) if run.results is not None else {},
+        findings=collect_passing_findings(run.results.verdicts) if run.results is not None else {},
         untested=list_untested(run.results) if run.results is not None else [],
         responses=responses.summarize_responses(run),
         log_errors=_list_log_errors(run),
@@ -150,7 +150,7 @@ def _build_report_content(analysis: Analysis) -> tuple[dict[str, Any], dict[str,
     shown: dict[str, Any] = {
         "seconds": seconds, "marks": [], "functions": [], "latencies": [], "operations": 0, "ended": {},
         "pictures": [], "steps": [], "answered_by": {}, "clocks": {}, "pools": [], "chart": None,
-        "overview": overview,
+        "overview": overview, "processes": {},
         "has": dict.fromkeys(("faults", "operations", "offences"), False), "events": 0,
     }  # fmt: skip
     if history is not None:
@@ -217,6 +217,7 @@ def _build_history_content(overview: Overview, data: dict[str, Any]) -> dict[str
     the HTML template.
     """
     from splitbrain.harness.report import charts, member_views, overview_chart, script_steps, series, shades
+    from splitbrain.harness.report.usage import assign_usage_colours, read_usage
 
     run = overview.run
     assert run.history is not None
@@ -228,6 +229,7 @@ def _build_history_content(overview: Overview, data: dict[str, Any]) -> dict[str
     pools = member_views.list_pools(history, overview.topology)
     answers = series.extract_datacenter_intervals(history)
     offsets = series.extract_clock_offsets(history)
+    usage = read_usage(run.directory, run.warnings)
     latencies = series.build_latency_table(history)
     if len(history):
         data["charts"] = charts.build_bokeh_document(
@@ -241,6 +243,7 @@ def _build_history_content(overview: Overview, data: dict[str, Any]) -> dict[str
             offsets,
             nodes,
             pools=pools,
+            usage=usage,
             label=overview.topology.label,
         )
         data["operations"] = {
@@ -272,6 +275,7 @@ def _build_history_content(overview: Overview, data: dict[str, Any]) -> dict[str
         },
         "answered_by": charts.assign_datacenter_colours(answers),
         "clocks": charts.assign_clock_colours(offsets),
+        "processes": assign_usage_colours(usage),
         "pools": pools,
         "chart": overview_chart.lay_out_chart(overview, pools),
         "has": {"faults": bool(faults), "operations": bool(len(operations.start)), "offences": False},

@@ -68,12 +68,13 @@ from splitbrain.harness.run.probe_restarts import report_probe_restarts
 from splitbrain.harness.run.problems import Problem as Problem
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder, UnwritableHistory
+from splitbrain.harness.run.sampling import Sampler
 from splitbrain.harness.run.secret_sources import SecretCollector
 from splitbrain.harness.run.setup_errors import iter_latest_errors
 from splitbrain.harness.run.setup_record import write_setup_record
 from splitbrain.harness.run.speed import accelerate_cluster, list_speed_problems
 from splitbrain.harness.run.startup import start_system
-from splitbrain.harness.store import StoreError, calls
+from splitbrain.harness.store import StoreError, calls, samples
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.chosen_load import record_chosen_load, record_recovery_bound
 from splitbrain.harness.store.records import CUT_OFF
@@ -82,6 +83,7 @@ from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import get_command_words, get_log_patterns, get_packages
 from splitbrain.harness.systems.described.system import DescribedSystem
+from splitbrain.harness.systems.finding_rules import FindingRules, get_finding_rules
 from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.systems.waiting import note_waiting, show_waiting
 from splitbrain.harness.test import OnlineChecker, Test, get_traits
@@ -101,7 +103,7 @@ from splitbrain.harness.worlds import (
     WorldWithSystemOptions,
 )
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
-from splitbrain.harness.worlds.cluster import CallWatchingCluster
+from splitbrain.harness.worlds.cluster import CallWatchingCluster, SamplingCluster
 from splitbrain.harness.worlds.errors import BEFORE_WORKLOAD, InvariantReport
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.harness.worlds.services import WorldWithServices
@@ -242,6 +244,8 @@ class _TestRunner:
         self.phases: PhaseRunner | None = None
         self._reached_speed = 1
         self._measured_writes = MeasuredWrites()
+        self._sampler: Sampler | None = None
+        self._finding_rules = FindingRules()
         self._cuttable: asyncio.Task[Any] | None = None
         """The run's task, while the cut-off may end it."""
         self._cancelled: asyncio.Task[Any] | None = None
@@ -284,6 +288,7 @@ class _TestRunner:
         if self.test.resumption is None and self.test.nemesis.startup is None:
             self._setup_status = BEFORE_WORKLOAD
         try:
+            self._read_finding_rules()
             configure_world(self.world, self.test)
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
             accept_old_names(cluster, Cluster)
@@ -305,7 +310,7 @@ class _TestRunner:
                 )
                 watch = ExitWatch(self.test, cluster, self.phases.driver, self.exits)
                 self.phases.after_recovery = watch.continue_workload
-                await self.phases.run(lambda: self._begin_history(speed, recorder))
+                await self.phases.run(lambda: self._begin_history(cluster, speed, recorder))
                 await watch.finish()
                 self._measured_writes.report_missing_writes(self.test, self.problems)
             except StoppedAtViolation:
@@ -320,6 +325,7 @@ class _TestRunner:
             self.problems.add("setup", message, code=code, status=self._setup_status)
         finally:
             self._spare_from_cutoff()
+            self._end_sampling()
             self._begin_phase("close")
             self.collector.update(cluster)
             if cluster is not None:
@@ -382,6 +388,8 @@ class _TestRunner:
         self.phase = phase
         self._pace.on_phase(phase)
         self.observer.on_phase(phase)
+        if self._sampler is not None:
+            self._sampler.on_phase(phase)
         if self.test.cluster_observer is not None and self.phases is not None:
             self.test.cluster_observer.on_phase(phase, self.phases.cluster, self.phases.driver.now)
 
@@ -465,9 +473,32 @@ class _TestRunner:
             self.directory, measured, *load, keeps_command=not self._measured_writes.are_confirmed
         )
 
-    def _begin_history(self, speed: ClusterTimeScale, recorder: Recorder) -> None:
+    def _begin_history(self, cluster: Cluster, speed: ClusterTimeScale, recorder: Recorder) -> None:
         self._record_cluster_start_time(speed, recorder)
         self._measured_writes.record_submissions(self.test, recorder)
+        if self.test.resumption is None:  # a crash image has no time before the faults to compare with
+            self._begin_sampling(cluster, recorder)
+
+    def _read_finding_rules(self) -> None:
+        try:
+            self._finding_rules = get_finding_rules(self.test.system)
+        except ValueError as error:
+            raise SetupError(f"{type(self.test.system).__name__}.{error}") from error
+
+    def _begin_sampling(self, cluster: Cluster, recorder: Recorder) -> None:
+        if isinstance(cluster, SamplingCluster):
+            self._sampler = Sampler(cluster, recorder.now)
+        elif any(self._finding_rules):
+            message = "`failing_findings` and `ignored_findings` apply only to real processes."
+            self.problems.add("untested", message, code="not-sampled")
+
+    def _end_sampling(self) -> None:
+        if self._sampler is None:
+            return
+        try:
+            samples.write(self.directory, self._sampler.stop(self._finding_rules))
+        except OSError as error:  # the cluster must still be shut down
+            self.problems.add("store", f"{samples.FILE}: {error.strerror}")
 
     async def _record_system_version(self, cluster: Cluster) -> None:
         """Ask the system for its version, and add it to the run's record."""

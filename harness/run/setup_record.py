@@ -37,6 +37,7 @@ _KEYS_WITHOUT_FILES = frozenset(
         "client",
         "settings",
         "logs",
+        "findings",
         "hunt",
         "save",
     }

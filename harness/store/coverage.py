@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from splitbrain.harness.store.records import KEPT, Results
 from splitbrain.harness.verdict import FINDINGS, Verdict
@@ -20,6 +20,12 @@ def collect_findings(verdicts: Iterable[Verdict]) -> dict[str, str]:
     return {title: str(text) for table in tables if isinstance(table, dict) for title, text in table.items()}
 
 
+def collect_passing_findings(verdicts: Sequence[Verdict]) -> dict[str, str]:
+    """Return the findings, except those that the system has turned into failures."""
+    failures = {one.summary for verdict in verdicts if verdict.valid == "invalid" for one in verdict.evidence}
+    return {title: text for title, text in collect_findings(verdicts).items() if text not in failures}
+
+
 def format_coverage_lines(results: Results, *, follows_summary: bool = True) -> list[str]:
     """Return one line with the evidence for a pass, and one line for each thing that was not tested.
 
@@ -33,5 +39,5 @@ def format_coverage_lines(results: Results, *, follows_summary: bool = True) -> 
 
 def format_log_findings(results: Results) -> list[str]:
     """Return one line for each finding, and for each error that a node logged and survived."""
-    findings = [f"finding: {sentence}" for sentence in collect_findings(results.verdicts).values()]
+    findings = [f"finding: {sentence}" for sentence in collect_passing_findings(results.verdicts).values()]
     return findings + [f"error in a log: {one.title}; {one.occurrences}" for one in results.log_findings]

@@ -119,6 +119,10 @@ KINDS: Mapping[str, FailureKind] = {
     CRASH: FailureKind("A node crashed: {}"),
     f"{NOT_RECOVERED}:unavailable": FailureKind("Did not serve during a fault"),
     NOT_RECOVERED: FailureKind("Did not recover", is_family=True),
+    "harm:latency": FailureKind("Latency stayed high after a fault"),
+    "harm:busy-loop": FailureKind("A node ran a busy loop"),
+    "harm:leak": FailureKind("Threads or descriptors grew with each fault"),
+    "harm:forced-stop": FailureKind("A graceful stop needed SIGKILL"),
     # The rest are no failures of the system, but the reasons why a run has no verdict.
     NOT_SET_UP: FailureKind("The cluster did not come up"),
     LACKS_EVIDENCE: FailureKind("Too little evidence for a pass"),

@@ -60,6 +60,8 @@ PLACES = 2
 EMBEDDED_RUN = 2
 """The archive in report.html. Its first member, format.json, holds the version. Format 1 has no scripts or
 scenarios."""
+SAMPLES = 1
+"""samples.json."""
 SIGHTINGS = 1
 """sightings.json."""
 

@@ -137,6 +137,8 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     """Likewise, `PlaceNote.tried`."""
     log_findings: list[LoggedError] = []
     """The run's `Results.log_findings`, without their excerpts."""
+    findings: list[str] = []
+    """The titles of the run's other findings."""
     failures: list[FailureRecord] = []
     """The run's `Results.failures`."""
     has_files: bool | None = None

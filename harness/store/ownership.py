@@ -45,7 +45,7 @@ RUN_FILES = (
     *("history.jsonl", "history.columns", "protocol.jsonl", "redactions.jsonl", "sightings.json"),
     *("report.html", "issue.md", "adapter.py", "workload.py", "crash.image", "unconfirmed.image"),
     *("script.json", "script.small.json", "scenario.json", "scenario.small.json", "scenario.small.txt"),
-    *("pyvenv.cfg", "__pycache__", ".pytest_cache"),
+    *("samples.json", "pyvenv.cfg", "__pycache__", ".pytest_cache"),
     *("lock", "unfinished", "restored", "nodes", "first-try"),
     *RUN_SCRATCH,
 )

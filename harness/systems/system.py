@@ -65,6 +65,10 @@ class System(Protocol, metaclass=KeepsOldNames):
 
     A report imports no user's adapter, so one that is rebuilt in another process lacks this and `leadership`.
     """
+    failing_findings: Sequence[str] = ()
+    """The kinds of finding that fail a run: "latency", "busy-loop", "leak" or "forced-stop"."""
+    ignored_findings: Sequence[str] = ()
+    """The kinds of finding that are not reported."""
     leadership: Leadership = Leadership()
     """How the report recognizes the leaders of a system that logs no Raft terms."""
     shrinking_operations: Sequence[str] = ()

@@ -66,6 +66,37 @@ class Exit:
     """The exit code, or -N after signal N. None if the world does not know it."""
 
 
+@dataclass(frozen=True, slots=True)
+class ProcessUsage:
+    """What all processes of a node use. Averages are over the time since the previous measurement."""
+
+    process: int
+    """A number that changes when the node's main process is started again."""
+    cores: float
+    """The average number of threads that ran."""
+    waiting: float
+    """The average number of threads that waited for a processor."""
+    threads: int
+    descriptors: int
+    accepted: int
+    """The open TCP connections that others have made to the node."""
+    cost_seconds: float
+    """The processor time that the measurement took."""
+
+
+@runtime_checkable
+class SamplingCluster(Protocol):
+    """A cluster that can measure its nodes' processes."""
+
+    def list_sampled_nodes(self) -> Sequence[str]:
+        """Return the nodes that can be measured, including services that get no faults."""
+        ...
+
+    async def measure_usage(self, node: str) -> ProcessUsage | None:
+        """Return the node's usage, or None if its process is not running. Raises InjectionError."""
+        ...
+
+
 DiskCondition = Literal["ordinary", "slow", "stalled", "full", "failing", "read-only"]
 
 CrashStep = Literal["written", "synced", "sent"]

@@ -17,6 +17,7 @@ from splitbrain.harness.systems.described.reading import (
     Reader,
 )
 from splitbrain.harness.systems.described.traffic import Traffic
+from splitbrain.harness.systems.finding_rules import FindingRules, parse_finding_rules
 from splitbrain.harness.systems.log_patterns import LogPatterns, compile_patterns
 from splitbrain.harness.workload_profile import find_profile
 
@@ -41,6 +42,7 @@ class GuaranteeKeys(msgspec.Struct):
     available: dict[str, Any] | None = None
     assertions: bool = False
     logs: dict[str, Any] = {}
+    findings: dict[str, Any] = {}
 
 
 class _Available(msgspec.Struct, forbid_unknown_fields=True):
@@ -74,6 +76,7 @@ class Guarantees:
     default_bounds: Sequence[str] = BOUNDS
     """The keys of the time bounds that the file does not set."""
     logs: LogPatterns | None = None
+    findings: FindingRules = field(default_factory=FindingRules)
 
 
 def read_guarantees(reader: Reader, traffic: Traffic) -> Guarantees:
@@ -106,6 +109,7 @@ def read_guarantees(reader: Reader, traffic: Traffic) -> Guarantees:
         else reader.read_seconds(top.recovery, "recovery"),
         recovery_limit_seconds=RECOVERY_LIMIT_SECONDS if top.recovery is None else None,
         logs=_read_log_patterns(reader, top.logs) if top.logs else None,
+        findings=_read_finding_rules(reader, top.findings),
     )
 
 
@@ -198,6 +202,15 @@ def _describe_promise(workload: str, model: str | None) -> str:
     if profile.reads_may_lag and (reads := _READ_PROMISES.get(model or "linearizable")):
         return f"{profile.guarantee}, and {reads}. That is the workload {workload} under {named}"
     return f"{profile.guarantee}. That is the workload {workload} under {named}"
+
+
+def _read_finding_rules(reader: Reader, table: Mapping[str, object]) -> FindingRules:
+    reader.check_keys(table, FindingRules._fields, "findings.")
+    fail, ignore = table.get("fail", ()), table.get("ignore", ())
+    try:
+        return parse_finding_rules(fail, ignore, ("findings.fail", "findings.ignore"))
+    except ValueError as error:
+        raise InvalidSystemFile(f"{reader.file}: {error}") from error
 
 
 def _read_log_patterns(reader: Reader, table: Mapping[str, object]) -> LogPatterns:

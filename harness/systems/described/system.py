@@ -65,6 +65,7 @@ class DescribedSystem(WithServices, WithClients, WithGuarantees):
             events=description.hunt.events,
         )
         self.log_patterns = description.logs
+        self.failing_findings, self.ignored_findings = description.findings
         self._version = ""
 
     def find_description_error(self, options: Options) -> str | None:

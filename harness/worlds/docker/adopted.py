@@ -291,6 +291,9 @@ class AdoptedCluster(ContainerCluster):
     async def has_busy_node(self) -> bool:
         return False  # no init of ours sees the containers' threads
 
+    def list_sampled_nodes(self) -> Sequence[str]:
+        return ()
+
     async def await_port(self, node: str, usual_port: int, timeout: float) -> str | None:
         """Wait until the node listens on a port. Return None if it does, and else say where it listens.
 

@@ -126,6 +126,9 @@ class PodCluster(RealCluster, BaseCluster):
     async def has_busy_node(self) -> bool:
         return False  # no init of ours sees the pods' threads
 
+    def list_sampled_nodes(self) -> Sequence[str]:
+        return ()
+
     async def _await_start(
         self, explain: Callable[[], Awaitable[str]], seconds: float = _POLL_SECONDS
     ) -> None:

@@ -26,7 +26,7 @@ _HEADER = struct.Struct("=IHHII")
 _ASKED = struct.Struct("=BBBxI")
 _OPEN_STATES = sum(1 << state for state in (1, 4, 5, 8))
 """The mask of the established and half-closed states in tcp_states.h."""
-_LISTENING = 1 << 10
+_ESTABLISHED, _LISTENING = 1 << 1, 1 << 10
 _ID = slice(4, 52)
 """The socket id within an inet_diag message: ports, addresses, interface and cookie."""
 _ANSWER_BYTES = 1 << 16
@@ -80,6 +80,17 @@ def count_listening_sockets() -> int:
     with suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
         for family in (socket.AF_INET, socket.AF_INET6):
             count += len([*_list_connections(kernel, family, _LISTENING)])
+    return count
+
+
+def count_accepted_connections() -> int:
+    """Return the number of established TCP connections to listening ports here, or 0 without sock_diag."""
+    count = 0
+    with suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
+        for family in (socket.AF_INET, socket.AF_INET6):
+            if ports := {socket_id[:2] for socket_id in _list_connections(kernel, family, _LISTENING)}:
+                established = _list_connections(kernel, family, _ESTABLISHED)
+                count += sum(socket_id[:2] in ports for socket_id in established)
     return count
 
 

@@ -31,6 +31,7 @@ Each message is one JSON object in one SEQPACKET datagram:
     {"op": "avoid bbr"}               use Reno for new connections, if the network namespace has BBR
     {"op": "is paused", "id": 7}      returns whether that process is stopped, if known
     {"op": "activity", "busy": ns}    returns the processor time, and whether it is more or a thread runs
+    {"op": "usage", "id": 7}          returns what all processes use, except commands other than that one
     {"op": "listeners"}               returns the number of listening TCP sockets
     {"op": "arm", "fault": {...}, "watch": as for "spawn"}
                                       set a fault at a system call (fields of `worlds.SyscallFault`)
@@ -65,6 +66,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 from splitbrain.harness.worlds import linux, resources
 from splitbrain.harness.worlds.file_calls import SyscallFault
 from splitbrain.harness.worlds.links import reset
+from splitbrain.harness.worlds.node import usage
 from splitbrain.harness.worlds.node.link_probe import LinkProbe
 from splitbrain.harness.worlds.signals import LinuxSignal
 from splitbrain.harness.worlds.skew import ClusterTimeScale, Skew
@@ -204,6 +206,7 @@ class _InitProcess:
         self._goroutines: GoroutineTracer | None = None  # the same object, if it also holds goroutines
         self._syscalls: SyscallSupervisor | None = None  # created by the first request that needs it
         self._limiter = resources.ResourceLimiter(self._signal_all_processes)
+        self._meter = usage.UsageMeter()
 
     @property
     def next_tick_ms(self) -> int | None:
@@ -287,6 +290,8 @@ class _InitProcess:
                 return self._is_paused(self._find_pid(request["id"]))
             case "activity":
                 return _measure_activity(request["busy"])
+            case "usage":
+                return self._meter.measure(self._ids.keys() - {self._find_pid(request["id"])})
             case "listeners":
                 return reset.count_listening_sockets()
             case "arm":
@@ -690,10 +695,9 @@ def _is_signal_pending(pid: int, signum: int) -> bool:
 
 def _measure_activity(busy_ns: int) -> tuple[int, bool]:
     used_ns = 0
-    for pid in filter(str.isdigit, os.listdir("/proc")):
+    for pid in usage.list_processes():
         with suppress(OSError):  # the process has exited meanwhile
-            # This is the clock that clock_getcpuclockid(3) returns.
-            used_ns += 0 if pid == "1" else time.clock_gettime_ns(~int(pid) << 3 | 2)
+            used_ns += usage.read_processor_ns(pid)
     return used_ns, used_ns > busy_ns or any(state in "RD" for _, _, state in _list_threads())
 
 

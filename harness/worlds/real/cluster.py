@@ -24,6 +24,7 @@ from splitbrain.harness.worlds import (
     make_unsupported_error,
     node_logs,
 )
+from splitbrain.harness.worlds.cluster import ProcessUsage
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.file_calls import CAPABILITY_BY_CALL, FileCallCount, SyscallFault
 from splitbrain.harness.worlds.links.reset import Connection
@@ -148,6 +149,12 @@ class RealCluster(ABC):
             return bool(has_running_thread)
 
         return any(await asyncio.gather(*map(is_busy, self._hosts.values())))
+
+    def list_sampled_nodes(self) -> Sequence[str]:
+        return [*self._hosts]
+
+    async def measure_usage(self, node: str) -> ProcessUsage | None:
+        return await self._hosts[node].measure_usage()
 
     async def stop(self, node: str, timeout: float = 10.0) -> None:
         await self._hold_down(node)

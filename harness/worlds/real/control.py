@@ -21,6 +21,7 @@ from typing import Any, BinaryIO
 
 from splitbrain.harness import limits
 from splitbrain.harness.worlds import CommandResult, Exit, InjectionError, Link, SetupError, Shape
+from splitbrain.harness.worlds.cluster import ProcessUsage
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.links.reset import Connection
 
@@ -213,6 +214,13 @@ class NodeHandle:
         host_ns: int = await self._channel.send_request_for_result({"op": "host time"})
         after_ns = time.time_ns()
         return 0 if before_ns <= host_ns <= after_ns else host_ns - (before_ns + after_ns) // 2
+
+    async def measure_usage(self) -> ProcessUsage | None:
+        """Return what the node's processes use, or None if its main process is not running."""
+        if (main := self._main) is None:
+            return None
+        fields = await self._channel.send_request_for_result({"op": "usage", "id": main})
+        return ProcessUsage(main, **fields) if self._main == main else None
 
     async def is_paused(self) -> bool | None:
         """Return whether the node's process is stopped, or None if it is not running or that is unknown."""

@@ -18,6 +18,7 @@ from splitbrain.harness.index import digests
 from splitbrain.harness.index.bugs import collect_bugs_with_status
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.index.nights import read_store
+from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.night import transfer
 from splitbrain.harness.scenarios import scenario
@@ -26,6 +27,7 @@ from splitbrain.harness.shrinking.reruns import list_rerun_scripts
 from splitbrain.harness.store import night, repeats
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.systems.memory.adapter import MemoryKV
+from splitbrain.harness.verdict import FINDINGS, Verdict
 from tests.support.night_command import last
 
 HUNT = ["hunt", "--system=memory", "--workload=set", "--nodes=3", "--rate=400", "--budget=1h", "--seed=1"]
@@ -162,6 +164,18 @@ def test_two_faults_that_met_on_the_leader_meet_again():
     failure = FailureRecord(symptom="lost-write", evidence="", at=2, seen=2)
     for one in list_rerun_scripts(base, [RecordedStep(1, step) for step in steps], failure):
         assert [step.leader for step in one.script.steps[:2]] == ["n2", None]
+
+
+def test_a_trial_with_a_finding_keeps_its_report_and_is_shown_everywhere(monkeypatch, capfd):
+    harm = Verdict(checker="harm", valid="valid", summary="", details={FINDINGS: {"A leak": "n1 leaks <b>"}})
+    monkeypatch.setattr(runner, "add_harms", lambda results, *_: amend_results(results, [harm]))
+    code, hunt, printed = run_hunt(capfd, *BRIEF, "--trials=4")
+    assert (code, [(one["title"], one["runs"]) for one in hunt["findings"]]) == (0, [("A leak", 4)])
+    assert "Finding in 4 runs: n1 leaks <b>\n  report: " in printed and "1 finding." in hunt["headline"]
+    assert list_runs_with("report.html") == [True, False, False, False]
+    assert list_runs_with("history.jsonl") == [True, True, True, False]
+    for name in ("index.html", "junit.xml"):
+        assert "n1 leaks &lt;b&gt;" in Path("store", name).read_text()
 
 
 def test_errors_in_logs_and_untried_places_are_shown_everywhere(monkeypatch, capfd):

@@ -1,0 +1,136 @@
+"""Adds the findings about harm that leaves the data right to a run's results.
+
+Rules
+-----
+1. They come from the history and samples.json alone, so `splitbrain check` finds the same.
+2. They are stored in the verdict "harm", which only a run with something to report has.
+3. A finding fails the run only if the system asks for that, and was built for the faults before it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.service_account import get_service_account
+from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.history import History
+from splitbrain.harness.judge.judgement import amend_results
+from splitbrain.harness.judge.outages import ExemptOutages
+from splitbrain.harness.run.busy_loops import find_busy_loops
+from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_timeout
+from splitbrain.harness.run.leaks import find_leaks
+from splitbrain.harness.run.rises import Harm
+from splitbrain.harness.run.slowdowns import SlowdownSearch
+from splitbrain.harness.store import ProblemRecord, Results, samples
+from splitbrain.harness.store.coverage import collect_findings
+from splitbrain.harness.systems.finding_rules import BUSY_LOOP, FORCED_STOP, LATENCY, LEAK
+from splitbrain.harness.test import Test
+from splitbrain.harness.verdict import FINDINGS, UNTESTED, Evidence, Verdict
+
+_FORCED_STOP_TITLE = "A graceful stop needed SIGKILL"
+"""The finding of `checkers.faults`, which needs no samples."""
+
+
+def add_harms(results: Results, history: History, test: Test, directory: Path) -> Results:
+    """Return the results with the findings of the run in `directory`. Raises OSError and StoreError."""
+    record = samples.read(directory)
+    if record is None or not len(history):
+        return results
+    verdict = run_checker_with_timeout(_HarmChecker(test, record, results), history, CHECK_TIMEOUT)
+    if FORCED_STOP in record.ignore:
+        results = replace(results, verdicts=[*map(_drop_forced_stop, results.verdicts)])
+    if verdict.valid == "valid" and not verdict.details:
+        return results
+    return amend_results(results, [verdict], note=verdict.details.get(UNTESTED, ""))
+
+
+@dataclass
+class _HarmChecker:
+    """The checker that runs after all others, because it needs their `results`."""
+
+    test: Test
+    record: samples.SampleRecord
+    results: Results
+    name: str = "harm"
+
+    def check(self, history: History) -> Verdict:
+        harms = [harm for harm in self._find_harms(history) if harm.kind not in self.record.ignore]
+        failing = _keep_first_of_each_title([harm for harm in harms if self._is_failure(harm)])
+        harms = _keep_first_of_each_title([*failing, *harms])
+        details: dict[str, Any] = {}
+        if harms:
+            details[FINDINGS] = {harm.title: harm.sentence for harm in harms}
+        if note := self._describe_unmeasured(history):
+            details[UNTESTED] = note
+        titles = "; ".join(harm.title for harm in harms) or "none"
+        return Verdict(
+            checker=self.name,
+            valid="invalid" if failing else "valid",
+            summary=failing[0].sentence if failing else f"Findings, which do not fail the run: {titles}.",
+            evidence=[
+                Evidence(kind=harm.kind, summary=harm.sentence, details={"node": harm.node, "at": harm.at})
+                for harm in failing
+            ],
+            details=details,
+        )
+
+    def _find_harms(self, history: History) -> Iterator[Harm]:
+        def may_block(row: int) -> bool:
+            event = history.ops[int(history.operations.invoke[row])]
+            return self.test.workload.get_blocking_seconds(Operation(event.f, event.value, key=event.key)) > 0
+
+        if not (faults := list_injected_faults(history)):
+            return
+        account, speed = get_service_account(history), self.test.options.speed
+        services = {node: _name_service(node) for node in self.record.nodes}
+        yield from SlowdownSearch(account, self.record, speed).find_harms(may_block)
+        yield from find_busy_loops(account, self.record, services, speed)
+        yield from find_leaks(account.periods, self.record, services)
+        sentence = collect_findings(self.results.verdicts).get(_FORCED_STOP_TITLE, f"{_FORCED_STOP_TITLE}.")
+        for fault in faults if FORCED_STOP in self.record.fail else ():
+            for node in sorted(fault.record.forcibly_stopped_nodes):
+                began_ns = fault.begin_ns if fault.start is None else fault.start.begun.time
+                # The SIGKILL counts as a crash, which must not excuse the stop itself.
+                yield Harm(FORCED_STOP, _FORCED_STOP_TITLE, sentence, began_ns / 1e9 - 0.001, node)
+
+    def _is_failure(self, harm: Harm) -> bool:
+        exempt = ExemptOutages.from_verdicts(self.results.verdicts, self.test.nemesis.safety_only)
+        outage = ProblemRecord(kind="recovery", message="", code=harm.kind, at=harm.at, node=harm.node)
+        return harm.kind in self.record.fail and exempt.excuse_problem(outage) is None
+
+    def _describe_unmeasured(self, history: History) -> str:
+        """Return a sentence on the kinds that should fail the run, but that it could not have shown."""
+        if get_service_account(history).periods[0].seconds < 0.5 * self.test.options.speed:
+            unmeasured, why = {LATENCY, BUSY_LOOP}, "the first fault came too early for a comparison"
+        else:
+            unmeasured, why = set(), ""
+        if not self.record.nodes:
+            unmeasured, why = unmeasured | {BUSY_LOOP, LEAK}, "these nodes' processes cannot be sampled"
+        kinds = ", ".join(kind for kind in self.record.fail if kind in unmeasured)
+        return f"The run could not look for some findings ({kinds}): {why}." if kinds else ""
+
+
+def _name_service(node: str) -> str:
+    """Return what a node has in common with its replicas, as "api" for "api-2"."""
+    return re.sub(r"^n\d+$|-?\d+$", "", node) or "a node"
+
+
+def _keep_first_of_each_title(harms: Sequence[Harm]) -> list[Harm]:
+    first: dict[str, Harm] = {}
+    for harm in harms:
+        first.setdefault(harm.title, harm)
+    return [*first.values()]
+
+
+def _drop_forced_stop(verdict: Verdict) -> Verdict:
+    findings = collect_findings([verdict])
+    if findings.pop(_FORCED_STOP_TITLE, None) is None:
+        return verdict
+    return replace(verdict, details={**verdict.details, FINDINGS: findings})
