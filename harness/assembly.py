@@ -35,8 +35,9 @@ from splitbrain.harness.store import (
 from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.systems import declared
 from splitbrain.harness.systems.abilities import AddsRequiredSettings, StaysAvailable, SurvivesSomeFaults
-from splitbrain.harness.systems.availability import AvailabilityPromise, find_unknown_entry_error
+from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.described import is_system_file
+from splitbrain.harness.systems.losable_nodes import find_unknown_entry_error
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds.catalogue import get_world_traits

@@ -19,7 +19,8 @@ from dataclasses import dataclass, replace
 
 from splitbrain.checkers.service_account import DECLINE, Period, ServiceAccount
 from splitbrain.harness.faults.timeline import LEADER_TARGETS, ClusterFaultState, Fault
-from splitbrain.harness.systems.availability import AvailabilityPromise, list_covering_entries
+from splitbrain.harness.systems.availability import AvailabilityPromise
+from splitbrain.harness.systems.losable_nodes import list_covering_entries
 from splitbrain.harness.systems.options import Options
 
 

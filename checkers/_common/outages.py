@@ -146,7 +146,7 @@ class OutageFinder:
         served_ns = attempts.began_ns[is_served]
         times_ns = np.r_[begin_ns, attempts.began_ns[is_unserved]]
         for series_ns in _split_at_calm(times_ns, served_ns, answered_ns):
-            since_ns, last_ns = int(series_ns[0]), int(series_ns[-1])
+            since_ns, last_ns = _find_onset_ns(series_ns, served_ns), int(series_ns[-1])
             deadline_ns = since_ns + self._bound_ns
             is_late = (attempts.began_ns >= deadline_ns) & (attempts.began_ns <= last_ns)
             unserved = attempts.take(is_late & is_unserved)
@@ -177,6 +177,14 @@ def _split_at_calm(
     is_long = unserved_ns[gaps:] - unserved_ns[:-gaps] >= _CALM_NS
     is_calm[_STRAY_ERRORS:] |= is_long & (served[gaps:] - served[:-gaps] >= 2 * _CALM_ANSWERS)
     return np.split(unserved_ns, np.flatnonzero(is_calm) + 1)
+
+
+def _find_onset_ns(series_ns: NDArray[np.int64], served_ns: NDArray[np.int64]) -> int:
+    """Return when a series reached half of its share of errors, so that a stray one does not antedate it."""
+    unserved = np.arange(len(series_ns))
+    attempts = unserved + served_ns.searchsorted(series_ns) - served_ns.searchsorted(series_ns[0])
+    half_share = len(series_ns) / (attempts[-1] + 1) / 2
+    return int(series_ns[np.argmin(unserved - half_share * attempts)])
 
 
 def _select_requests(history: History, attempts: Attempts) -> Attempts:

@@ -26,8 +26,8 @@ from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.history import History
 from splitbrain.harness.run.driver import PhaseDriver
-from splitbrain.harness.systems import availability
-from splitbrain.harness.systems.availability import LEADER, ONE
+from splitbrain.harness.systems.availability import DATACENTER, LEADER, ONE
+from splitbrain.harness.systems.losable_nodes import count_losable, is_target, iter_voting_groups
 from splitbrain.harness.test import Test
 
 FAULTS_MAX = 12
@@ -152,15 +152,15 @@ class AbsencePlanner:
         """Return the sets of nodes that test an entry. The empty set stands for the leader."""
         options = self._test.options
         groups: list[Sequence[str]] = []
-        if not availability.is_target(entry, options):
+        if not is_target(entry, options):
             return [frozenset(options.list_replicas(entry))]
-        if entry == availability.DATACENTER:
+        if entry == DATACENTER:
             return [frozenset(one.nodes) for one in options.split_by_datacenter()]
         if entry == ONE:
             groups = [[node] for node in options.nodes]
         elif entry != LEADER:
-            for voters in availability.iter_voting_groups(self._promise, options):
-                if size := availability.count_losable(entry, len(voters)):
+            for voters in iter_voting_groups(self._promise, options):
+                if size := count_losable(entry, len(voters)):
                     groups += [voters[start : start + size] for start in range(0, len(voters), size)]
         leader: list[frozenset[str]] = [frozenset()] if entry == LEADER or (has_leader and groups) else []
         return [*leader, *map(frozenset, groups)]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from splitbrain.harness.durations import convert_to_seconds
 from splitbrain.harness.systems import AvailabilityPromise, MembershipBounds, Options
-from splitbrain.harness.systems.availability import promise_majority
 from splitbrain.harness.systems.consul_api.features import decode_settings
 from splitbrain.harness.systems.consul_api.timing import compute_max_leaderless_seconds
+from splitbrain.harness.systems.support.majorities import promise_majority
 
 _STABILIZATION_SECONDS = 10.0
 """The default of autopilot's `server_stabilization_time`."""

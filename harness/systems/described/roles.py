@@ -9,8 +9,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.harness import limits
-from splitbrain.harness.systems.availability import LEADER, find_unknown_entry_error, is_target
+from splitbrain.harness.systems.availability import LEADER
 from splitbrain.harness.systems.described.description import Description
+from splitbrain.harness.systems.losable_nodes import find_unknown_entry_error, is_target
 from splitbrain.harness.systems.options import Options, Roles
 from splitbrain.harness.worlds import SetupError
 

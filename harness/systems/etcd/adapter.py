@@ -22,7 +22,7 @@ import msgspec
 from splitbrain.harness import remedies
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
-from splitbrain.harness.systems.availability import AvailabilityPromise, has_known_timing, promise_majority
+from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.etcd.client import EtcdKV
 from splitbrain.harness.systems.etcd.gateway import GatewayConnection, NotFound
@@ -32,6 +32,7 @@ from splitbrain.harness.systems.known import KnownResult
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.support import raft_logs
 from splitbrain.harness.systems.support.http import HttpClient, request_once
+from splitbrain.harness.systems.support.majorities import has_known_timing, promise_majority
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import (
     CONVERGENCE_SECONDS,

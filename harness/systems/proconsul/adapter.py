@@ -19,7 +19,7 @@ import msgspec
 from splitbrain._compat.moved import NEW_BUG_NAMES
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System, await_nodes
-from splitbrain.harness.systems.availability import AvailabilityPromise, has_known_timing
+from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.consul_api import promises as consul_promises
 from splitbrain.harness.systems.consul_api import timing as timing
@@ -62,6 +62,7 @@ from splitbrain.harness.systems.proconsul.search import SEARCH_SPACE, draw_setti
 from splitbrain.harness.systems.support import raft_logs
 from splitbrain.harness.systems.support.http import HttpClient, HttpResponse, request_once
 from splitbrain.harness.systems.support.keys import decode_base64_value
+from splitbrain.harness.systems.support.majorities import has_known_timing
 from splitbrain.harness.systems.support.queries import query_nodes, use_client
 from splitbrain.harness.systems.support.settings import require_fresh_reads_of_lone_server
 from splitbrain.harness.systems.unsettled import Unsettled, find_unsettled_node

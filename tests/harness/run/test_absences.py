@@ -1,0 +1,165 @@
+"""The promise of availability: who makes it, which faults a run adds for it, and real runs."""
+
+import json
+import sys
+from dataclasses import replace
+
+import pytest
+
+from splitbrain.harness import assembly, registry
+from splitbrain.harness.hunt.absences import ABSENCES
+from splitbrain.harness.hunt.session import create_hunt_record
+from splitbrain.harness.hunt.space import build_trial_space
+from splitbrain.harness.hunt.trials import generate_trials
+from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.run.absences import AbsencePlanner, compute_longest_absence_seconds
+from splitbrain.harness.systems import Options
+from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
+from splitbrain.harness.systems.described.roles import assign_roles
+from splitbrain.harness.worlds import SetupError
+from tests.support.absences import NODES, build_history, down, lose
+from tests.support.commands import ROOT, SPLITBRAIN, get_only_run, run, run_test
+
+STORE = f"""
+command = "{sys.executable} -SE {ROOT}/tests/support/fixed_primary.py {{node}} {{data}}"
+nodes = 3
+port = 8080
+rate = 30
+promises = ["register"]
+http.read = {{ request = "GET /keys/{{key}}", missing = 404 }}
+http.write = {{ request = "PUT /keys/{{key}}", body = "{{value}}" }}
+"""
+ANY_ONE = 'available = { without = ["one"], within = "2s" }'
+FOLLOWERS = 'available = { without = ["n2", "n3"], within = "2s" }'
+LONG_KILL = ("--nemesis=kill:n2[start=1 duration=2],kill:n1[start=5 duration=20]", "--time-limit=27")
+SHORT_KILLS = ("--nemesis=kill", "--time-limit=3", "--seed=1")
+NIGHTLY = pytest.mark.nightly
+
+
+def write_file(directory, keys):
+    (directory / "store.toml").write_text(STORE + keys)
+    return str(directory / "store.toml")
+
+
+def build_test(*arguments):
+    options = parse_run_options(["--world=netns", "--nodes=3", "--seed=1", *arguments])
+    return assembly.build_test(resolve.build_test_record(options, "register", options.nemesis))
+
+
+def list_added(test, history):
+    planner = AbsencePlanner(test)
+    return [
+        " ".join(sorted(fault.nodes)) or "leader"
+        for fault in iter(lambda: planner.choose_fault(history), None)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("table", "error"),
+    [
+        ('within = "2s"', "available: it needs the targets"),
+        ('without = ["one"]', "available: it needs the time"),
+        ('without = ["one"]\nwithin = "soon"', "available.within: must be a time"),
+        ('without = [1]\nwithin = "2s"', "available.without.*expected `str`"),
+        ('without = ["all"]\nwithin = "2s"', "available.without: no target, service or node 'all'"),
+        ('without = ["leader"]\nwithin = "2s"', r"needs a \[leader\] table"),
+        ('without = []\nrecovery = "2s"', "available.recovery: no such key; move it above"),
+    ],
+)
+def test_a_mistake_in_the_table_names_its_key(tmp_path, table, error):
+    with pytest.raises((InvalidSystemFile, SetupError), match=error):
+        assign_roles(read_description(write_file(tmp_path, f"[available]\n{table}")), NODES, None, None)
+
+
+@pytest.mark.parametrize(
+    ("name", "usual", "settings", "slower"),
+    [
+        ("proconsul", 10, {"performance": '{"raft_multiplier": 3}'}, 30),
+        ("consul", 20, {"performance": '{"raft_multiplier": 3}'}, 40),
+        ("etcd", 15, {"election-timeout": "5000"}, 55),
+        ("zookeeper", 18, {"tickTime": "2000"}, 108),
+    ],
+)
+def test_an_adapter_promises_only_what_follows_from_its_own_settings(name, usual, settings, slower):
+    system, options = registry.create_system(name), Options(NODES, 3)
+    promise = system.get_availability_promise
+    assert promise(options, "register").within_seconds == usual
+    assert promise(replace(options, extra=settings), "register").within_seconds == slower
+    assert promise(options, "lock") is None
+    assert promise(replace(options, adopted=True), "register") is None
+    assert type("Own", (type(system),), {})().get_availability_promise(options, "register") is None
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "added"),
+    [
+        ("kill", ["n1", "n2", "n3"]),
+        ("kill:rolling", ["n1", "n2", "n3"]),
+        ("kill:n3", ["n3"]),
+        ("kill:all", []),
+    ],
+)
+def test_each_node_that_may_be_away_is_tried_if_the_targets_include_it(tmp_path, nemesis, added):
+    test = build_test(f"--system={write_file(tmp_path, ANY_ONE)}", f"--nemesis={nemesis}")
+    assert list_added(test, build_history(lose("kill", "n3", 2, 4))) == added
+
+
+@pytest.mark.parametrize(
+    ("served", "healed", "added"), [(4, 6, []), (6, 6, ["leader"]), (3, 3, []), (20, 20, [])]
+)
+def test_a_built_in_adapter_repeats_only_an_ample_fault_without_a_result(served, healed, added):
+    steps = lose("kill", "n1", 2, healed, target="leader") + lose("kill", "n2", 22, 26)
+    assert list_added(build_test("--nemesis=kill"), build_history(steps, down(2, served))) == added
+
+
+@pytest.mark.parametrize(
+    "option",
+    ["--interval=3", "--fault-duration=1", "--world=sim", "--nemesis=kill[duration=2]", "--nemesis=none"],
+)
+def test_no_fault_is_added_to_a_fixed_timing(option):
+    assert not compute_longest_absence_seconds(build_test("--nemesis=kill", option))
+
+
+@pytest.mark.usefixtures("real_processes")
+@pytest.mark.parametrize("options", [[], ["--nemesis=pause:n1"]])
+def test_a_hunt_begins_with_a_trial_that_can_test_the_promise(tmp_path, options):
+    space = build_trial_space(
+        [f"--system={write_file(tmp_path, ANY_ONE)}", "--world=netns", *options], is_local=False
+    )
+    trial = next(generate_trials(space, create_hunt_record(space, 600, 1, None)))
+    test = assembly.build_test(resolve.build_test_record(trial.options, "register", trial.entry.nemesis))
+    assert trial.entry.plan_names == [ABSENCES] and compute_longest_absence_seconds(test)
+
+
+@pytest.mark.usefixtures("real_processes")
+@pytest.mark.parametrize(
+    ("keys", "options", "outcome"),
+    [
+        pytest.param(ANY_ONE, SHORT_KILLS, "no liveness", id="promised"),
+        pytest.param(FOLLOWERS, SHORT_KILLS, "valid", marks=NIGHTLY, id="followers"),
+        pytest.param('failover = "4s"', LONG_KILL, "unknown", marks=NIGHTLY, id="failover"),
+        pytest.param('failover = "4s"\navailable.without = []', LONG_KILL, "valid", marks=NIGHTLY, id="none"),
+    ],
+)
+def test_a_store_that_never_fails_over_is_judged_by_what_it_declares(tmp_path, keys, options, outcome):
+    found = get_only_run(run_test(tmp_path, f"--system={write_file(tmp_path, keys)}", *options))
+    assert found["outcome"] == outcome, found["summary"]
+    assert outcome == "valid" or "While n1 was dead" in found["summary"]
+    write_file(tmp_path, FOLLOWERS if keys == ANY_ONE else ANY_ONE)  # the stored run keeps its own promise
+    again = json.loads(run([*SPLITBRAIN, "check", "--json", found["path"]], tmp_path).stdout)["runs"][0]
+    assert again["outcome"] == outcome
+
+
+@NIGHTLY
+@pytest.mark.usefixtures("real_processes")
+def test_proconsul_without_a_successor_fails_beside_kills_of_followers(tmp_path):
+    options = ("--workload=register", "--nemesis=kill:leader,kill:one", "--bug=WaitsForEveryVoter")
+    found = get_only_run(run_test(tmp_path, *options))
+    assert found["outcome"] == "no liveness" and "After the promised 10 s" in found["summary"]
+
+
+@pytest.mark.parametrize(("bug", "outcome"), [([], "valid"), (["--bug=WaitsForEveryVoter"], "no liveness")])
+def test_proconsul_keeps_its_promise_in_the_simulator(tmp_path, bug, outcome):
+    options = ("--world=sim", "--workload=register", "--nodes=3", "--rate=20", "--seed=1", *bug)
+    found = get_only_run(run_test(tmp_path, *options, "--nemesis=pause:leader[start=2 duration=14]"))
+    assert found["outcome"] == outcome, found["summary"]
