@@ -55,6 +55,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         *("harness.limits", "harness.terminal", "harness.errors", "harness.old_messages"),
         *("harness.faults.timeline", "harness.faults.kinds", "harness.faults.operations"),
         "harness.faults.replayed",
+        *("harness.systems.availability", "harness.systems.losable_nodes", "harness.systems.options"),
         "harness.judge.recovery",
     ),
     "checkers/unpromised.py": (  # the released entry points of the judge
@@ -66,6 +67,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/run/evidence.py": ("harness", "checkers.evidence", "checkers.deadlines"),
     "harness/test.py": ("harness", "checkers.evidence.requirement"),
     "harness/cli/check.py": OURS,
+    "harness/run/absences.py": ("harness", "checkers.promised_service", "checkers._common.absences"),
     "harness/plugin.py": OURS,
     "harness/night/plan.py": OURS,
     "harness/cli/doctor.py": ("harness", "nemesis"),

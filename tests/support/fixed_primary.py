@@ -40,7 +40,8 @@ class Handler(BaseHTTPRequestHandler):
                 status, body = perform(self.command, self.path, body)
                 self.wfile.write(b"HTTP/1.0 %d X\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body))
 
-    do_PUT = do_GET
+    def do_PUT(self):
+        self.do_GET()
 
 
 ThreadingHTTPServer.request_queue_size = 128

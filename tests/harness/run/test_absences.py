@@ -158,6 +158,7 @@ def test_proconsul_without_a_successor_fails_beside_kills_of_followers(tmp_path)
     assert found["outcome"] == "no liveness" and "After the promised 10 s" in found["summary"]
 
 
+@NIGHTLY
 @pytest.mark.parametrize(("bug", "outcome"), [([], "valid"), (["--bug=WaitsForEveryVoter"], "no liveness")])
 def test_proconsul_keeps_its_promise_in_the_simulator(tmp_path, bug, outcome):
     options = ("--world=sim", "--workload=register", "--nodes=3", "--rate=20", "--seed=1", *bug)
