@@ -55,8 +55,10 @@ def build_sections(view: NightView) -> dict[str, list[Card]]:
         elif not tally.failed:
             heading = FIXED if tally.kept.status == "fixed" else HEADINGS["open"]
             sections[heading].append(_build_kept_card(tally))
-    sections[NO_VERDICT] += [_build_wait_card(view, wait) for wait in list_ended_waits(*view.records)]
-    sections[NO_VERDICT] += [_build_doubt_card(view, bug) for bug in view.doubts]
+    waits = {wait.folder: wait for wait in list_ended_waits(*view.records)}
+    doubts = [bug for bug in view.doubts if not all(run.run in waits for run in bug.runs)]
+    sections[NO_VERDICT] += [_build_wait_card(view, wait) for wait in waits.values()]
+    sections[NO_VERDICT] += [_build_doubt_card(view, bug) for bug in doubts]
     for bug in view.absent_failures:
         if not is_old_fix(view, bug):
             sections[FIXED if bug.status == "fixed" else NOT_SEEN].append(_build_absent_card(view, bug))

@@ -51,6 +51,7 @@ SYMBOLS: Mapping[Tone, str] = {"good": "✓", "kept": "✓", "bad": "✗", "doub
 
 NOT_ENDED = "It had not ended when this was written. If it no longer runs, it was killed."
 
+_STILL_MISSING = "Undecided: work or a service was still missing"
 NOTHING_TESTED = "Nothing was tested"
 """The headline of a night in which no client operation was attempted."""
 
@@ -59,6 +60,8 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
     """Return the night's headline, the tone that selects its colour, and a sentence that counts the runs'
     outcomes."""
     runs, absent = view.runs, view.absent_failures
+    if not runs and list_ended_waits(*view.records):
+        return _STILL_MISSING, "doubt", "No run has come to a verdict."
     if not runs and view.planned is not None and not _has_unfinished_entries(view.planned):
         return NOTHING_TESTED, "doubt", "No run has come to a verdict."
     if not runs:
@@ -72,7 +75,7 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
     if any(failure.status != "open" for failure in view.failures):
         word, tone = counts, "bad"
     elif list_ended_waits(*view.records):
-        word, tone = "Undecided: work or a service was still missing", "doubt"
+        word, tone = _STILL_MISSING, "doubt"
     elif doubts and not any(run.operations for run in runs):
         word, tone = NOTHING_TESTED + " so far" * view.is_running, "doubt"
     elif (

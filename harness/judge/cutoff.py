@@ -2,6 +2,7 @@
 
 A wrong response stays a failure. What is only missing or late is in doubt, because the rest of the run might
 have shown it. So is a kind of violation that splitbrain does not know, whose checker may need final reads.
+An outage that had already outlasted its deadline stays a failure.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from splitbrain.harness.judge import causes
 from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.failure_kinds import KINDS_BY_SOURCE, LOST_WRITE, get_row, join_key
 from splitbrain.harness.store.records import CUT_OFF
-from splitbrain.harness.verdict import EXCUSED_BY, Verdict
+from splitbrain.harness.verdict import EXCUSED_BY, OUTAGE_PROVEN_AT, Verdict
 
 _SOUND_ON_PREFIX = ("linearizable", "transactions", "unique-ids", "bank", "counter", "lifecycle")
 _ABSENCES = (LOST_WRITE, "missing-ids", "not-converged", "not-empty", "stream:vanished")
@@ -27,6 +28,8 @@ def is_sound_on_prefix(verdict: Verdict) -> bool:
 def doubt_if_cut_off(verdict: Verdict, problems: Sequence[ProblemRecord], history: History) -> Verdict:
     """Return the verdict without the violations that the early end of its run can explain."""
     if verdict.valid != "invalid" or all(problem.code != CUT_OFF for problem in problems):
+        return verdict
+    if OUTAGE_PROVEN_AT in verdict.details:
         return verdict
     if verdict.outcome != "liveness" and "recovery" not in verdict.details.get(EXCUSED_BY, ()):
         has_final_reads = any(begun.f == COMPARE for begun, _ in history.nemesis)

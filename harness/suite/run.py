@@ -83,6 +83,7 @@ class PromiseTestRun:
         record_outcome(self._properties, self._record.name, directory, results)
         record_start(self._config, self._test, results)
         if _is_interrupted(results):
+            self._print_what_was_missing(directory, results)
             pytest.exit(f"interrupted; {self._record.name} so far: {results.outcome}, see {directory}")
         xfail_if_open(results)
         if results.outcome == "allowed":
@@ -93,6 +94,14 @@ class PromiseTestRun:
     def keep(self) -> None:
         """Perform the run, and fail the test if a promise was broken. This is an older name of `run`."""
         self.run()
+
+    def _print_what_was_missing(self, directory: Path, results: Results) -> None:
+        """Print the lines on service of an interrupted run, which gets no summary from pytest."""
+        from splitbrain.harness.report.overview import read_service_lines
+
+        capture: Any = self._config.pluginmanager.getplugin("capturemanager")
+        with capture.global_and_fixture_disabled():
+            sys.stdout.writelines(f"{line}\n" for line in read_service_lines(directory, results))
 
     def _execute_run(self) -> tuple[Path, Results]:
         """Execute the run with pytest's capture disabled, so that its progress is visible."""
