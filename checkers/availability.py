@@ -32,6 +32,9 @@ from splitbrain.harness.faults.timeline import find_last_heal_time_ns, is_fault_
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import UNTESTED, Evidence, Verdict
 
+_NEXT_ATTEMPT_NS = 1_000_000_000
+"""How soon after the deadline a success must begin, in order to count despite earlier errors."""
+
 _CONDITIONAL = frozenset(
     {
         "access",
@@ -103,8 +106,8 @@ class Availability:
             tried = healed.between(heal, bound + 1)
             if (seconds := tried.measure(heal, bound).first_success) is not None:
                 recovered[node] = seconds
-            elif self._begins_with_prompt_success(healed):
-                recovered[node] = round((int(healed.ended_ns[0]) - heal) / 1e9, 3)
+            elif (success_ns := self._find_prompt_success_ns(healed, bound)) is not None:
+                recovered[node] = round((success_ns - heal) / 1e9, 3)
                 note = f"{node} was asked too late to test the bound on recovery: raise --rate."
                 details.setdefault(UNTESTED, []).append(note)
             elif (
@@ -146,10 +149,15 @@ class Availability:
             details=details,
         )
 
-    def _begins_with_prompt_success(self, attempts: Attempts) -> bool:
-        if not attempts or attempts.result[0] != SUCCESS:
-            return False
-        return int(attempts.ended_ns[0] - attempts.began_ns[0]) < self.response_seconds * 1e9
+    def _find_prompt_success_ns(self, attempts: Attempts, deadline_ns: int) -> int | None:
+        """Return when a node first served, if it did so at its first chance after the heal or deadline."""
+        successes = attempts.take(attempts.result == SUCCESS)
+        if not successes:
+            return None
+        began_ns, ended_ns = int(successes.began_ns[0]), int(successes.ended_ns[0])
+        is_next = began_ns <= deadline_ns + _NEXT_ATTEMPT_NS and not attempts.between(deadline_ns, began_ns)
+        is_prompt = ended_ns - began_ns < self.response_seconds * 1e9
+        return ended_ns if is_prompt and (is_next or attempts.result[0] == SUCCESS) else None
 
     def _build_unrecovered_node_evidence(
         self, history: History, node: str, tried: Attempts, heal: int, since: str
@@ -184,7 +192,9 @@ def _may_have_recovered_in_time(history: History, attempts: Attempts, deadline_n
     if not len(successes_ns) or successes_ns[0] <= deadline_ns:
         return False
     earlier = attempts.between(0, int(successes_ns[0]))
-    late = earlier.take(earlier.ended_ns >= deadline_ns)
+    # A request that was lost earlier times out, however soon the node recovers.
+    was_lost = earlier.has_code(ErrorCode.TIMEOUT) & (earlier.began_ns < deadline_ns)
+    late = earlier.take((earlier.ended_ns >= deadline_ns) & ~was_lost)
     is_conditional = np.array([f in _CONDITIONAL for f in history.fs])[history.operations.f[late.row]]
     may_be_healthy = is_conditional | late.has_code(ErrorCode.NOT_SENT, ErrorCode.CONFLICT)
     return bool((late.is_refused & may_be_healthy & ~late.has_code(ErrorCode.NO_CONNECTION)).all())

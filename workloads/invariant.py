@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers._invariant.run import ON_REPLICA, Run, get_check_name, get_replica
 from splitbrain.checkers._invariant.violations import list_unfinished_work
+from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import Requirement
 from splitbrain.checkers.invariant import (
@@ -122,6 +123,21 @@ class InvariantWorkload(Workload):
         checks = [_build_check(invariant, name, [*invariant.checks], "early") for name in counts]
         return CountWatch(checks, gen.nanoseconds(test.time_limit))
 
+    def build_wait_for_skew(self, test: Test, history: History, seconds: float) -> Source:
+        """Return more checks, if work is missing that the nodes' clocks can delay by `seconds`."""
+        invariant, run = _get_invariant(test), Run(history)
+        checks = [replace(one, value={**one.value, "skew": seconds}) for one in _build_round(test)]
+        wait: Source
+        if list_unfinished_work(run, run.polls):
+            end_ns = int(history.time[-1]) + gen.nanoseconds(seconds)
+            wait = Overtime(run, run.polls, checks, 0, end_ns)
+        elif _has_stalled_count(run):
+            wait = gen.sleep(seconds)
+        else:
+            return None
+        limit_ns = gen.nanoseconds(_compute_settling_seconds(invariant))
+        return gen.then(wait, _CheckGenerator(invariant, checks, test.final_thread_count, limit_ns, ()))
+
     def build_overtime(self, test: Test, read_history: Callable[[], History]) -> Source:
         """Return a longer wait, if only a default bound would blame the application for something new."""
         invariant, run = _get_invariant(test), Run(history := read_history())
@@ -139,8 +155,9 @@ class InvariantWorkload(Workload):
         steps += [Operation(TRICKLE, key=name) for name in invariant.operations]
         first_id = secrets.choice(TRICKLE_IDS[: len(TRICKLE_IDS) // 2 : GROUP_SIZE])
         limit_ns = gen.nanoseconds(_compute_settling_seconds(invariant))
+        seconds = allow_for_backoff(history, OVERTIME_SECONDS)
         return gen.then(
-            Overtime(run, polls, steps, first_id, int(history.time[-1]) + gen.nanoseconds(OVERTIME_SECONDS)),
+            Overtime(run, polls, steps, first_id, int(history.time[-1]) + gen.nanoseconds(seconds)),
             _CheckGenerator(invariant, checks, test.final_thread_count, limit_ns, ()),
         )
 
@@ -163,6 +180,11 @@ def _get_invariant(test: Test) -> Invariant:
     if not isinstance(invariant := getattr(test.system, "invariant", None), Invariant):
         raise SetupError("the workload invariant needs a system file with [operations] and [checks]")
     return invariant
+
+
+def _has_stalled_count(run: Run) -> bool:
+    counts = {key: poll.result.count for key, poll in run.before_last_submit.items()}
+    return any(one is not None and one == run.polls.latest[key].result.count for key, one in counts.items())
 
 
 def _build_page_probe(test: Test, run: Run) -> Source:

@@ -56,9 +56,12 @@ class Query(msgspec.Struct, frozen=True, omit_defaults=True):
     """All operations that get the ID of an earlier one."""
     gone: list[str] = []
     """Those of them that take the ID out of this listing."""
+    skew: float = 0.0
+    """The seconds by which the nodes' clocks can delay work. The run has waited so much longer."""
 
     def describe_within(self) -> str:
-        return ", ".join(filter(None, (f"{self.within:g} s", self.within_origin)))
+        allowance = f"plus {self.skew:g} s of clock skew" if self.skew else ""
+        return ", ".join(filter(None, (f"{self.within:g} s", self.within_origin, allowance)))
 
 
 class Result(msgspec.Struct, frozen=True, omit_defaults=True):

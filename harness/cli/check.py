@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.test import Checker
 
 _DEFAULT_MODEL = "cas-register"
-_VERDICTS_OF_0_4_0 = 3
+_VERDICTS_OF_0_4_0_AND_0_5_0 = (3, 4)
 
 
 def add_check_command(commands: Any) -> None:
@@ -442,15 +442,15 @@ def _check_stored_run(path: Path, history: History, *, untrusted: bool, own_code
 
 
 def _lacks_only_newer_evidence(earlier: Results, results: Results) -> bool:
-    """Return whether a pass of 0.4.0 lacks evidence, but shows no failure.
+    """Return whether a pass of 0.4.0 or 0.5.0 lacks evidence, but shows no failure.
 
-    That release ended a recovery at its first success, so its runs could not resolve today's doubts.
+    Those releases ended a recovery after a few successes, so their runs could not resolve today's doubts.
     """
     from splitbrain.harness.store import KEPT
 
-    was_pass = earlier.format == _VERDICTS_OF_0_4_0 and earlier.outcome in KEPT
+    was_pass = earlier.format in _VERDICTS_OF_0_4_0_AND_0_5_0 and earlier.outcome in KEPT
     undecided = [one.checker for one in results.verdicts if one.valid == "unknown" and one.excuse is None]
-    return was_pass and results.outcome == "unknown" and "evidence" in undecided
+    return was_pass and results.outcome == "unknown" and not {"evidence", "service"}.isdisjoint(undecided)
 
 
 # --- splitbrain export ---------------------------------------------------------------------------------

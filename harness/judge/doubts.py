@@ -8,7 +8,7 @@ Rules
 3. A checker's time bound cannot be extended. If one is missed on a saturated machine, the run has no verdict.
    The exception is a verdict with a control (`harness.verdict.CONTROLLED`).
 4. An application that is still not answering on a saturated machine may not have finished its work. So a
-   check's unwanted rows and missing IDs prove nothing then.
+   check's unwanted rows and missing IDs prove nothing then. Nor do they under a clock skew too large to await.
 """
 
 from __future__ import annotations
@@ -44,6 +44,10 @@ PRECAUTIONS = ("speed", "clock")
 
 OVERLOADED = "overloaded"
 """The status of a problem if the system still did not serve, and the processors were saturated."""
+
+CLOCK_SKEW = "clock-skew"
+"""The code of the problem that unfinished work may only be due after the run."""
+_SKEWED = Excuse("doubt", CLOCK_SKEW, "This proves nothing, because a clock fault may have delayed the work.")
 
 UNCLEAR_RESPONSES: Mapping[str | None, tuple[str, str]] = {
     ErrorCode.UNFAMILIAR_RESPONSE: (
@@ -136,7 +140,8 @@ def downgrade_unreliable_verdict(verdict: Verdict, problems: Sequence[ProblemRec
     excuses = _list_excusing_problem_kinds(verdict)
     if may_show_unfinished_work(verdict) and any(one.status == OVERLOADED for one in problems):
         excuses = [*excuses, "crowded", "recovery"]
-    if (doubt := _find_doubt(excuses, problems)) is None:
+    is_skewed = may_show_unfinished_work(verdict) and any(one.code == CLOCK_SKEW for one in problems)
+    if (doubt := _SKEWED if is_skewed else _find_doubt(excuses, problems)) is None:
         return verdict
     summary = f"{doubt.reason.removesuffix('.')}: {verdict.summary}"
     return msgspec.structs.replace(verdict, valid="unknown", summary=summary, excuse=doubt)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.checkers.deadlines import allow_for_backoff
+from splitbrain.checkers.deadlines import allow_for_backoff, compute_skew_seconds
 from splitbrain.checkers.evidence.detection import FailureOutlastsBound
 from splitbrain.checkers.evidence.operations import OperationsRecover, ServiceCollector, classify_operation
 from splitbrain.checkers.evidence.requirement import (
@@ -84,6 +84,11 @@ def _list_completions_since(driver: PhaseDriver, heal_ns: int, concurrency: int)
 def extend_default_deadline(driver: PhaseDriver, seconds: float) -> float:
     """Return the longest wait for a recovery, with the time for backoff. This reads the whole history."""
     return allow_for_backoff(driver.recorder.read_history(), seconds)
+
+
+def measure_skew_seconds(test: Test, history: History, at_ns: int) -> float:
+    """Return by how much the nodes' clocks can delay the work that is under way at this time."""
+    return round(compute_skew_seconds(history, len(test.nodes), at_ns), 1)
 
 
 class EvidenceCollection:

@@ -8,7 +8,9 @@ from typing import Protocol, runtime_checkable
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, Operation, Source
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.judge.doubts import CLOCK_SKEW
 from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.run.evidence import extend_default_deadline, measure_skew_seconds
 from splitbrain.harness.run.lateness import note_missed_default
 from splitbrain.harness.run.old_data import revisit_old_data
 from splitbrain.harness.run.slow_reads import GrowingTimeout
@@ -20,6 +22,7 @@ from splitbrain.harness.worlds import Cluster
 
 FINAL_TIMEOUT = 30.0
 """Seconds that the final operations may take together."""
+_SKEW_SECONDS_MAX = 600.0
 _RATE_MIN = 5.0
 """A measured rate may be so low that the final reads would not end in time."""
 _TIMEOUT_FACTOR_MAX = 8
@@ -38,6 +41,13 @@ class AwaitsLateWork(Protocol):
     """A workload that may wait longer after its final operations, to tell late work from lost work."""
 
     def build_overtime(self, test: Test, read_history: Callable[[], History]) -> Source: ...
+
+
+@runtime_checkable
+class AwaitsSkewedWork(Protocol):
+    """A workload whose deadline for late work is extended by the skew of the nodes' clocks."""
+
+    def build_wait_for_skew(self, test: Test, history: History, seconds: float) -> Source: ...
 
 
 class ConvergenceWatch(Protocol):
@@ -65,6 +75,7 @@ async def run_final_phase(
 ) -> None:
     """Perform the workload's final operations, such as final reads, on every running node."""
     driver.begin_phase("final")
+    began_ns = driver.now()
     if has_recovered and test.resumption is None:
         await revisit_old_data(test, driver)
     running = {node for node in test.options.client_nodes if cluster.is_process_running(node)}
@@ -76,12 +87,37 @@ async def run_final_phase(
         await _run_final_operations(test, driver, build_final_operations_for_clientless_nodes(test, running))
     is_over = driver.problems.is_fatal() or driver.problems.has_kind("recovery", "no-success", "interrupted")
     if isinstance(test.workload, AwaitsLateWork) and not is_over:
-        overtime = test.workload.build_overtime(test, driver.recorder.read_history)
-        await _run_final_operations(test, driver, gen.clients(overtime))
+        await _await_late_work(test, test.workload, driver, began_ns)
     is_eventual = test.promise is not None and test.promise.is_eventual
     if is_eventual and isinstance(test.workload, Converging) and not driver.problems.is_fatal():
         watch = test.workload.watch_convergence(test, driver.recorder.read_history())
         await _read_until_converged(test, cluster, driver, watch, running)
+
+
+async def _await_late_work(test: Test, workload: AwaitsLateWork, driver: PhaseDriver, began_ns: int) -> None:
+    """Extend any deadline by the skew of the clocks, and then a default one by the workload's overtime."""
+    history, problems = driver.recorder.read_history(), driver.problems
+    skew = measure_skew_seconds(test, history, began_ns)
+
+    def build_wait_for_skew() -> Source:
+        if not isinstance(workload, AwaitsSkewedWork):
+            return None
+        return workload.build_wait_for_skew(test, driver.recorder.read_history(), skew)
+
+    if 0 < skew <= _SKEW_SECONDS_MAX:
+        await _run_final_operations(test, driver, gen.clients(build_wait_for_skew()), extra_seconds=skew)
+        if problems.is_fatal() or problems.has_kind("no-success", "interrupted"):
+            return
+        history = driver.recorder.read_history()
+    if (overtime := workload.build_overtime(test, lambda: history)) is not None:
+        backoff = extend_default_deadline(driver, 0.0)
+        await _run_final_operations(test, driver, gen.clients(overtime), extra_seconds=backoff)
+    if skew > _SKEW_SECONDS_MAX and build_wait_for_skew() is not None:
+        message = (
+            f"Work is unfinished, but a clock fault can delay it by {skew:.0f} s, and a run waits at most "
+            f"{_SKEW_SECONDS_MAX:g} s for that. Repeat the run without the clock fault."
+        )
+        problems.add("doubt", message, code=CLOCK_SKEW)
 
 
 async def read_on_each_node(test: Test, driver: PhaseDriver, reads: Sequence[Operation]) -> None:
@@ -122,13 +158,18 @@ async def _read_until_converged(
 
 
 async def _run_final_operations(
-    test: Test, driver: PhaseDriver, source: Source, on_completion: Callable[[Op], None] = lambda event: None
+    test: Test,
+    driver: PhaseDriver,
+    source: Source,
+    on_completion: Callable[[Op], None] = lambda event: None,
+    *,
+    extra_seconds: float = 0.0,
 ) -> None:
     unserved = driver.problems.has_kind("recovery")
     # A node that has not recovered in time is asked once more, and not for long.
     seconds = min(FINAL_TIMEOUT, 2 * test.operation_timeout) if unserved else FINAL_TIMEOUT
     if isinstance(test.workload, HasLongFinalPhase) and not unserved:
-        seconds += test.workload.get_final_seconds(test)
+        seconds += test.workload.get_final_seconds(test) + extra_seconds
     deadline = driver.now() + gen.nanoseconds(seconds)
     outcomes = LastCompletionTracker()
     may_grow = isinstance(test.system, DescribedSystem) and not unserved
