@@ -62,12 +62,13 @@ class ShortfallWatch:
 
     def is_undecided(self, bound_ns: int, deadline_ns: int) -> bool:
         """Return whether errors come and go, and too few came after the deadline to judge them."""
-        counts = []
+        decided = []
         for tally in self._list_awaited():
             if tally.shortfall.debt and tally.shortfall.relapses >= recovery.ATTEMPTS_MIN:
                 due_ns = max(deadline_ns, tally.errors_ns[0] + bound_ns)
-                counts.append(sum(at_ns > due_ns for at_ns in tally.errors_ns[-_LATE_ERRORS:]))
-        return bool(counts) and max(counts) < _LATE_ERRORS
+                late = sum(at_ns > due_ns for at_ns in tally.errors_ns[-_LATE_ERRORS:])
+                decided.append(late == _LATE_ERRORS and tally.shortfall.is_significant)
+        return bool(decided) and not any(decided)
 
     def _list_awaited(self) -> list[_Tally]:
         return [tally for tally in self._tallies.values() if self._count < tally.awaited_until]
@@ -85,7 +86,7 @@ class ShortfallWatch:
                 tally.errors_ns.clear()
             tally.errors_ns.append(completion.time)
             shortfall.record_error(is_relapse=was_answered)
-            if shortfall.standard.is_missed(shortfall.answers, shortfall.answers + shortfall.errors):
+            if shortfall.is_significant:
                 self.served_ns = completion.time
         tally.awaited_until = 0
         if tally.answers or completion.f in self._progress.functions:

@@ -87,19 +87,16 @@ class Stretch:
             return "failed"
         if not (self.is_significant and self.standard.is_still_missed(len(late) - late_errors, len(late))):
             return None
-        if self.standard.was_better(self.answers, len(self.attempts)):
-            return "failed"
-        return "doubtful" if self.standard.is_far_missed(self.answers, len(self.attempts)) else None
+        return "failed" if self.standard.was_better(self.answers, len(self.attempts)) else "doubtful"
 
     def is_unresolved(self) -> bool:
         """Return whether the subject had answered again, but served worse than before when the run ended."""
         if not (self.relapses and self.may_go_on and self._is_steady()):
             return False
         duration_ns = int(self.attempts.began_ns[-1]) - self.since_ns
-        if duration_ns >= self.bounds.bound_ns and self.is_outage:
-            return True  # at a low rate, the attempts are too few for more than doubt
-        is_worse = self.is_significant and self.standard.is_far_missed(self.answers, len(self.attempts))
-        return is_worse and duration_ns >= self.bounds.bound_ns / 2
+        if duration_ns >= self.bounds.bound_ns:  # at a low rate, the attempts are too few for more than doubt
+            return self.standard.is_still_missed(self.answers, len(self.attempts))
+        return self.is_significant and duration_ns >= self.bounds.bound_ns / 2
 
     def _is_steady(self) -> bool:
         """Return whether the errors are spread over the stretch, and not just one part of the subject's."""

@@ -8,7 +8,7 @@ Rules
 3. A checker's time bound cannot be extended. If one is missed on a saturated machine, the run has no verdict.
    The exception is a verdict with a control (`harness.verdict.CONTROLLED`).
 4. An application that is still not answering on a saturated machine may not have finished its work. So a
-   check's unwanted rows and missing IDs prove nothing then. Nor do they under a clock skew too large to await.
+   check's unwanted rows and missing IDs prove nothing then. Nor do they under a very large clock skew.
 """
 
 from __future__ import annotations

@@ -131,13 +131,9 @@ class Standard:
         return self.compute_chance(answers, attempts) < PROBABILITY_MAX
 
     def is_still_missed(self, answers: int, attempts: int) -> bool:
-        """Return whether the attempts after a deadline show that a proven shortfall goes on."""
+        """Return whether the answers are few enough to confirm a proven shortfall, or to raise a doubt."""
         is_improbable = self.compute_chance(answers, attempts) < LATE_PROBABILITY_MAX
         return is_improbable or is_below_margin(answers, attempts, self.expected)
-
-    def is_far_missed(self, answers: int, attempts: int) -> bool:
-        """Return whether a shortfall is so large that it costs the pass without a proof."""
-        return self.is_proven or answers / attempts < self.answers / self.attempts - 3 * TOLERANCE
 
     def was_better(self, answers: int, attempts: int) -> bool:
         """Return whether the baseline and these attempts are too different to have one share of errors."""
@@ -175,6 +171,10 @@ class Shortfall:
         return (
             self.debt > 0 and self.standard.compute_chance(self.answers, attempts) < _SUSPICIOUS_PROBABILITY
         )
+
+    @property
+    def is_significant(self) -> bool:
+        return self.standard.is_missed(self.answers, self.answers + self.errors)
 
     def record_answers(self, count: int) -> None:
         self.answers += count

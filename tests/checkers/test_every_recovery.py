@@ -1,0 +1,217 @@
+"""The account of service, and the judgement of each recovery: outages, and their nearest correct systems."""
+
+from random import Random
+
+import pytest
+
+from splitbrain import ErrorCode, History, Op, OperationsRecover
+from splitbrain.checkers.availability import Availability
+from splitbrain.checkers.deadlines import allow_for_backoff, compute_skew_seconds
+from splitbrain.checkers.evidence.checker import EvidenceForPass
+from splitbrain.checkers.evidence.requirement import ObservedRun, Progress
+from splitbrain.checkers.service import ServiceOverTime
+from splitbrain.checkers.service_account import Service, get_service_account
+from splitbrain.checkers.service_record import read_periods
+from splitbrain.harness.judge.doubts import CLOCK_SKEW
+from splitbrain.harness.judge.exemptions import apply_terms
+from splitbrain.harness.judge.judgement import judge_run
+from splitbrain.harness.judge.windows import Terms
+from splitbrain.harness.run.checking import check_history_and_decide_outcome
+from splitbrain.harness.store import ProblemRecord
+from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.verdict import UNTESTED, Evidence, Verdict
+
+BOUND, END = 5, 36
+NODES = ("n1", "n2", "n3")
+
+
+def fault(kind, begin, end, node="n1"):
+    return [(begin, f"start-{kind}", {"nodes": [node]}), (end, f"stop-{kind}", {"nodes": [node]})]
+
+
+FIRST = fault("pause", 2, 3)
+BOTH = FIRST + fault("kill", 28, 29, "n2")
+CONSTANT_SKEW = [
+    (0, "start-clock", {"clocks": {"n1": {"offset": 60}, "n2": {"offset": 120}}, "constant": True}),
+    (END - 1, "stop-clock", {}),
+]
+JUMP = [(2, "start-clock", {"clocks": {"n1": {"offset": 30}}}), (3, "stop-clock", {"set_back": {"n1": 30}})]
+
+
+def build(fails, steps=BOTH, end=END, code=ErrorCode.INDETERMINATE, error_seconds=0.01):
+    """Return 20 operations a second. `fails` gets the time and number of each. The even ones are writes."""
+    events = [
+        (at, {"type": "info", "process": "nemesis", "f": f, "value": value}) for at, f, value in steps * 2
+    ]
+    for number in range(end * 20):
+        at = (number + 0.5) / 20
+        call = {"process": number, "f": ("write", "read")[number % 2], "node": NODES[number % 3]}
+        events.append((at, call | {"type": "invoke"}))
+        if fails(at, number):
+            events.append((at + error_seconds, call | {"type": "info", "code": code, "error": code}))
+        else:
+            events.append((at + 0.01, call | {"type": "ok"}))
+    events.sort(key=lambda event: event[0])
+    return History(Op(index, round(at * 1e9), **fields) for index, (at, fields) in enumerate(events))
+
+
+def is_down_until_restart(at, number):
+    return 2 < at < 29
+
+
+def judge(history, safety_only=False, **options):
+    checkers = [
+        EvidenceForPass([OperationsRecover()], BOUND, **options),
+        ServiceOverTime(BOUND, time_limit=END - 1, **options),
+    ]
+    return check_history_and_decide_outcome(history, checkers, [], safety_only)
+
+
+def test_the_periods_cover_the_history_and_leave_out_what_was_in_flight():
+    account = get_service_account(build(lambda at, n: 2 < at < 4, FIRST, error_seconds=0.5))
+    baseline, _, during, _, after = account.periods
+    assert [one.kind for one in account.periods] == ["baseline", "change", "fault", "change", "recovery"]
+    assert sum(len(account.select(one)) for one in account.periods) == END * 20
+    assert (baseline.faults, during.faults) == ((), after.faults)
+    assert account.attempts.measure(during.begin_ns, during.end_ns) == Service(20, errors=10, outage=0.975)
+    served = account.attempts.measure(after.begin_ns, after.end_ns)
+    assert (served.errors, served.returned, served.latency) == (20, 1.035, 0.01)
+
+
+OUTAGES = {
+    "down": is_down_until_restart,
+    "read-only": lambda at, n: 2 < at < 29 and n % 2 == 0,
+    "one node": lambda at, n: 2 < at < 29 and n % 3 == 0,
+    "a fifth": lambda at, n: 2 < at < 29 and n % 5 == 0,
+    "late": lambda at, n: 2 < at < 10,
+    "relapse": lambda at, n: 12 < at < 29,
+    "relapse after the last fault": lambda at, n: 29.5 < at < 35.5,
+}
+TWINS = {
+    "backoff": lambda at, n: 2 < at < 7.9,
+    "breaker": lambda at, n: 2 < at < 7.9 and n % 19 != 0,
+    "cold cache, and steady errors": lambda at, n: (2 < at < 7.9 and n % 5 < 3) or n % 47 == 46,
+    "always a fifth": lambda at, n: n % 5 == 0,
+    "stalls": lambda at, n: 9 < at < 11 or 16 < at < 18,
+}
+
+
+@pytest.mark.parametrize("name", OUTAGES)
+def test_a_repair_does_not_hide_a_missed_deadline(name):
+    assert judge(build(OUTAGES[name])).outcome == "no liveness"
+
+
+@pytest.mark.parametrize("name", TWINS)
+def test_an_awkward_recovery_passes(name):
+    results = judge(build(TWINS[name]))
+    assert (results.outcome, results.untested) == ("valid", [])
+
+
+def test_the_verdict_names_the_fault_and_the_repair():
+    results = judge(build(is_down_until_restart))
+    assert "After the fault pause on n1 at 2.0 s, none of 250 attempts at read" in results.summary
+    assert "returned only at 29.1 s, after the fault kill on n2 at 28.0 s" in results.summary
+    assert [one.recovery for one in read_periods(results.verdicts)] == [
+        None,
+        None,
+        "failed",
+        None,
+        "recovered",
+    ]
+
+
+def test_a_fault_before_the_deadline_leaves_the_recovery_unseen():
+    results = judge(build(is_down_until_restart), recovery_limit_seconds=90)
+    assert results.outcome == "valid"
+    assert "The recovery from the fault pause on n1 at 2.0 s was not seen" in results.summary
+
+
+def test_no_note_on_too_few_attempts_contradicts_an_outage():
+    history = build(lambda at, n: at > 2, FIRST, end=4)
+    checkers = [EvidenceForPass([OperationsRecover()], BOUND)]
+    assert "Too few attempts" in str(check_history_and_decide_outcome(history, checkers, []).untested)
+    outage = ProblemRecord(kind="recovery", message="no operation succeeded")
+    assert not check_history_and_decide_outcome(history, checkers, [outage]).untested
+
+
+@pytest.mark.parametrize(("survived", "valid"), [("pause", "invalid"), ("kill", "allowed")])
+def test_an_unsurvived_fault_excuses_only_later_outages(survived, valid):
+    terms = Terms(NODES, Roles(survives=dict.fromkeys(NODES, (survived,))))
+    checker = apply_terms(ServiceOverTime(BOUND, time_limit=END - 1), terms)
+    assert checker.check(build(is_down_until_restart)).valid == valid
+
+
+@pytest.mark.parametrize(("at", "outcome"), [(32, "no liveness"), (1, "valid")])
+def test_an_extreme_fault_excuses_only_later_outages(at, outcome):
+    history = build(is_down_until_restart, BOTH + fault("broken-disk", at, at + 0.5))
+    assert judge(history, safety_only=True).outcome == outcome
+
+
+@pytest.mark.parametrize(("until", "valid"), [(29, "invalid"), (34, "valid")])
+def test_errors_that_only_a_new_client_program_ends_may_be_its_own(until, valid):
+    checker = ServiceOverTime(BOUND, time_limit=30, client_restart_seconds=33)
+    assert checker.check(build(lambda at, n: 2 < at < until)).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("back_at", "limit", "outcome"), [(40, 10, "valid"), (70, 10, "no liveness"), (40, 0, "no liveness")]
+)
+def test_only_a_default_deadline_allows_for_backoff(back_at, limit, outcome):
+    history = build(lambda at, n: 2 < at < back_at, fault("kill", 2, 22), end=75)
+    assert judge(history, recovery_limit_seconds=limit).outcome == outcome
+    assert (Availability(10, is_default=bool(limit)).check(history).valid == "valid") == (outcome == "valid")
+
+
+@pytest.mark.parametrize(("until", "seconds"), [(29, 54), (4, 10)])
+def test_a_backoff_grows_until_the_service_is_back(until, seconds):
+    assert allow_for_backoff(build(lambda at, n: 2 < at < until), 10) == seconds
+
+
+@pytest.mark.parametrize(("back_at", "valid"), [(7.99, "valid"), (9, "invalid")])
+def test_requests_from_before_the_deadline_may_time_out_after_it(back_at, valid):
+    history = build(lambda at, n: 2 < at < back_at, FIRST, code=ErrorCode.TIMEOUT, error_seconds=2)
+    verdict = Availability(BOUND, response_seconds=0.5).check(history)
+    assert (verdict.valid, UNTESTED in verdict.details) == (valid, valid == "valid")
+
+
+@pytest.mark.parametrize(("steps", "outcome"), [(FIRST + CONSTANT_SKEW, "no liveness"), (JUMP, "valid")])
+def test_only_a_clock_that_was_set_back_delays_a_recovery(steps, outcome):
+    assert judge(build(is_down_until_restart, steps + fault("kill", 28, 29))).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("steps", "at", "seconds"), [(CONSTANT_SKEW, 40, 120), (JUMP, 13, 20), (JUMP, 40, 0), (BOTH, 40, 0)]
+)
+def test_the_skew_in_force(steps, at, seconds):
+    assert compute_skew_seconds(build(is_down_until_restart, steps), len(NODES), at * 10**9) == seconds
+
+
+@pytest.mark.parametrize(("kind", "outcome"), [("missing", "unknown"), ("repeated", "invalid")])
+def test_a_skew_that_is_too_large_to_await_doubts_only_unfinished_work(kind, outcome):
+    verdict = Verdict(
+        checker="invariant", valid="invalid", summary="", evidence=[Evidence(kind=kind, summary="")]
+    )
+    problem = ProblemRecord(kind="doubt", message="", code=CLOCK_SKEW)
+    assert judge_run(History([]), [verdict], [problem]).outcome == outcome
+
+
+def run_until_recovered(seed, before, after):
+    """Return the outcome and length of a run with these shares of errors, which ends as a real one would."""
+    random = Random(seed)
+    history = build(lambda at, n: random.random() < (before if at < 2 else 1 if at < 3 else after), FIRST)
+    run = ObservedRun(history, BOUND)
+    progress = Progress({*NODES}, {"read", "write"}, [], run.list_earliest(), has_had_faults=True)
+    collector = OperationsRecover().create_collector(progress)
+    for _, op in run.iter_completed(run.heal_ns):
+        collector.record(op)
+        if collector.is_complete():
+            break
+    return judge(History(history.ops[: op.index + 1])).outcome, op.time / 1e9
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "outcome"),
+    [(0, 0.2, "no liveness"), (0, 1 / 3, "no liveness"), (0.02, 0.02, "valid")],
+)
+def test_a_run_waits_until_random_errors_can_be_judged(before, after, outcome):
+    assert {run_until_recovered(seed, before, after)[0] for seed in range(20)} == {outcome}
