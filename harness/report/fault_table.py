@@ -120,8 +120,10 @@ def _describe_recovery(period: PeriodRecord) -> str:
     if period.recovery == "not seen":
         return f"recovery not seen in the {format_duration(period.seconds)} without faults"
     if period.recovery == "failed":
-        service = period.service
-        return f"did not recover: {service.answers:,} of {service.attempts:,} answered after the heal"
+        answers, errors = period.service.answers, period.service.errors
+        if not errors:
+            return "did not recover"
+        return f"did not recover: {answers:,} of {answers + errors:,} answered after the heal"
     if period.recovered is None:
         return "recovered"
     return (

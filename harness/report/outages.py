@@ -63,6 +63,7 @@ def find_lasting_outage(
     It may have begun before the interval. Without `nodes`, all count.
     """
     requests = select_requests(history).between(0, end_ns)
+    asked = requests.group_by_node().keys()
     requests = requests.on_nodes(nodes) if nodes else requests
 
     def find(attempts: Attempts) -> Outage | None:
@@ -71,7 +72,7 @@ def find_lasting_outage(
     by_node = requests.group_by_node()
     silent = [node for node, attempts in by_node.items() if find(attempts)]
     if outage := find(requests.on_nodes(silent) if silent else requests):
-        if not nodes and len(outage.nodes) == len(by_node):
+        if len(outage.nodes) == len(asked):
             return outage
         return replace(outage, subject=f"request via {join_nodes(outage.nodes)}")
     for name, attempts in requests.group_by_operation().items():

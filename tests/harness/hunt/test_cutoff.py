@@ -3,6 +3,7 @@
 import asyncio
 import math
 import shutil
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,13 +21,14 @@ from splitbrain.harness.night import plan
 from splitbrain.harness.night.runs import _find_repeating_error
 from splitbrain.harness.night.work import EntryJob, TrialContext
 from splitbrain.harness.options import parse_run_options, resolve
+from splitbrain.harness.run import last_wait
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.run.recovery import RecoveryPhase
 from splitbrain.harness.runner import Run, run_and_check
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import night
 from splitbrain.harness.store.records import CUT_OFF
-from splitbrain.harness.verdict import Evidence, Verdict
+from splitbrain.harness.verdict import OUTAGE_PROVEN_AT, Evidence, Verdict
 from splitbrain.harness.workers import cutoff
 from tests.support.privileges import require_fuse
 
@@ -50,7 +52,7 @@ def cut_off_in(monkeypatch, phase):
     monkeypatch.setattr(PhaseRecorder, "on_phase", on_phase)
 
 
-def run_trial(root, words, overtime=math.inf):
+def run_trial(root, words, overtime=math.inf, **fields):
     """Return the summary of a hunt with one trial, and that trial."""
     entry, options = plan.build_trial(parse_run_options(words, "hunt"), "register", 1)
     entry.state, context = "running", TrialContext(known_causes=[], events={})
@@ -62,6 +64,7 @@ def run_trial(root, words, overtime=math.inf):
         seconds=0,
         overtime_seconds=overtime,
         has_fixed_jobs=True,
+        **fields,
     ).run(lambda update: None)
     record = night.NightRecord(
         started="",
@@ -123,6 +126,31 @@ def test_only_what_is_missing_is_doubted(checker, kind, outcome):
     problem = store.ProblemRecord(kind="interrupted", message="", code=CUT_OFF)
     assert judge_run(History([]), verdicts, [problem]).outcome == outcome
     assert judge_run(History([]), verdicts, []).outcome == "invalid"
+
+
+@pytest.mark.parametrize(("details", "outcome"), [({OUTAGE_PROVEN_AT: 9}, "no liveness"), ({}, "unknown")])
+def test_an_outage_that_was_proven_before_the_cutoff_stays_a_failure(details, outcome):
+    verdict = Verdict(checker="service", valid="invalid", outcome="liveness", summary="", details=details)
+    problem = store.ProblemRecord(kind="interrupted", message="", code=CUT_OFF)
+    assert judge_run(History([]), [verdict], [problem]).outcome == outcome
+
+
+@pytest.mark.parametrize(("limit", "outcome"), [(600, "valid"), (0, None)])
+def test_a_late_trial_finishes_its_wait_up_to_the_limit(tmp_path, monkeypatch, limit, outcome):
+    has_recovered = RecoveryPhase._has_recovered
+
+    def recover_after_the_budget(self):
+        cutoff._cutoff = min(cutoff._cutoff, time.monotonic())  # the job restores it
+        return cutoff.is_waiting() and has_recovered(self)
+
+    monkeypatch.setattr(RecoveryPhase, "_has_recovered", recover_after_the_budget)
+    monkeypatch.setattr(last_wait, "_PROMPT_SECONDS", -100)
+    summary, entry = run_trial(tmp_path, [*MEMORY, "--nemesis=none"], wait_seconds=limit)
+    summary.outcomes["valid"] = 9
+    assert (entry.outcome, summary.outcome) == (outcome, outcome or "unknown")
+    text = "\n".join(format_summary(summary, tmp_path))
+    assert ("had not recovered" in text and "--limit=wait=" in text) == (outcome is None)
+    assert "may hang" not in text
 
 
 def test_a_trial_that_is_cut_off_is_reported_and_can_be_resumed(tmp_path):

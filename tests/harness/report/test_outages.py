@@ -1,0 +1,200 @@
+"""The words for outages: stuck work, a failed recovery or failover, mere downtime, and an unfinished wait."""
+
+import gzip
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from splitbrain.checkers.invariant import FinalChecks
+from splitbrain.checkers.service import ServiceOverTime
+from splitbrain.harness.history import History
+from splitbrain.harness.report import issue, overview, run_files, run_page, story
+from splitbrain.harness.report.unfinished import describe_unfinished
+from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.verdict import Evidence, Verdict
+from tests.harness.report.stories import Story
+
+NODES = ["redis", "worker", "api"]
+QUERY = {"expect": "at least once", "operations": ["mail"], "within": 2, "checks": ["sent"]}
+
+
+class Application(Story):
+    """A run of 30 s with ten requests a second, in which redis is dead from 2 s to 8 s."""
+
+    def __init__(self, run, directory):
+        super().__init__(run, directory)
+        roles = Roles({node: (node,) for node in NODES}, ("api",), has_majority=False)
+        run.test = replace(run.test, nodes=NODES, roles=roles, workload="invariant")
+        run.logs = {"worker": "started\nlost <redis>\n    at main.js:1\n", "api": "", "redis": ""}
+        self.acknowledged = {}
+        self.inject("kill", 2, 8, nodes=["redis"])
+
+    def send(self, fails=lambda at: 2 < at < 8, name="mail"):
+        for tenth in range(300):
+            at, number = tenth / 10 + 0.05, len(self.run.events)
+            common = {"key": name, "value": number, "node": "api"}
+            self.run.add(at, "invoke", number, "submit", **common)
+            if fails(at):
+                self.run.add(at + 0.01, "info", number, "submit", error="got 500", **common)
+            else:
+                self.run.add(at + 0.01, "ok", number, "submit", **common)
+                self.acknowledged[number] = at
+
+    def check(self, is_done, times=(31, 34)):
+        rows = [[number] for number, at in self.acknowledged.items() if is_done(at)]
+        for at in times:
+            self.call(at, "api", "check", QUERY, {"ids": rows}, key="sent")
+
+    def tell(self, checker):
+        """Return the closing summary and the page, and for a failure also its story and issue.md."""
+        self.explain(checker)
+        run = run_files.load(self.directory)
+        analysis = story.analyze(run)
+        texts = ["\n".join(overview.read_terminal_lines(self.directory, run.results))]
+        if analysis.story:
+            texts += ["\n".join(analysis.story.format_lines()), issue.render_issue(analysis)]
+        return [*texts, run_page.render_page(run)]
+
+    @property
+    def history(self):
+        return History(self.run.ops())
+
+
+@pytest.fixture
+def application(synthetic, tmp_path):
+    return Application(synthetic(10, 3), tmp_path)
+
+
+def test_a_stuck_worker_is_named_everywhere_and_gets_no_advice(application):
+    application.send()
+    application.check(lambda at: at < 2)
+    summary, terminal, _, page = texts = application.tell(FinalChecks())
+    for text in texts:
+        assert "After redis was killed at 2.0 s, no job was finished. worker kept running" in text
+        assert "is a limit" not in text and "only late" not in text
+    assert "last logged `lost <redis>`" in terminal and "lost &lt;redis&gt;" in page
+    assert "lacks 220 acknowledged IDs" in summary
+    for room in range(2, 6):
+        lines = story.read_terminal_lines(application.directory, room)
+        assert len(lines) <= room and {"Outage", "Seen"} <= {line.partition(":")[0] for line in lines}
+
+
+def test_a_worker_that_was_restarted_is_not_said_to_have_kept_running(application):
+    application.inject("kill", 12, 13, nodes=["worker"])
+    application.send()
+    application.check(lambda at: at < 2)
+    assert "no job was finished. worker was started again at 13.0 s" in application.tell(FinalChecks())[0]
+
+
+@pytest.mark.parametrize(
+    ("is_done", "is_stall", "is_limit"),
+    [
+        (lambda at: at < 2, True, False),
+        (lambda at: at < 20, False, True),
+        (lambda at: at > 20, False, True),
+        (lambda at: at > 2, False, False),
+        (lambda at: not 1.5 < at < 2, False, False),
+    ],
+)
+def test_a_limit_is_suspected_only_without_a_fault_in_the_whole_gap(application, is_done, is_stall, is_limit):
+    application.send(lambda at: 2 < at < 12)
+    application.check(is_done)
+    (evidence,) = FinalChecks().check(application.history).evidence
+    assert ("stall" in evidence.details, "is a limit" in evidence.summary) == (is_stall, is_limit)
+
+
+@pytest.mark.parametrize(
+    ("fails", "words"),
+    [
+        (lambda at: 2 < at < 26, "only at 26.1 s, after another fault had restarted api"),
+        (lambda at: 2 < at < 20, "Service returned by itself at 20.1 s"),
+        (lambda at: 2 < at < 26 and int(at * 10) % 3 == 0, "requests failed with no fault active"),
+    ],
+)
+def test_a_failed_recovery_in_mid_run_names_its_fault_and_its_repair(application, fails, words):
+    application.inject("kill", 25, 26, nodes=["api"])
+    application.send(fails)
+    texts = application.tell(ServiceOverTime(5))
+    assert len(texts) == 4 and "did not recover" in texts[0] and "did not recover" in texts[-1]
+    for text in texts:
+        assert "After redis was killed at 2.0 s" in text and words in text and "api kept running" in text
+        assert "within 5 s each time" in text and "First wrong event" not in text
+
+
+def test_a_missing_failover_has_its_own_expectation(application):
+    class Unavailable:
+        name = "available"
+
+        def check(self, history):
+            details = {"at": 2.0, "since": 2.05, "until": 8.0, "within": 3, "away": ["redis"]}
+            found = [Evidence(kind="unavailable", summary="It was down.", details=details)]
+            return Verdict(
+                checker=self.name, valid="invalid", outcome="liveness", summary="No.", evidence=found
+            )
+
+    application.send()
+    for text in application.tell(Unavailable()):
+        assert "The system serves without redis, after at most 3 s." in text
+        assert "Service returned only at 8.1 s, after the fault ended." in text
+
+
+def test_a_pass_states_its_outage_in_the_first_lines(application):
+    application.send()
+    summary, page = application.tell(ServiceOverTime(5))
+    sentence = "After redis was killed at 2.0 s, no request was answered for 5.95 s: 0 of 60 succeeded"
+    assert summary.startswith("promise kept") and summary.splitlines()[2].startswith(f"outage: {sentence}")
+    assert sentence in page.partition('<section class="verdict')[2].partition("</section>")[0]
+    assert "recovered at once" in summary and "recovered at once" in page
+
+
+def test_a_large_history_is_not_read_again_for_its_outage(application, monkeypatch):
+    application.send()
+    application.explain(ServiceOverTime(5))
+    results = run_files.load(application.directory).results
+    monkeypatch.setattr(overview, "_QUICK_HISTORY_BYTES", 0)
+    monkeypatch.delattr(run_files, "load")
+    assert "answered for 5.95 s" in overview.read_service_lines(application.directory, results)[0]
+
+
+@pytest.mark.parametrize(("seconds", "is_stated"), [(6, True), (0.5, False)])
+def test_an_operation_that_works_hides_no_outage_of_another(application, seconds, is_stated):
+    application.send(lambda at: 2 < at < 2 + seconds)
+    application.send(lambda at: False, "view")
+    summary = application.tell(ServiceOverTime(5))[0]
+    assert ("outage:" in summary) == ("no `mail` was answered" in summary) == is_stated
+
+
+@pytest.mark.parametrize(
+    ("fails", "is_done", "words"),
+    [
+        (lambda at: at > 2, lambda at: True, "After redis was killed at 2.0 s, no request was answered"),
+        (lambda at: at > 2 and int(at * 10) % 4 == 0, lambda at: True, "requests still failed"),
+        (lambda at: 2 < at < 8, lambda at: at < 2, "still missing 29 s after redis was killed"),
+        (lambda at: 2 < at < 15, lambda at: True, ""),
+        (lambda at: int(at * 10) % 50 == 49, lambda at: True, ""),
+    ],
+)
+def test_only_missing_work_or_service_is_unfinished(application, fails, is_done, words):
+    application.send(fails)
+    application.check(is_done, [31])
+    text = describe_unfinished(application.history, NODES)
+    assert words in text and bool(text) == bool(words)
+
+
+def test_a_wait_that_was_cut_off_names_the_document_that_meilisearch_lost(tmp_path):
+    packed = Path(__file__).with_name("cut_off_wait.jsonl.gz").read_bytes()
+    (file := tmp_path / "history.jsonl").write_bytes(gzip.decompress(packed))
+    history = History.read(file)
+    text, verdict = describe_unfinished(history, ["n1"]), FinalChecks().check(history)
+    assert "1 acknowledged ID: add 556569273" in text and "n1 was stopped gracefully at 14." in text
+    assert verdict.valid == "unknown" and "556569273" in verdict.summary
+    assert not any(advice in verdict.summary for advice in ("kept changing", "--rate", "nodes = 1"))
+
+
+def test_results_that_do_keep_changing_get_their_advice(application):
+    application.send()
+    for second in range(31, 35):
+        application.check(lambda at, limit=second - 10: at < limit, [second])
+    summary = FinalChecks().check(application.history).summary
+    assert "lower --rate" in summary and "nodes = 1" not in summary
