@@ -30,7 +30,7 @@ from splitbrain.checkers.service_account import ERROR, get_service_account
 from splitbrain.harness.history import History
 from splitbrain.harness.systems.availability import TARGETS, AvailabilityPromise
 from splitbrain.harness.systems.options import Options
-from splitbrain.harness.verdict import TESTED, UNTESTED, Evidence, Verdict
+from splitbrain.harness.verdict import OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
 UNAVAILABLE = "unavailable"
 PROOF_SECONDS = 3.0
@@ -78,6 +78,7 @@ class PromisedService:
                 outcome="liveness",
                 summary=evidence[0].summary,
                 evidence=evidence,
+                details={OUTAGE_PROVEN_AT: evidence[0].details["until"]} if broken else {},
             )
         details: dict[str, Any] = {}
         summary = "No fault tested the promise to serve during faults."

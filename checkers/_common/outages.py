@@ -103,10 +103,10 @@ class OutageFinder:
     def is_served_in_the_end(self, hosts: Sequence[str], begin_ns: int, end_ns: int) -> bool:
         """Return whether the last attempts of the interval were answered, for each host and operation."""
         attempts = self._counted.between(begin_ns, end_ns).on_nodes(hosts)
-        attempts = attempts.take((attempts.ended_ns <= end_ns) | (attempts.began_ns < end_ns - self._hang_ns))
         for name, some in attempts.group_by_operation().items():
-            if name in self._by_operation and not _is_answered(some, end_ns).any():
+            if name in self._by_operation and len(some) > 1 and not _is_answered(some, end_ns).any():
                 return False
+        attempts = attempts.take((attempts.ended_ns <= end_ns) | (attempts.began_ns < end_ns - self._hang_ns))
         alike = attempts.of_operations(self._alike)
         if not all(_is_answered(some, end_ns)[-1] for some in alike.group_by_node().values()):
             return False
