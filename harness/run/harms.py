@@ -19,7 +19,6 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.service_account import get_service_account
 from splitbrain.harness.faults.timeline import list_injected_faults
-from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.judge.outages import ExemptOutages
@@ -82,15 +81,13 @@ class _HarmChecker:
         )
 
     def _find_harms(self, history: History) -> Iterator[Harm]:
-        def may_block(row: int) -> bool:
-            event = history.ops[int(history.operations.invoke[row])]
-            return self.test.workload.get_blocking_seconds(Operation(event.f, event.value, key=event.key)) > 0
-
         if not (faults := list_injected_faults(history)):
             return
         account, speed = get_service_account(history), self.test.options.speed
         services = {node: _name_service(node) for node in self.record.nodes}
-        yield from SlowdownSearch(account, self.record, speed).find_harms(may_block)
+        yield from SlowdownSearch(history, self.record, speed).find_harms(
+            self.test.workload.get_blocking_seconds
+        )
         yield from find_busy_loops(account, self.record, services, speed)
         yield from find_leaks(account.periods, self.record, services)
         sentence = collect_findings(self.results.verdicts).get(_FORCED_STOP_TITLE, f"{_FORCED_STOP_TITLE}.")

@@ -8,6 +8,7 @@ Rules
 3. A connection that a peer keeps open, or has lost in a partition, is not the node's leak. Nor is the thread
    or process that serves it.
 4. One step is a pool that fills. So are several, if the same fault later adds nothing, or the last is small.
+   A pool also grows again whenever more requests than ever are open at once.
 5. The smaller the steps, the more of them are needed (`_STEPS_BY_SIZE`).
 """
 
@@ -25,6 +26,7 @@ from splitbrain.harness.store.samples import Sample, SampleRecord, select_sample
 from splitbrain.harness.systems.finding_rules import LEAK
 
 _LARGE_STEP = 4
+_LARGE_TOTAL = 50
 _STEPS_BY_SIZE = {_LARGE_STEP: 2, 2: 3, 1: 4}
 _RESOURCES = {"threads": "threads", "descriptors": "file descriptors"}
 _COUNTS_SHOWN = 6
@@ -38,6 +40,8 @@ class _Level(NamedTuple):
     """The lowest count from the end of the period on."""
     sample: Sample
     """The period's own last sample, or the one before it if that has a lower count."""
+    peak_accepted: int
+    """The most accepted connections so far."""
     end: float
     growth_per_second: float
     """The growth in the period's second half, when the fault's own effect should be over."""
@@ -69,6 +73,8 @@ def _measure_levels(periods: Sequence[Period], life: Sequence[Sample], field: st
     parts = [
         (period, some) for period in periods if (some := select_samples(life, period.begin_ns, period.end_ns))
     ]
+    highest = accumulate((sample.accepted for sample in life), max)
+    peaks = dict(zip((sample.end for sample in life), highest, strict=True))
     levels: list[_Level] = []
     for period, samples in reversed(parts):
         counts: list[int] = [getattr(sample, field) for sample in samples]
@@ -82,7 +88,7 @@ def _measure_levels(periods: Sequence[Period], life: Sequence[Sample], field: st
         pairs = zip(samples, counts, strict=True)
         released = next((sample.end for sample, count in pairs if count < lowest + _LARGE_STEP), end)
         release_seconds = released - period.begin_ns / 1e9 if released > samples[0].end else 0.0
-        levels.append(_Level(period, lowest, own, end, growth, release_seconds))
+        levels.append(_Level(period, lowest, own, peaks[end], end, growth, release_seconds))
     levels.reverse()
     if levels[1:] and levels[-1].period.seconds < max(level.release_seconds for level in levels[:-1]):
         levels.pop()  # the process had no time to release what the last fault took
@@ -94,22 +100,33 @@ def _list_leaking_steps(levels: Sequence[_Level], field: str) -> list[_Level]:
     if len(levels) < 3:
         return []
     usual = getattr(levels[0].sample, field)
-    if levels[-1].lowest - usual < min(usual / 4, 50):
+    total = levels[-1].lowest - usual
+    if total < min(usual / 4, _LARGE_TOTAL):
         return []
-    drift = median(level.growth_per_second for level in levels)
-    steps = [
-        (after, _measure_own_growth(before, after, field) - 2 * drift * (after.end - before.end))
-        for before, after in pairwise(levels)
-    ]
+    steps = [*_measure_steps(levels, field)]
     for size_min, count_min in _STEPS_BY_SIZE.items():
         grown = [level for level, size in steps if size >= size_min]
         if len(grown) < count_min or (size_min < _LARGE_STEP and len(grown) <= len(steps) / 2):
             continue
         causes = {_identify_faults(level.period) for level in grown}
         *earlier, last = [size for level, size in steps if _identify_faults(level.period) in causes]
+        if len(grown) == 2 and abs(last - max(earlier)) > 1 and total < min(usual, _LARGE_TOTAL):
+            continue  # two steps must be alike, or large
         if median(earlier) >= size_min and last >= max(size_min, min(earlier) / 3):
             return grown
     return []
+
+
+def _measure_steps(levels: Sequence[_Level], field: str) -> Iterator[tuple[_Level, float]]:
+    """Yield each level after a fault, with the growth that nothing else explains."""
+    drift = median(level.growth_per_second for level in levels)
+    has_grown = False
+    for before, after in pairwise(levels):
+        size = _measure_own_growth(before, after, field) - 2 * drift * (after.end - before.end)
+        if has_grown and (further_requests := after.peak_accepted - before.peak_accepted) >= _LARGE_STEP:
+            size -= 2 * further_requests
+        has_grown |= size >= 1
+        yield after, size
 
 
 def _measure_own_growth(before: _Level, after: _Level, field: str) -> float:

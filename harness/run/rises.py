@@ -23,6 +23,7 @@ _SECONDS_MIN = 2.5
 _SECONDS_BEFORE_RESTART_MIN = 2.0
 _READINGS_MIN = 3
 _MARGIN = 1.5
+_JUMP_MIN = 3
 
 
 class Harm(NamedTuple):
@@ -131,7 +132,7 @@ def _may_be_growth(earlier: Sequence[Reading], high: Sequence[Reading]) -> bool:
     jump = min(jump, _compute_ratios(earlier[-3:], high[-third:])[0])
     later_jump, later_work = _compute_ratios(high[:third], high[-third:])
     is_flat = later_work >= _MARGIN and later_jump < later_work**0.33
-    return jump < (2 if is_flat else _MARGIN * work)
+    return jump < _JUMP_MIN or (jump < _MARGIN * work and not is_flat)
 
 
 def _compute_ratios(before: Sequence[Reading], after: Sequence[Reading]) -> tuple[float, float]:

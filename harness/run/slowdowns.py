@@ -7,6 +7,7 @@ Rules
 2. A rise does not count as far as the machine's load explains it. The control is the time in which the
    nodes' inits respond, and the time that the nodes' threads wait for a processor.
 3. A latency that is falling comes from a backlog that drains.
+4. A larger response may take longer in proportion, as a read of a growing set does.
 """
 
 from __future__ import annotations
@@ -17,8 +18,11 @@ from statistics import fmean, median
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
-from splitbrain.checkers.service_account import DECLINE, NEVER_NS, Attempts, Period, ServiceAccount
+from splitbrain.checkers.service_account import DECLINE, NEVER_NS, Attempts, Period, get_service_account
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.rises import Harm, Reading, describe_faults, list_lasting_rises
 from splitbrain.harness.store.samples import Sample, SampleRecord
 from splitbrain.harness.systems.finding_rules import LATENCY
@@ -28,6 +32,9 @@ _WINDOW_SECONDS = 0.5
 _WINDOWS_MAX = 20
 _ATTEMPTS_MAX = 30_000
 """A longer history is thinned out at random."""
+_EVENTS_READ = 30
+_SMALL_RESPONSE = 32
+"""The number of characters below which the size of a response makes no difference."""
 _WAKE_UPS = 8
 """How many of an init's round trips a request may take, with all the processes that it wakes."""
 
@@ -50,7 +57,9 @@ _STATISTICS = (
 class SlowdownSearch:
     """The search of one run for lasting latency."""
 
-    def __init__(self, account: ServiceAccount, record: SampleRecord, speed: int) -> None:
+    def __init__(self, history: History, record: SampleRecord, speed: int) -> None:
+        account = get_service_account(history)
+        self._history = history
         self._speed = speed
         self._baseline = account.periods[0]
         self._recoveries = [period for period in account.periods if period.kind == "recovery"]
@@ -66,12 +75,22 @@ class SlowdownSearch:
         self._answers = attempts.take(attempts.result <= DECLINE)
         self._answered = np.cumsum(account.attempts.result <= DECLINE, dtype=np.int32)
 
-    def find_harms(self, may_block: Callable[[int], bool]) -> Iterator[Harm]:
-        """Yield a harm for each slow operation. `may_block` tells whether a row is meant to wait."""
+    def find_harms(self, get_blocking_seconds: Callable[[Operation], float]) -> Iterator[Harm]:
+        """Yield a harm for each slow operation, unless the workload means it to block."""
         for name, answers in self._answers.group_by_operation().items():
             harms = (harm for statistic in _STATISTICS for harm in self._search(name, answers, statistic))
-            if (harm := next(harms, None)) and not any(map(may_block, answers.row[-50:].tolist())):
-                yield harm
+            if harm := next(harms, None):
+                events = self._pick_events(answers, self._history.operations.invoke)
+                if not any(get_blocking_seconds(Operation(one.f, one.value, key=one.key)) for one in events):
+                    yield harm
+
+    def _pick_events(self, answers: Attempts, indices: NDArray[np.int64]) -> list[Op]:
+        rows = answers.row[:: len(answers) // _EVENTS_READ + 1]
+        return [self._history.ops[index] for index in indices[rows].tolist()]
+
+    def _measure_response_size(self, answers: Attempts) -> float:
+        events = self._pick_events(answers, self._history.operations.complete)
+        return max(_SMALL_RESPONSE, fmean(len(str(event.value)) for event in events))
 
     def _search(self, name: str, answers: Attempts, statistic: _Statistic) -> Iterator[Harm]:
         usual = _select_answers(answers, self._baseline)
@@ -96,6 +115,10 @@ class SlowdownSearch:
                 if _is_falling(rise.longest) or rise.level - before < self._estimate_load_seconds(
                     rise.readings
                 ):
+                    continue
+                slow = part.between(int(rise.readings[0].begin * 1e9), int(rise.readings[-1].end * 1e9))
+                growth = self._measure_response_size(slow) / self._measure_response_size(usual)
+                if rise.level < _FACTOR * before * growth:
                     continue
                 first, via = rise.readings[0], f" via {node}" if node else ""
                 sentence = (

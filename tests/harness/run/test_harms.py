@@ -36,7 +36,7 @@ def steps(first, *changes):
     return lambda time: [value for start, value in pairs if start <= time][-1]
 
 
-def build_history(faults, latency, kind, status):
+def build_history(faults, latency, kind, status, elements):
     events = []
     for begin, end in faults:
         value = {"nodes": ["db"], **({"exits": {"db": status}} if status else {})}
@@ -49,7 +49,7 @@ def build_history(faults, latency, kind, status):
         time = process / 20 + 0.01
         result = "fail" if any(begin <= time < end for begin, end in faults) else "ok"
         events.append((time, "invoke", process, "read", None, "api"))
-        events.append((time + latency(time), result, process, "read", 1, "api"))
+        events.append((time + latency(time), result, process, "read", [0] * elements(time), "api"))
     events.sort(key=lambda event: event[0])
     return History(
         [
@@ -72,7 +72,9 @@ def judge(tmp_path):
     def judge(
         faults=DEFAULT, latency=None, kind="kill", status="", blocks=0, record=(), details=(), **curves
     ):
-        history = build_history(faults, latency or steps(0.005), kind, status)
+        history = build_history(
+            faults, latency or steps(0.005), kind, status, curves.pop("elements", steps(1))
+        )
         fields = {"nodes": {"api": build_samples(**curves)}, **dict(record)}
         samples.write(tmp_path, samples.SampleRecord(**fields))
         test = SimpleNamespace(
@@ -131,6 +133,12 @@ TWINS = {
     "new-leader": {"record": {"nodes": NEW_LEADER}},
     "pool-fills-once": {"threads": steps(3, 3, 60)},
     "pool-fills-in-two-steps": {"faults": MANY, "threads": steps(3, 2, 13, 5, 23)},
+    "pool-follows-the-peak": {
+        "descriptors": steps(15, 3, 22, 10, 40),
+        "accepted": steps(5, 3, 12, 6, 5, 10, 30, 13, 5),
+    },
+    "lazily-opened-files": {"descriptors": steps(53, 3, 75, 10, 94)},
+    "growing-set": {"latency": steps(0.006, 3, 0.07), "elements": steps(20, 3, 150)},
     "released-late": {"threads": steps(3, 3, 50, 10, 100, 16, 3)},
     "data-files": {"descriptors": lambda time: 9 + int(time * 3)},
     "half-open-connections": {"descriptors": steps(44, 3, 67, 10, 89), "accepted": steps(9, 3, 32, 10, 54)},
