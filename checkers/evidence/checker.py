@@ -21,7 +21,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.harness.history import History
-from splitbrain.harness.verdict import TESTED, UNTESTED, UNTESTED_RECOVERY, Evidence, Verdict
+from splitbrain.harness.verdict import EXCUSED_BY, TESTED, UNTESTED, UNTESTED_RECOVERY, Evidence, Verdict
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +67,8 @@ class EvidenceForPass:
         if unproven := [one.sentence for one in findings if one.needs_recovery and one.sentence in untested]:
             details[UNTESTED_RECOVERY] = unproven
         unrecovered = [finding for finding in findings if finding.status == "unrecovered"]
+        if unrecovered and history.time[-1] < (run.heal_ns or 0) + run.recovery_limit_seconds * 1e9:
+            details[EXCUSED_BY] = ["interrupted"]
         missing = [finding for finding in findings if finding.status == "missing" and self.is_required]
         # The lack that no fault excuses comes first, so that a run that need not recover still reports it.
         missing.sort(key=lambda finding: finding.needs_recovery)

@@ -37,6 +37,7 @@ _EXCUSE_REASONS = {
     "clock": "the heal had set a clock back",
     "tracer": "the tracer may have crashed a node",
     "probe": "a health probe had restarted a node",
+    "interrupted": "the run was interrupted before the longest wait was over",
 }
 
 PRECAUTIONS = ("speed", "clock")

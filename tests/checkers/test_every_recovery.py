@@ -126,6 +126,14 @@ def test_a_fault_before_the_deadline_leaves_the_recovery_unseen():
     assert "The recovery from the fault pause on n1 at 2.0 s was not seen" in results.summary
 
 
+@pytest.mark.parametrize(("limit", "outcome"), [(90, "unknown"), (20, "no liveness")])
+def test_an_interrupt_before_the_longest_wait_proves_no_outage(limit, outcome):
+    checkers = [EvidenceForPass([OperationsRecover()], BOUND, recovery_limit_seconds=limit)]
+    problems = [ProblemRecord(kind="interrupted", message="interrupted")]
+    history = build(lambda at, n: at > 2, FIRST)
+    assert check_history_and_decide_outcome(history, checkers, problems).outcome == outcome
+
+
 def test_no_note_on_too_few_attempts_contradicts_an_outage():
     history = build(lambda at, n: at > 2, FIRST, end=4)
     checkers = [EvidenceForPass([OperationsRecover()], BOUND)]
