@@ -76,6 +76,8 @@ def find_idle_majority(
     """Return evidence of a majority that was connected for `seconds`, and had no success or no request."""
     unasked = None
     for absence, service in _iter_majorities(history, nodes, servers, seconds):
+        if absence.state.vague:  # a node that has left may have changed what a majority is
+            continue
         period = absence.period
         together = " ".join(node for node in nodes if node in absence.rest)
         when = f"From {period.begin_ns / 1e9:.1f} s on {together} were together for {period.seconds:.1f} s"

@@ -68,6 +68,9 @@ def list_absences(period: Period, nodes: Sequence[str]) -> list[Absence]:
     state = period.state
     if state is None or not all(fault.kind_definition.isolates_nodes for fault in period.faults):
         return []
+    # The others need not see a gracefully stopped node fail, but it is certainly dead.
+    graceful = {fault.kind for fault in period.faults if fault.kind_definition.is_graceful}
+    state = replace(state, vague=state.vague - graceful)
     return [
         Absence(period, frozenset(nodes) - group, group)
         for group in state.find_connected_components(nodes)

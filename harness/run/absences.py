@@ -135,10 +135,9 @@ class AbsencePlanner:
             for nodes in self._list_victims(entry, has_leader)
             if self._is_permitted(kind, entry, nodes)
         ]
+        kept = [one.absence for one in judged if one.status == "kept" and len(one.absence.period.faults) == 1]
         for fault in sorted(faults, key=lambda one: not one.is_long):
-            if fault.is_long or not any(
-                one.status == "kept" and fault.is_like(one.absence) for one in judged
-            ):
+            if fault.is_long or not any(map(fault.is_like, kept)):
                 yield fault
 
     def _lacks_long_fault(self, judged: Sequence[JudgedAbsence], entries: Sequence[str]) -> bool:

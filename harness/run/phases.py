@@ -349,12 +349,16 @@ class PhaseRunner:
         Return the clients' remaining operations, and False if the run has had its last recovery.
         """
         planner, problems = absences.AbsencePlanner(self.test), self.problems
+        patience_seconds = planner.checker.recovery_seconds + 2 * self.test.operation_timeout
         left: Generator | None = clients
         while left is not None and not (problems.has_kind("interrupted", "crash") or problems.is_fatal()):
             if (fault := planner.choose_fault(self.driver.recorder.read_history())) is None:
                 break
+            overdue_ns = self.driver.now() + gen.nanoseconds(patience_seconds)
             left = await self._run_recovery_phase(self.test, left)
-            if left is None or not self._has_recovered or problems.has_kind("interrupted"):
+            # A stray timeout at the end of a prompt recovery also leaves its evidence incomplete.
+            has_failed = not self._has_recovered and self.driver.now() > overdue_ns
+            if left is None or has_failed or problems.has_kind("interrupted", "recovery"):
                 return left, False
             self.driver.begin_phase("redraw")
             try:

@@ -25,7 +25,7 @@ def by_chance(at, share):
     return Random(at).random() < share
 
 
-@pytest.mark.parametrize("kind", ["kill", "pause", "partition"])
+@pytest.mark.parametrize("kind", ["kill", "terminate", "power", "pause", "partition"])
 def test_a_store_that_never_fails_over_is_blamed_beside_a_harmless_fault(kind):
     verdict = check(build_history(lose(kind, "n2", 1, 3) + lose(kind, "n1", 5, 25), down(5, 25)))
     assert (verdict.valid, verdict.outcome) == ("invalid", "liveness")
