@@ -31,6 +31,8 @@ from splitbrain.harness.systems.losable_nodes import count_losable, is_target, i
 from splitbrain.harness.test import Test
 
 FAULTS_MAX = 12
+SLOW_RECOVERIES_MAX = 2
+"""How many recoveries may use up their time without complete evidence, before no more faults are added."""
 
 _FIRST_LOOK_SECONDS = 2.5
 _AMPLE_SHARE = 0.9

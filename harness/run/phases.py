@@ -349,6 +349,7 @@ class PhaseRunner:
         Return the clients' remaining operations, and False if the run has had its last recovery.
         """
         planner, problems = absences.AbsencePlanner(self.test), self.problems
+        slow_recoveries = 0
         patience_seconds = planner.checker.recovery_seconds + 2 * self.test.operation_timeout
         left: Generator | None = clients
         while left is not None and not (problems.has_kind("interrupted", "crash") or problems.is_fatal()):
@@ -356,8 +357,10 @@ class PhaseRunner:
                 break
             overdue_ns = self.driver.now() + gen.nanoseconds(patience_seconds)
             left = await self._run_recovery_phase(self.test, left)
-            # A stray timeout at the end of a prompt recovery also leaves its evidence incomplete.
-            has_failed = not self._has_recovered and self.driver.now() > overdue_ns
+            # Stray timeouts also leave the evidence incomplete. The checkers judge this recovery anyway.
+            if not self._has_recovered and self.driver.now() > overdue_ns:
+                slow_recoveries += 1
+            has_failed = slow_recoveries > absences.SLOW_RECOVERIES_MAX
             if left is None or has_failed or problems.has_kind("interrupted", "recovery"):
                 return left, False
             self.driver.begin_phase("redraw")
