@@ -15,6 +15,8 @@ from splitbrain.harness.store.coverage import collect_findings
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.systems.finding_rules import get_finding_rules
 from splitbrain.harness.verdict import UNSURVIVED_FROM, Verdict
+from splitbrain.harness.worlds.netns.cluster import Netns
+from tests.harness.worlds.usage_cases import check_usage
 from tests.support.commands import SPLITBRAIN, get_only_run, run, run_test
 from tests.support.harmed_service import write_system_file
 from tests.support.privileges import require_real_processes
@@ -221,3 +223,17 @@ def test_a_real_leak_shows_in_the_terminal_the_report_and_a_later_check(tmp_path
     assert json.loads(again.stdout)["runs"][0]["outcome"] == outcome
     for text in (document["text"], page, again.stderr):
         assert found["findings"][DESCRIPTORS] in text
+
+
+def test_processes_are_sampled(tmp_path):
+    require_real_processes()
+    world = Netns()
+
+    async def scenario():
+        cluster = await world.open(["n1"], tmp_path, 0)
+        try:
+            await check_usage(cluster)
+        finally:
+            await cluster.close()
+
+    world.run(scenario())

@@ -26,6 +26,7 @@ from tests.harness.worlds.docker.conftest import OnTheEnginesMachine
 from tests.harness.worlds.docker.private_engine import PrivateEngine
 from tests.harness.worlds.docker.runs import ROOT, clean, cuts, kill_harness, run_suite
 from tests.harness.worlds.lent import Lent
+from tests.harness.worlds.usage_cases import check_usage
 from tests.support.privileges import require_root
 
 
@@ -327,3 +328,8 @@ def test_a_full_disk_of_the_engine_is_told_and_what_a_broken_build_left_is_remov
             full.close()
     finally:
         subprocess.run(["umount", "--lazy", small], check=True)
+
+
+@pytest.mark.nightly
+def test_processes_are_sampled(engine: PrivateEngine, tmp_path: Path) -> None:
+    with_cluster(tmp_path, check_usage)

@@ -21,6 +21,7 @@ from splitbrain.harness.worlds.ssh.cluster import CAPABILITIES, SHAPE_CAPABILITI
 from tests.harness.worlds.lent import Lent
 from tests.harness.worlds.ssh.conftest import Run, until, world
 from tests.harness.worlds.ssh.lab import STRANGER, USER, Lab
+from tests.harness.worlds.usage_cases import check_usage
 
 ROOT = Path(__file__).parents[4]
 
@@ -205,3 +206,8 @@ def test_who_opens_a_shell_goes_the_same_way_as_the_harness(lab: Lab, tmp_path: 
         lab.inside([*host.build_ssh_command(), "echo $USER $SSH_CONNECTION"]), capture_output=True, text=True
     )
     assert done.stdout.split()[:2] == [USER, lab.address("web1")], done.stderr
+
+
+@pytest.mark.nightly
+def test_processes_are_sampled(opened: Callable[..., None]) -> None:
+    opened(check_usage, None, ["n1"])
