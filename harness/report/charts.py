@@ -308,10 +308,17 @@ class _ChartFactory:
         plot = self._new_figure(field, 170, _make_axis_range(0, high * 1.08), label=label)
         drawn = []
         for node, colour in assign_usage_colours(usage).items():
-            times = usage[node]["end"]
-            source = BokehDataSource({"x": times, "y": usage[node][field], "who": [node] * len(times)})
+            x, y = usage[node]["end"], usage[node][field]
+            ends = {"x0": x[:-1], "y0": y[:-1], "x1": x[1:], "y1": y[1:]}
+            is_sample, is_joined = np.isfinite(x), np.isfinite(np.diff(x))
+            lines = BokehDataSource({name: values[is_joined] for name, values in ends.items()})
+            plot.add_glyph(
+                "Segment", lines, map_glyph_attributes_to_columns(*ends), line_color=colour, line_width=1.5
+            )
+            source = BokehDataSource(
+                {"x": x[is_sample], "y": y[is_sample], "who": [node] * int(is_sample.sum())}
+            )
             columns = map_glyph_attributes_to_columns("x", "y")
-            plot.add_glyph("Line", source, columns, line_color=colour, line_width=1.5)
             drawn.append(
                 plot.add_glyph("Scatter", source, columns, size=3, fill_color=colour, line_color=colour)
             )

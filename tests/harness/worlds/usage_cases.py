@@ -1,6 +1,7 @@
 """What every world with splitbrain's init must measure of a node's processes."""
 
 import asyncio
+import os
 import sys
 
 PROGRAM = """
@@ -17,7 +18,7 @@ while True:
 async def check_usage(cluster):
     assert "n1" in cluster.list_sampled_nodes()
     assert await cluster.measure_usage("n1") is None
-    await cluster.start("n1", [sys.executable, "-c", PROGRAM], {})
+    await cluster.start("n1", [os.path.realpath(sys.executable), "-c", PROGRAM], {})
     for _ in range(600):
         if (await cluster.measure_usage("n1")).threads >= 5:
             break
