@@ -65,6 +65,10 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "workloads": ("workloads", "checkers", "harness"),
     "harness/assembly.py": OURS,
     "harness/run/evidence.py": ("harness", "checkers.evidence", "checkers.deadlines"),
+    **{
+        f"harness/run/{name}.py": ("harness", "checkers.service_account")
+        for name in ("harms", "rises", "slowdowns", "busy_loops", "leaks")
+    },
     "harness/test.py": ("harness", "checkers.evidence.requirement"),
     "harness/cli/check.py": OURS,
     "harness/run/absences.py": ("harness", "checkers.promised_service", "checkers._common.absences"),
