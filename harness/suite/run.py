@@ -236,7 +236,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
     headline = remove_quoted_evidence(results.summary, results.verdicts)
     if any(headline.startswith(f"{one.checker}.") for one in results.verdicts):  # it began with evidence
         headline = results.summary
-        if results.outcome in ("invalid", "no liveness"):  # the story has the evidence
+        if results.outcome == "invalid":  # the story has the evidence
             headline = f"{headline.partition(':')[0]}: {build_headline(results)[0]}."
     headline = f"{format_title(key)}." if key else headline
     lines = [f"{record.name}: {results.outcome}: {headline}", *describe_standings(results.standings)]

@@ -24,9 +24,14 @@ def test_a_trial_finishes_its_wait_or_says_what_was_missing(tmp_path, stuck, end
     text = source.read_text().replace("{here}", str(source.parent))
     bound = '"2s"' if stuck == "worker" else '"4s"'
     (tmp_path / "app.toml").write_text(text.replace(bound, '"40s"' if ending == "verdict" else '"200s"'))
-    command = [sys.executable, "-m", "splitbrain", "hunt", "--system=app.toml", f"--setting=STUCK={stuck}"]
+    command = [sys.executable, "-m", "splitbrain.harness.cli", "hunt", "--system=app.toml"]
     command += ["--world=netns", "--nemesis=kill:queue[start=1 duration=1]", "--time-limit=3", "--trials=1"]
-    command += ["--budget=40s", "--jobs=1", f"--limit=wait={2 if ending == 'limit' else 300}"]
+    command += [
+        "--budget=40s",
+        "--jobs=1",
+        f"--setting=STUCK={stuck}",
+        f"--limit=wait={2 if ending == 'limit' else 300}",
+    ]
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as hunt:
         assert any("finishes its wait" in line for line in hunt.stdout)
         if ending == "Ctrl-C":
