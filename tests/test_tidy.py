@@ -75,6 +75,12 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/plugin.py": OURS,
     "harness/night/plan.py": OURS,
     "harness/cli/doctor.py": ("harness", "nemesis"),
+    "harness/report": (
+        "harness",
+        "checkers.service_account",
+        "checkers.service_record",
+        "checkers._invariant",
+    ),
     "harness/scripted": ("harness", "nemesis", "workloads"),
     "harness/hunt": ("harness", "nemesis", "workloads"),
     "harness/shrinking": ("harness", "nemesis"),

@@ -43,7 +43,7 @@ def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
         return ""
     span, subject, service = max(found, key=lambda one: (round(one.service.outage, 1), one.span.begin))
     text = (
-        f"After {outages.name_fault(span)}, no {subject} was answered for {format_duration(service.outage)}: "
+        f"After {outages.name_fault(span)}, no {subject} was served for {format_duration(service.outage)}: "
         f"{service.successes:,} of {service.attempts:,} succeeded during that fault."
     )
     return f"{text} {pluralize(len(found) - 1, 'other fault')} had an outage too." if found[1:] else text
@@ -56,7 +56,7 @@ def list_stored_downtime(results: Results | None) -> list[str]:
     if longest is None or longest.service.outage < _SECONDS_MIN:
         return []
     duration = format_duration(longest.service.outage)
-    return [f"During the fault at {longest.at:.1f} s, no request was answered for {duration}."]
+    return [f"During the fault at {longest.at:.1f} s, no request was served for {duration}."]
 
 
 def _measure(requests: Attempts, row: FaultRow, span: FaultSpan, end_ns: int) -> Iterator[_Downtime]:

@@ -123,7 +123,7 @@ def _describe_recovery(period: PeriodRecord) -> str:
         answers, errors = period.service.answers, period.service.errors
         if not errors:
             return "did not recover"
-        return f"did not recover: {answers:,} of {answers + errors:,} answered after the heal"
+        return f"did not recover: {answers:,} of {answers + errors:,} served after the heal"
     if period.recovered is None:
         return "recovered"
     return (

@@ -115,7 +115,10 @@ def _tell_missing_service(
     else:
         return None
     ending = _describe_ending(history, period, nodes, spans) if outage else ""
-    sentences = [first, ending, *_describe_nodes(run, nodes, since, end, earlier, logs), error]
+    states = [*_describe_nodes(run, nodes, since, end, earlier, logs)]
+    if ending and states:
+        states[0] = f"During the outage, {states[0]}"
+    sentences = [first, ending, *states, error]
     return OutageStory(since, math.nextafter(end, 0), [*filter(None, sentences)])
 
 

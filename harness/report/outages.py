@@ -39,9 +39,9 @@ class Outage:
     """Which requests, such as "request via n2"."""
 
     def describe(self) -> str:
-        """Return a clause such as "no request was answered for 25.0 s (249 were sent)"."""
+        """Return a clause such as "no request was served for 25.0 s (249 were sent)"."""
         duration = format_duration(self.until - self.since)
-        return f"no {self.subject} was answered for {duration} ({self.attempts:,} were sent)"
+        return f"no {self.subject} was served for {duration} ({self.attempts:,} were sent)"
 
     def describe_error(self) -> str:
         return f"The last error was {quote(self.last_error)}." if self.last_error else ""

@@ -142,7 +142,7 @@ def test_a_missing_failover_has_its_own_expectation(application):
 def test_a_pass_states_its_outage_in_the_first_lines(application):
     application.send()
     summary, page = application.tell(ServiceOverTime(5))
-    sentence = "After redis was killed at 2.0 s, no request was answered for 5.95 s: 0 of 60 succeeded"
+    sentence = "After redis was killed at 2.0 s, no request was served for 5.95 s: 0 of 60 succeeded"
     assert summary.startswith("promise kept") and summary.splitlines()[2].startswith(f"outage: {sentence}")
     assert sentence in page.partition('<section class="verdict')[2].partition("</section>")[0]
     assert "recovered at once" in summary and "recovered at once" in page
@@ -154,7 +154,7 @@ def test_a_large_history_is_not_read_again_for_its_outage(application, monkeypat
     results = run_files.load(application.directory).results
     monkeypatch.setattr(overview, "_QUICK_HISTORY_BYTES", 0)
     monkeypatch.delattr(run_files, "load")
-    assert "answered for 5.95 s" in overview.read_service_lines(application.directory, results)[0]
+    assert "served for 5.95 s" in overview.read_service_lines(application.directory, results)[0]
 
 
 @pytest.mark.parametrize(("seconds", "is_stated"), [(6, True), (0.5, False)])
@@ -162,13 +162,13 @@ def test_an_operation_that_works_hides_no_outage_of_another(application, seconds
     application.send(lambda at: 2 < at < 2 + seconds)
     application.send(lambda at: False, "view")
     summary = application.tell(ServiceOverTime(5))[0]
-    assert ("outage:" in summary) == ("no `mail` was answered" in summary) == is_stated
+    assert ("outage:" in summary) == ("no `mail` was served" in summary) == is_stated
 
 
 @pytest.mark.parametrize(
     ("fails", "is_done", "words"),
     [
-        (lambda at: at > 2, lambda at: True, "After redis was killed at 2.0 s, no request was answered"),
+        (lambda at: at > 2, lambda at: True, "After redis was killed at 2.0 s, no request was served"),
         (lambda at: at > 2 and int(at * 10) % 4 == 0, lambda at: True, "requests still failed"),
         (lambda at: 2 < at < 8, lambda at: at < 2, "still missing 29 s after redis was killed"),
         (lambda at: 2 < at < 15, lambda at: True, ""),
