@@ -59,7 +59,6 @@ from splitbrain.harness.faults.timeline import (
     list_injected_faults,
 )
 from splitbrain.harness.history import History
-from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.verdict import FINDINGS, SAFETY_ONLY_FROM, TESTED, UNTESTED, Evidence, Verdict
 
 FAULTS_MAX = 200
@@ -99,8 +98,9 @@ class FaultEffectiveness:
     """Whether all requests go to the service that a system file names, so that more clients do not help."""
     origin: str = ""
     """Where `seconds` comes from, if the user can change it."""
-    available: AvailabilityPromise | None = None
-    """The system's promise to serve during faults, which `checkers.promised_service` judges."""
+    expects_failover: bool = True
+    """False if the user's own promise says which nodes may be away, and for how long."""
+    has_system_file: bool = True
 
     @property
     def name(self) -> str:
@@ -110,11 +110,6 @@ class FaultEffectiveness:
     def _requested(self) -> list[frozenset[str]]:
         """The entries of `asked` that are not those of a replay."""
         return [entry for entry in self.asked if get_replayed_name(entry) is None]
-
-    @property
-    def _expects_failover(self) -> bool:
-        """False if the user's own promise says which nodes may be away, and for how long."""
-        return self.available is None or not self.available.adds_faults
 
     def check(self, history: History) -> Verdict:
         done = list_injected_faults(history)
@@ -184,7 +179,7 @@ class FaultEffectiveness:
                 if unserved.kind == UNASKED
                 else " If a failover takes longer, raise `failover` in the system file."
             )
-            if self.available and unserved.kind != UNASKED:
+            if not self.has_system_file and unserved.kind != UNASKED:
                 advice = ""
             elif self.has_via or self._list_proxies(clients):
                 advice = " If the nodes are unlike services, name those that get requests in `requests_to`."
@@ -211,14 +206,14 @@ class FaultEffectiveness:
             listed = ", ".join(f"{kind} ({count:,})" for kind, count in acting.items())
             details[TESTED] = f"Faults that took effect: {listed}."
         failover = (
-            None if cut_short or not self._expects_failover else self._describe_missing_failover(effective)
+            None if cut_short or not self.expects_failover else self._describe_missing_failover(effective)
         )
         notes = [failover, _describe_unverified_faults(effective), describe_unperformed_actions(done)]
         cut_short |= CRASH_IMAGES.name in acting  # no operation can begin during an image's crash
         if not (begun or cut_short):
             notes.append("No operation began during a fault.")
         elif (
-            not (served or cut_short or self.requests_to) and len(self.servers) > 2 and self._expects_failover
+            not (served or cut_short or self.requests_to) and len(self.servers) > 2 and self.expects_failover
         ):
             notes.append(
                 "No operation succeeded during the faults, and none of them left a majority connected for "
@@ -395,7 +390,7 @@ class FaultEffectiveness:
         return not self.requests_to and 2 * sum(node in nodes for node in self.servers) > len(self.servers)
 
     def _find_idle_majority(self, history: History) -> Evidence | None:
-        if self.requests_to or not self._expects_failover:
+        if self.requests_to or not self.expects_failover:
             return None
         found = find_idle_majority(history, self.nodes, self.servers, _DURATION_SHARE_MIN * self.seconds)
         return found if found and (self._requested or found.kind != UNASKED) else None

@@ -586,7 +586,8 @@ def _add_common_checkers(test: Test, workload_checkers: Sequence[Checker]) -> li
         nodes=test.nodes,
         requests_to=() if roles.has_majority and roles.has_replicas else test.options.client_nodes,
         has_via=bool(roles.requests_to),
-        available=roles.available,
+        expects_failover=roles.available is None or not roles.available.adds_faults,
+        has_system_file="recovery" in declared.get_bound_origins(test.system),
         datacenters={
             test.options.get_datacenter_of(one.nodes[0]): one.nodes
             for one in (test.options.split_by_datacenter() if test.options.datacenters > 1 else ())

@@ -22,6 +22,7 @@ SOURCES = (
         "harness/faults/operations.py",
         "harness/faults/kinds",
     ),
+    *("harness/systems/availability.py", "harness/systems/losable_nodes.py", "harness/systems/options.py"),
     *("harness/limits.py", "harness/terminal.py", "harness/errors.py", "harness/old_messages.py"),
 )
 """The files and directories that a kernel may depend on."""

@@ -175,9 +175,9 @@ def test_a_bare_failover_is_doubted_after_three_times_as_long_and_fifteen_second
     assert MajorityService(failover, NODES).check(history).valid == valid
 
 
-@pytest.mark.parametrize(("promise", "valid"), [(None, "unknown"), (AvailabilityPromise(()), "valid")])
-def test_an_empty_promise_expects_no_failover(promise, valid):
-    checker = FaultEffectiveness(servers=NODES, nodes=NODES, available=promise)
+@pytest.mark.parametrize(("is_expected", "valid"), [(True, "unknown"), (False, "valid")])
+def test_only_an_expected_failover_is_missed(is_expected, valid):
+    checker = FaultEffectiveness(servers=NODES, nodes=NODES, expects_failover=is_expected)
     assert checker.check(build_history(KILL, down(5, 25))).valid == valid
 
 
