@@ -205,6 +205,8 @@ LATER_SYSTEM_ATTRIBUTES = frozenset(
         "choices",
         "default_nodes",
         "default_workloads",
+        "failing_findings",
+        "ignored_findings",
         "leadership",
         "log_patterns",
         "packages",

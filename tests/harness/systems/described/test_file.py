@@ -46,6 +46,8 @@ def check(*words):
         ("logs.ignore = ['a|']", "logs.ignore: 'a|' matches even an empty line"),
         ('logs.fail = ["\\bword"]', "has a line break or a backspace"),
         ("logs.fail = [1]", "logs.fail: must be a list of regular expressions"),
+        ("findings.fail = ['leaks']", "findings.fail: 'leaks' is no kind of finding; there are latency"),
+        ("findings.fails = []", "findings.fails: no such key; did you mean fail?"),
         ("port = 0", "port: expected `int` >= 1"),
         (
             "services:\n  a: {}",
