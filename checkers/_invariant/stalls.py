@@ -14,6 +14,7 @@ STALL = "stall"
 
 _NEAR_FAULT_NS = 1_000_000_000
 _REQUESTS_MIN = 3
+_ROUND_SIZE = 10
 
 
 class Stall(NamedTuple):
@@ -21,10 +22,10 @@ class Stall(NamedTuple):
 
     since: float
     """When the last request was sent whose work was finished."""
-    resumed: float
-    """When the next one was acknowledged."""
+    stopped_by: float
+    """When the next one was acknowledged, or when the next fault came if that was later."""
     requests: int
-    """How many were acknowledged from then on."""
+    """How many were acknowledged after `since`."""
 
 
 def find_stall(run: Run, violation: Violation) -> Stall | None:
@@ -42,9 +43,17 @@ def find_stall(run: Run, violation: Violation) -> Stall | None:
     if len(later) < _REQUESTS_MIN:
         return None
     # Requests that all precede the fault were lost with it, and say nothing about later work.
-    if not any(fault.begin_ns < later[-1].invoke.time for fault in list_faults_between(run, last, later[0])):
+    faults = [
+        one for one in list_faults_between(run, last, later[-1]) if one.begin_ns < later[-1].invoke.time
+    ]
+    # A worker may have been behind when a later fault stopped it, but a round number suggests a limit.
+    if len(violation.poll.result.ids) % _ROUND_SIZE == 0:
+        near = list_faults_between(run, last, later[0])
+        faults = [fault for fault in faults if fault in near]
+    if not faults:
         return None
-    return Stall(round(last.invoke.time / 1e9, 3), round(later[0].end.time / 1e9, 3), len(later))
+    stopped_ns = max(later[0].end.time, faults[0].begin_ns)
+    return Stall(round(last.invoke.time / 1e9, 3), round(stopped_ns / 1e9, 3), len(later))
 
 
 def list_faults_between(run: Run, earlier: Submission, later: Submission) -> Sequence[Fault]:

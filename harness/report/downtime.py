@@ -43,8 +43,8 @@ def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
         return ""
     span, subject, service = max(found, key=lambda one: (round(one.service.outage, 1), one.span.begin))
     text = (
-        f"After {outages.name_fault(span)}, no {subject} was served for {format_duration(service.outage)}: "
-        f"{service.successes:,} of {service.attempts:,} succeeded during that fault."
+        f"After {outages.name_fault(span)}, no {subject} was served for {format_duration(service.outage)}. "
+        f"During the whole fault, {service.successes:,} of {service.attempts:,} succeeded."
     )
     return f"{text} {pluralize(len(found) - 1, 'other fault')} had an outage too." if found[1:] else text
 

@@ -66,7 +66,7 @@ def _tell_stall(
     run: StoredRun, evidence: Evidence, until: float, spans: Sequence[FaultSpan], logs: Sequence[Log]
 ) -> OutageStory:
     stall = Stall(**evidence.details[STALL])
-    fault = outages.find_nearest_fault(spans, stall.since, stall.resumed)
+    fault = outages.find_nearest_fault(spans, stall.since, stall.stopped_by)
     hosts = [*dict.fromkeys([*run.nodes, *(log.node for log in logs)])]
     spared = [node for node in hosts if fault is None or node not in fault.hit_nodes]
     fronts = (run.test.roles.requests_to if run.test else ()) or hosts

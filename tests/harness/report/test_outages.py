@@ -91,6 +91,7 @@ def test_a_worker_that_was_restarted_is_not_said_to_have_kept_running(applicatio
     ("is_done", "is_stall", "is_limit"),
     [
         (lambda at: at < 2, True, False),
+        (lambda at: at < 0.7, True, False),
         (lambda at: at < 20, False, True),
         (lambda at: at > 20, False, True),
         (lambda at: at > 2, False, False),
@@ -142,7 +143,7 @@ def test_a_missing_failover_has_its_own_expectation(application):
 def test_a_pass_states_its_outage_in_the_first_lines(application):
     application.send()
     summary, page = application.tell(ServiceOverTime(5))
-    sentence = "After redis was killed at 2.0 s, no request was served for 5.95 s: 0 of 60 succeeded"
+    sentence = "After redis was killed at 2.0 s, no request was served for 5.95 s. During the whole fault, 0"
     assert summary.startswith("promise kept") and summary.splitlines()[2].startswith(f"outage: {sentence}")
     assert sentence in page.partition('<section class="verdict')[2].partition("</section>")[0]
     assert "recovered at once" in summary and "recovered at once" in page
