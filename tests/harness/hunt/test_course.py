@@ -407,7 +407,7 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
             "workload_symptoms": [],
             "symptom_names": {},
             "late_checks": [],
-            "findings": {},
+            "findings": [],
         }
         added["former_names"] = None
         added["images"] = None
