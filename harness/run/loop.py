@@ -288,7 +288,6 @@ class _TestRunner:
         if self.test.resumption is None and self.test.nemesis.startup is None:
             self._setup_status = BEFORE_WORKLOAD
         try:
-            self._read_finding_rules()
             configure_world(self.world, self.test)
             cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
             accept_old_names(cluster, Cluster)
@@ -479,13 +478,12 @@ class _TestRunner:
         if self.test.resumption is None:  # a crash image has no time before the faults to compare with
             self._begin_sampling(cluster, recorder)
 
-    def _read_finding_rules(self) -> None:
+    def _begin_sampling(self, cluster: Cluster, recorder: Recorder) -> None:
         try:
             self._finding_rules = get_finding_rules(self.test.system)
-        except ValueError as error:
-            raise SetupError(f"{type(self.test.system).__name__}.{error}") from error
-
-    def _begin_sampling(self, cluster: Cluster, recorder: Recorder) -> None:
+        except ValueError as error:  # an older adapter may use these names for data of its own
+            message = f"The adapter's rules for findings were ignored. {error}."
+            self.problems.add("untested", message, code="finding-rules")
         if isinstance(cluster, SamplingCluster):
             self._sampler = Sampler(cluster, recorder.now)
         elif any(self._finding_rules):
