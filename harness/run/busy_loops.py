@@ -37,9 +37,9 @@ def find_busy_loops(
 ) -> Iterator[Harm]:
     """Yield a harm for each node with a busy loop. `services` gives equal replicas the same name."""
     usual = {
-        node: median(sample.cores for sample in before)
+        node: median(sample.cores for sample in baseline)
         for node, samples in record.nodes.items()
-        if (before := select_samples(samples, 0, account.periods[0].end_ns))
+        if (baseline := select_samples(samples, 0, account.periods[0].end_ns))
     }
     for node, own in usual.items():
         samples = record.nodes[node]
