@@ -278,6 +278,14 @@ class ServiceCollector:
             return False
         return not (self._is_still_sent(self._declined_at) and self._has_suspect_declines())
 
+    def has_shortfall(self) -> bool:
+        return self.shortfalls.has_shortfall()
+
+    @property
+    def served_ns(self) -> int:
+        """When the last shortfall ended."""
+        return self.shortfalls.served_ns
+
     def _is_still_sent(self, last_attempts: dict[Subject, int]) -> bool:
         return bool(last_attempts) and self._count < max(last_attempts.values()) + DRAWS_MAX
 

@@ -133,14 +133,14 @@ class EvidenceCollection:
 
     def has_shortfall(self) -> bool:
         """Return whether some operation still gets fewer answers than before the faults."""
-        return any(one.shortfalls.has_shortfall() for one in self._services)
+        return any(one.has_shortfall() for one in self._services)
 
     def has_undecided_shortfall(self, bound_ns: int, deadline_ns: int) -> bool:
         bounds = bound_ns + self.grace_ns, deadline_ns + self.grace_ns
         return any(one.shortfalls.is_undecided(*bounds) for one in self._services)
 
     def find_end_of_shortfalls_ns(self) -> int:
-        return max((one.shortfalls.served_ns for one in self._services), default=0)
+        return max((one.served_ns for one in self._services), default=0)
 
     def _record(self, source: Generator, context: Context, event: Op) -> Source:
         if event.type == "invoke":
