@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._invariant.run import Poll, Run, Submission, format_count
@@ -40,7 +41,12 @@ def build_evidence(run: Run, violation: Violation) -> Evidence:
     for proof in violation.compared or [violation.early or poll]:
         events += [proof.invoke, proof.completion]
     ends = [submission.end.index for submission in affected]
-    details = {"check": poll.name, "kind": _LABELS.get(kind, f"{kind} IDs"), "ids": ids, "affected": ends}
+    details: dict[str, Any] = {
+        "check": poll.name,
+        "kind": _LABELS.get(kind, f"{kind} IDs"),
+        "ids": ids,
+        "affected": ends,
+    }
     if kind in ("missing", "deleted") and not violation.early:
         details["undone"] = ends
     if kind == "not-empty":

@@ -138,7 +138,7 @@ class Overview:
         """Return the promise with its verdict, and the reason, for a terminal."""
         headline, _, why = build_headline(results)
         seen = (anomaly.evidence.summary for anomaly in rank_anomalies(results) if anomaly.evidence)
-        reason = (why or f"{headline}. {next(seen, '')}".rstrip()).partition("\n")[0]
+        reason = (why or f"{headline}. {next(seen, results.summary)}".rstrip()).partition("\n")[0]
         if self.run.test is None:
             return [f"why: {reason}"]
         if results.outcome in FAILED:

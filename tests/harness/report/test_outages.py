@@ -199,3 +199,4 @@ def test_results_that_do_keep_changing_get_their_advice(application):
         application.check(lambda at, limit=second - 10: at < limit, [second])
     summary = FinalChecks().check(application.history).summary
     assert "lower --rate" in summary and "nodes = 1" not in summary
+    assert "lower --rate" in application.tell(FinalChecks())[0].splitlines()[1]
