@@ -77,7 +77,8 @@ def test_the_faults_of_an_old_pass_need_not_fire(version, failure, count):
 
 
 @pytest.mark.parametrize(
-    ("version", "bounds", "outcome"), [(3, 0.8, "valid"), (4, 0.8, "unknown"), (3, 3, "no liveness")]
+    ("version", "bounds", "outcome"),
+    [(3, 0.8, "valid"), (4, 0.8, "valid"), (5, 0.8, "unknown"), (3, 3, "no liveness")],
 )
 def test_a_pass_that_ended_at_one_success_stays_unless_it_was_wrong(copy_run, version, bounds, outcome):
     run = copy_run("register-overlap/20261231T231604")
