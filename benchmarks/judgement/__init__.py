@@ -9,7 +9,7 @@
 
 It prints each wrong result at once, and exits with 1 if a target is missed. `--seed` draws another sample.
 Without `--outages`, a fifth of a sample are pairs of an open failure and a second bug (pairs.py). A virtual
-run costs under a second of processor time, and writes a report only if it is kept.
+run costs about a second of processor time, and writes a report only if it is kept.
 
 Rules
 -----
