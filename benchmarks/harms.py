@@ -151,9 +151,9 @@ async def measure_cost(world: Netns, root: Path, threads: int) -> float:
         await cluster.start("n1", [sys.executable, "-c", _CHANGING_NODE, str(threads)], {})
         idle = await measure_share()
         assert isinstance(cluster, SamplingCluster)
-        sampler = Sampler(cluster, time.monotonic_ns)
+        sampler = Sampler(cluster, time.monotonic_ns, FindingRules())
         share = await measure_share() - idle
-        count = len(sampler.stop(FindingRules()).nodes["n1"])
+        count = len(sampler.stop().nodes["n1"])
     finally:
         await cluster.close()
     print(f"{threads:5} threads: {share:.2%} of a core, for {count / _COST_SECONDS:.1f} samples a second")

@@ -56,7 +56,7 @@ def find_busy_loops(
                 f"After {describe_faults(first.period)}, {node} seems to run a busy loop: it used {used}, "
                 f"{before}. It was busy {rises[0].describe_end()}."
             )
-            yield Harm(BUSY_LOOP, title, sentence, first.begin, node)
+            yield Harm(BUSY_LOOP, title, sentence, first.begin, node, is_ongoing=readings[-1].is_high)
         elif found := _find_loop_during_fault(account.periods, samples, reference, speed):
             period, busy = found
             sentence = (

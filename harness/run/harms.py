@@ -50,6 +50,17 @@ def add_harms(results: Results, history: History, test: Test, directory: Path) -
     return amend_results(results, [verdict], note=verdict.details.get(UNTESTED, ""))
 
 
+def iter_sampled_harms(history: History, test: Test, record: samples.SampleRecord) -> Iterator[Harm]:
+    """Yield the lasting latencies, busy loops and leaks. The run need not have ended."""
+    if not list_injected_faults(history):
+        return
+    account, speed = get_service_account(history), test.options.speed
+    services = {node: _name_service(node) for node in record.nodes}
+    yield from SlowdownSearch(history, record, speed).find_harms(test.workload.get_blocking_seconds)
+    yield from find_busy_loops(account, record, services, speed)
+    yield from find_leaks(account.periods, record, services)
+
+
 @dataclass
 class _HarmChecker:
     """The checker that runs after all others, because it needs their `results`."""
@@ -81,17 +92,9 @@ class _HarmChecker:
         )
 
     def _find_harms(self, history: History) -> Iterator[Harm]:
-        if not (faults := list_injected_faults(history)):
-            return
-        account, speed = get_service_account(history), self.test.options.speed
-        services = {node: _name_service(node) for node in self.record.nodes}
-        yield from SlowdownSearch(history, self.record, speed).find_harms(
-            self.test.workload.get_blocking_seconds
-        )
-        yield from find_busy_loops(account, self.record, services, speed)
-        yield from find_leaks(account.periods, self.record, services)
+        yield from iter_sampled_harms(history, self.test, self.record)
         sentence = collect_findings(self.results.verdicts).get(_FORCED_STOP_TITLE, f"{_FORCED_STOP_TITLE}.")
-        for fault in faults if FORCED_STOP in self.record.fail else ():
+        for fault in list_injected_faults(history) if FORCED_STOP in self.record.fail else ():
             for node in sorted(fault.record.forcibly_stopped_nodes):
                 began_ns = fault.begin_ns if fault.start is None else fault.start.begun.time
                 # The SIGKILL counts as a crash, which must not excuse the stop itself.

@@ -61,6 +61,7 @@ from splitbrain.harness.run.driver import StoppedAtViolation
 from splitbrain.harness.run.exit_watch import ExitWatch
 from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.final_phase import HasLongFinalPhase
+from splitbrain.harness.run.harm_watch import HarmWatch
 from splitbrain.harness.run.last_wait import may_finish_wait
 from splitbrain.harness.run.measured_writes import MeasuredWrites
 from splitbrain.harness.run.phases import PhaseRunner, get_burst_size
@@ -245,7 +246,6 @@ class _TestRunner:
         self._reached_speed = 1
         self._measured_writes = MeasuredWrites()
         self._sampler: Sampler | None = None
-        self._finding_rules = FindingRules()
         self._cuttable: asyncio.Task[Any] | None = None
         """The run's task, while the cut-off may end it."""
         self._cancelled: asyncio.Task[Any] | None = None
@@ -479,14 +479,17 @@ class _TestRunner:
             self._begin_sampling(cluster, recorder)
 
     def _begin_sampling(self, cluster: Cluster, recorder: Recorder) -> None:
+        rules = FindingRules()
         try:
-            self._finding_rules = get_finding_rules(self.test.system)
+            rules = get_finding_rules(self.test.system)
         except ValueError as error:  # an older adapter may use these names for data of its own
             message = f"The adapter's rules for findings were ignored. {error}."
             self.problems.add("untested", message, code="finding-rules")
         if isinstance(cluster, SamplingCluster):
-            self._sampler = Sampler(cluster, recorder.now)
-        elif any(self._finding_rules):
+            self._sampler = Sampler(cluster, recorder.now, rules)
+            if self.phases is not None:
+                self.phases.harm_watch = HarmWatch(self.test, self.phases.driver, self._sampler)
+        elif any(rules):
             message = "`failing_findings` and `ignored_findings` apply only to real processes."
             self.problems.add("untested", message, code="not-sampled")
 
@@ -494,7 +497,7 @@ class _TestRunner:
         if self._sampler is None:
             return
         try:
-            samples.write(self.directory, self._sampler.stop(self._finding_rules))
+            samples.write(self.directory, self._sampler.stop())
         except OSError as error:  # the cluster must still be shut down
             self.problems.add("store", f"{samples.FILE}: {error.strerror}")
 

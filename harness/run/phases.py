@@ -24,6 +24,7 @@ from splitbrain.harness.run.evidence import (
     keep_completion,
 )
 from splitbrain.harness.run.fault_order import has_own_schedule, keep_order
+from splitbrain.harness.run.harm_watch import HarmWatch
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.run.interpreter import Interpreter
 from splitbrain.harness.run.problems import Problems
@@ -101,6 +102,7 @@ class PhaseRunner:
         self.problems = problems
         self.after_recovery: Callable[[Generator], Awaitable[None]] | None = None
         """May run more of the clients' operations between the last recovery and the final phase."""
+        self.harm_watch: HarmWatch | None = None
         self.healing = False
         self.reducing = False
         """Whether the nemesis is taking nodes out for the core phase."""
@@ -236,6 +238,8 @@ class PhaseRunner:
             clients = await self._check_recovery_with_nodes_down(clients)
         if clients is not None and may_recover and not problems.is_fatal():
             clients = await self._run_recovery_phase(test, clients)
+            if clients is not None and self._has_recovered:
+                clients = await self._watch_harm(clients)
             if clients is not None and self.after_recovery is not None:
                 await self.after_recovery(clients)
         if isinstance(test.resumption, Continuation):
@@ -369,6 +373,16 @@ class PhaseRunner:
             finally:
                 await self._heal_all_faults()
         return left, True
+
+    async def _watch_harm(self, clients: Generator) -> Generator | None:
+        """See whether a slowdown or a busy loop passes. Return the clients' remaining operations."""
+        if self.harm_watch is None or not (kinds := self.harm_watch.find_ongoing_kinds()):
+            return clients
+        left = await self.harm_watch.run(clients, kinds)
+        if left is None or self.problems.is_fatal():
+            return left
+        # The evidence of a recovery must also cover the errors during the wait.
+        return await self._run_recovery_phase(self.test, left)
 
     async def _observe_last_heal(self, clients: Generator) -> Generator | None:
         """Let a passive workload see whether the system converges in time, which another fault would hide."""

@@ -37,6 +37,8 @@ class Harm(NamedTuple):
     at: float
     """The time in seconds by which it had begun."""
     node: str | None = None
+    is_ongoing: bool = False
+    """Whether the latest reading is high too, so that a longer run would show whether a rise passes."""
 
 
 class Reading(NamedTuple):

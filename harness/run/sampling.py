@@ -25,9 +25,9 @@ _CORE_SHARE_MAX = 0.006
 class Sampler:
     """The collector of a run's samples."""
 
-    def __init__(self, cluster: SamplingCluster, now_ns: Callable[[], int]) -> None:
+    def __init__(self, cluster: SamplingCluster, now_ns: Callable[[], int], rules: FindingRules) -> None:
         """Begin to sample. `now_ns` is the history's clock."""
-        self._now_ns = now_ns
+        self._now_ns, self._rules = now_ns, rules
         self._final_phase: float | None = None
         self._samples: dict[str, list[Sample]] = {node: [] for node in cluster.list_sampled_nodes()}
         self._tasks = [asyncio.create_task(self._sample_node(cluster, node)) for node in self._samples]
@@ -36,10 +36,14 @@ class Sampler:
         if phase == "final" and self._final_phase is None:
             self._final_phase = self._now_ns() / 1e9
 
-    def stop(self, rules: FindingRules) -> SampleRecord:
+    def stop(self) -> SampleRecord:
         """End the sampling, and return the run's record."""
         for task in self._tasks:
             task.cancel()
+        return self.build_record()
+
+    def build_record(self) -> SampleRecord:
+        rules = self._rules
         return SampleRecord(
             nodes=self._samples, final_phase=self._final_phase, fail=rules.fail, ignore=rules.ignore
         )

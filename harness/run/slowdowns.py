@@ -126,7 +126,8 @@ class SlowdownSearch:
                     f"{_format_latency(rise.level)}, against {_format_latency(before)} before the faults. "
                     f"It was high {rise.describe_end()}."
                 )
-                yield Harm(LATENCY, f"The latency of {name} stayed high", sentence, first.begin, node)
+                title = f"The latency of {name} stayed high"
+                yield Harm(LATENCY, title, sentence, first.begin, node, is_ongoing=readings[-1].is_high)
 
     def _read_recoveries(self, answers: Attempts, statistic: _Statistic, limit: float) -> Iterator[Reading]:
         restarts = 0

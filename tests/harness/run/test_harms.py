@@ -237,3 +237,16 @@ def test_processes_are_sampled(tmp_path):
             await cluster.close()
 
     world.run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("case", "is_harm"),
+    [("long-cold-cache", False), pytest.param("slow-path", True, marks=pytest.mark.nightly)],
+)
+def test_a_run_waits_to_see_whether_a_slowdown_passes(tmp_path, case, is_harm):
+    require_real_processes()
+    system = write_system_file(tmp_path, case, "")
+    nemesis = "--nemesis=kill:db[start=2 duration=1]"
+    document = run_test(tmp_path, f"--system={system}", nemesis, "--time-limit=6.5")
+    found = get_only_run(document)
+    assert (found["outcome"], bool(found["findings"])) == ("valid", is_harm), document["text"]

@@ -4,6 +4,7 @@ import asyncio
 import os
 import sys
 
+PYTHON = os.path.realpath(sys.executable)
 PROGRAM = """
 import socket, threading, time
 server = socket.create_server(("127.0.0.1", 0))
@@ -18,7 +19,7 @@ while True:
 async def check_usage(cluster):
     assert "n1" in cluster.list_sampled_nodes()
     assert await cluster.measure_usage("n1") is None
-    await cluster.start("n1", [os.path.realpath(sys.executable), "-c", PROGRAM], {})
+    await cluster.start("n1", [PYTHON, "-c", PROGRAM], {})
     for _ in range(600):
         if (await cluster.measure_usage("n1")).threads >= 5:
             break
