@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 import time
+from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -182,9 +183,18 @@ def _rerun(
             strays.update(find_strays(problem, entries, search.observations))
     except KeyboardInterrupt:
         raise CommandError("stopped by Ctrl-C; nothing was kept", INTERRUPTED) from None
-    if undecided := [seen for seen in search.observations if not seen.has_verdict]:
-        print_error(f"note: {pluralize(len(undecided), 'rerun')} had no verdict: {undecided[-1].summary}")
+    for note in describe_undecided(search.observations):
+        print_error(f"note: {note}")
     return search.experiment, search.repeats, strays
+
+
+def describe_undecided(observations: Sequence[Observation]) -> list[str]:
+    """Return a sentence for each reason why reruns had no verdict. Its numbers may differ between them."""
+    by_reason: dict[str, list[str]] = {}
+    for seen in observations:
+        if not seen.has_verdict:
+            by_reason.setdefault(re.sub(r"\d+", "", seen.summary), []).append(seen.summary)
+    return [f"{pluralize(len(alike), 'rerun')} had no verdict: {alike[-1]}" for alike in by_reason.values()]
 
 
 def _warn_about_contents(experiment: Experiment) -> None:

@@ -70,6 +70,7 @@ def build_script_test(scenario: Scenario) -> Test:
         core=None,
         asked=list_required_faults(scenario),
         spare={},
+        untimed={},  # the script has the faults that its run has added
     )
     return replace(test, nemesis=package)
 

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from splitbrain.harness.cli._keeping import describe_undecided
 from splitbrain.harness.crash_images.points import NodeLoss, Point
 from splitbrain.harness.execution.pool import Ended, ExperimentPool, Observation
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
@@ -248,3 +249,11 @@ def test_the_search_begins_with_the_kinds_that_were_not_tried_alone():
     pool = PlannedPool(lambda labels: fail("lost-write", labels=labels) if "clock" in labels else PASSED)
     RouteSearch(problem, Candidates([problem.labels], False, suspects, frozenset), print).run(pool, 0, 6)
     assert problem.list_needs() == (("clock",),)
+
+
+def test_each_reason_for_a_missing_verdict_has_its_own_count():
+    ends = [("unknown", "2 s late"), ("injection failed", "no n1"), ("valid", ""), ("unknown", "13 s late")]
+    assert describe_undecided([Observation(*end) for end in ends]) == [
+        "2 reruns had no verdict: 13 s late",
+        "1 rerun had no verdict: no n1",
+    ]

@@ -13,6 +13,9 @@ from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.hunt.trials import generate_trials
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.run.absences import AbsencePlanner, compute_longest_absence_seconds
+from splitbrain.harness.scenarios.fault_script import FaultScript, ScriptStep
+from splitbrain.harness.scenarios.scenario import Scenario
+from splitbrain.harness.shrinking.script_injection import build_script_test
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
 from splitbrain.harness.systems.described.roles import assign_roles
@@ -114,10 +117,25 @@ def test_a_built_in_adapter_repeats_only_an_ample_fault_without_a_result(served,
 
 @pytest.mark.parametrize(
     "option",
-    ["--interval=3", "--fault-duration=1", "--world=sim", "--nemesis=kill[duration=2]", "--nemesis=none"],
+    [
+        "--interval=3",
+        "--fault-duration=1",
+        "--world=sim",
+        "--nemesis=kill[duration=2]",
+        "--nemesis=none",
+        "--moment=election",
+    ],
 )
 def test_no_fault_is_added_to_a_fixed_timing(option):
     assert not compute_longest_absence_seconds(build_test("--nemesis=kill", option))
+
+
+def test_no_fault_is_added_to_a_script():
+    steps = [ScriptStep(1, "start-kill", {"nodes": ["n1"]}), ScriptStep(1, "stop-kill")]
+    script = FaultScript("", steps=steps)
+    scenario = Scenario(workload="register", world="netns", time_limit=5, script=script)
+    assert compute_longest_absence_seconds(assembly.build_test(scenario.build_test_record("netns")))
+    assert not compute_longest_absence_seconds(build_script_test(scenario))
 
 
 @pytest.mark.usefixtures("real_processes")
