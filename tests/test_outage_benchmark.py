@@ -16,13 +16,12 @@ SYMPTOMS = {
     "never-fails-over.backoff.three.after-follower.kill.3s.register.refusal": DURING_FAULT,
     "never-fails-over.cold-cache.unpromised.after-follower.partition.3s.set.error": DURING_FAULT,
     "needs-cache.pool.cache.once.pause.3s.invariant.timeout": DURING_FAULT,
+    "needs-every-node.backoff.three.default.terminate.3s.counter.timeout": DURING_FAULT,
     "down-until-repair.breaker.database.apart.kill.5s.invariant.timeout": AFTER_FAULT,
     "third-fails.steady-errors.single.once.kill.5s.counter.error": AFTER_FAULT,
     "fifth-fails.backlog.five.once.terminate.5s.set.error": AFTER_FAULT,
 }
 """Together they have every quirk and layout."""
-UNASKED_TWIN = "down-until-repair.breaker.database.apart.kill.5s.invariant.timeout.twin"
-"""At its last deadline, the clients still wait for lost requests. It may therefore be `unknown`."""
 
 
 @pytest.fixture(scope="module")
@@ -81,7 +80,7 @@ def test_the_oracle_sees_each_bug_and_nothing_in_its_twin(results):
 
 def test_splitbrain_judges_these_outages_rightly(results):
     errors = {one.case.name: error for one in results if (error := score.classify(one))}
-    assert errors in ({}, {UNASKED_TWIN: score.UNKNOWN_TWIN})
+    assert errors == {}
 
 
 @pytest.mark.nightly

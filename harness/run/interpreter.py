@@ -41,7 +41,15 @@ from typing import Any
 
 from splitbrain.harness.errors import ErrorCode, Unanswered, describe_exception, get_code_and_status
 from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_fault_operation, parse_fault_name
-from splitbrain.harness.generator import PENDING, Generator, Operation, Source, to_generator, validate
+from splitbrain.harness.generator import (
+    PENDING,
+    Generator,
+    Operation,
+    Source,
+    clients,
+    to_generator,
+    validate,
+)
 from splitbrain.harness.generator.core import EXHAUSTED, get_own_key, is_reactive
 from splitbrain.harness.history import NEMESIS, Op, OpType
 from splitbrain.harness.old_messages import derive_error_code
@@ -72,6 +80,8 @@ _FEW_SLOW_STEPS = 4
 _PENDING_POLL = 0.005
 """The seconds between polls of a pending generator, which may be waiting for something other than an
 event."""
+
+_CLIENTS_STEP_NS = 1_000_000_000
 
 _CLOSE_TIMEOUT = 1.0
 
@@ -161,6 +171,8 @@ class Interpreter:
         self._awaited = self._threads.all
         self._await_clients = True
         self._patient = False
+        self._retry_ns: int | None = None
+        self._needs_clients: Callable[[], bool] | None = None
         self._ending = True
         self._finished: asyncio.Future[None] | None = None
         self._timer: asyncio.Handle | None = None
@@ -247,6 +259,24 @@ class Interpreter:
         finally:
             self._keeps_fault_schedule = False
 
+    @contextmanager
+    def retry_at(self, time_ns: int) -> Iterator[None]:
+        """Within a block, let patient threads move on at this time from slow operations that began before."""
+        self._retry_ns = time_ns
+        try:
+            yield
+        finally:
+            self._retry_ns = None
+
+    @contextmanager
+    def keep_clients_while(self, condition: Callable[[], bool]) -> Iterator[None]:
+        """Within a block, let the clients go on past the deadline while `run` would wait for them anyway."""
+        self._needs_clients = condition
+        try:
+            yield
+        finally:
+            self._needs_clients = None
+
     def extend_deadline(self, nanoseconds: int, cause: Hashable = None) -> None:
         """Postpone the deadline of the current call of `run`.
 
@@ -287,7 +317,7 @@ class Interpreter:
         try:
             while not self._ending:
                 now = self._recorder.now()
-                if self._deadline is not None and now >= self._deadline:
+                if self._deadline is not None and now >= self._deadline and not self._keep_clients(now):
                     self._start_draining()
                     return
                 step = self._generator.op(self._threads.build_context(now))
@@ -312,6 +342,15 @@ class Interpreter:
                     return
         except Exception as error:  # from the generator or the recorder; `run` raises it
             self.abort_with_error(error)
+
+    def _keep_clients(self, now: int) -> bool:
+        """Postpone the deadline a little, for the clients alone, if they are needed. Return whether so."""
+        is_waiting = self._overdue or any(not one.bit & self._threads.free for one in self._threads.clients)
+        if not (is_waiting and self._await_clients and self._needs_clients and self._needs_clients()):
+            return False
+        self._generator = clients(self._generator)
+        self._deadline = now + _CLIENTS_STEP_NS
+        return True
 
     def _schedule_dispatch(self) -> None:
         if not self._pump_soon:
@@ -438,7 +477,7 @@ class Interpreter:
         does.
         """
         client: Client | None = None
-        overdue_alarm = Alarm(lambda: self._abandon_slow_operation(thread, operation))
+        overdue_alarm: Alarm = Alarm(lambda: self._abandon_slow_operation(thread, operation, overdue_alarm))
         timeout = ReusableTimeout(self.operation_timeout)
         try:
             while True:
@@ -477,14 +516,20 @@ class Interpreter:
             if client is not None:
                 self._discard_client(node, client)
 
-    def _abandon_slow_operation(self, thread: ThreadState, operation: Operation) -> None:
+    def _abandon_slow_operation(self, thread: ThreadState, operation: Operation, alarm: Alarm) -> None:
         """Stop waiting for a slow operation, so that its client thread can start the next one.
 
-        The thread gets a new process number and a new asyncio task. Does nothing if `run` was called with
-        `patient`.
+        The thread gets a new process number and a new asyncio task. If `run` was called with `patient`, that
+        happens only at the time given to `retry_at`.
         """
         if self._patient:
-            return
+            if self._retry_ns is None:
+                return
+            late_seconds = (self._recorder.now() - self._retry_ns) / 1e9
+            if late_seconds < 0:
+                alarm.set(max(-late_seconds, _PENDING_POLL))
+            if not 0 <= late_seconds < PATIENCE:
+                return
         assert operation.process is not None
         self._overdue.add(operation.process)
         self._threads.start_new_process(thread)

@@ -26,12 +26,13 @@ from splitbrain.harness.run.evidence import (
 from splitbrain.harness.run.fault_order import has_own_schedule, keep_order
 from splitbrain.harness.run.harm_watch import HarmWatch
 from splitbrain.harness.run.injection import FaultInjector
-from splitbrain.harness.run.interpreter import Interpreter
+from splitbrain.harness.run.interpreter import PATIENCE, Interpreter
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.run.recorder import Recorder
 from splitbrain.harness.run.recovery import RecoveryPhase
 from splitbrain.harness.store.signatures import DIVERGED
 from splitbrain.harness.systems import Replicated
+from splitbrain.harness.systems.declared import find_longest_recovery
 from splitbrain.harness.systems.lookups import LeaderLookupRecorder
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.test import Environment, InteractiveNemesis, Script, Test, get_traits
@@ -297,17 +298,31 @@ class PhaseRunner:
                 paced = gen.any_of(reads, paced)
             script = Script(paced, keep_order(test, test.nemesis.generator), final=True)
         clients, faults = gen.clients(script.operations), gen.to_generator(script.faults)
-        left = await self.driver.run_generator(
-            clients if faults is gen.EXHAUSTED else gen.any_of(clients, gen.nemesis(faults)),
-            deadline=gen.nanoseconds(test.time_limit),
-            await_clients=test.script is None,
-        )
+        with self.driver.interpreter.keep_clients_while(self._is_recovery_due):
+            left = await self.driver.run_generator(
+                clients if faults is gen.EXHAUSTED else gen.any_of(clients, gen.nemesis(faults)),
+                deadline=gen.nanoseconds(test.time_limit),
+                await_clients=test.script is None,
+            )
         stopped = self.problems.has_kind("interrupted") or self.problems.is_fatal()
         if left is not None and test.script is not None and not stopped:
             # A fault that began in time may have taken effect later, after waiting for a leader.
             await self.driver.run_generator(gen.nemesis(left), await_clients=not test.script.healed_ns)
             await self.driver.idle_until(test.script.healed_ns)
         return None if left is None else gen.clients(left)
+
+    def _is_recovery_due(self) -> bool:
+        """Return whether a silent node's deadline could pass while the run waits for lost requests."""
+        test = self.test
+        if not (healed_ns := self.injector.find_fault_free_time_ns()):
+            return False
+        bound_seconds = find_longest_recovery(test.system, test.options)[0]
+        left_seconds = bound_seconds - (self.driver.now() - healed_ns) / 1e9
+        if not -PATIENCE < left_seconds < test.operation_timeout:
+            return False
+        completions = [op for op in self.driver.latest if op.time > healed_ns]
+        serving = {op.node for op in completions if op.type == "ok"}
+        return not serving.issuperset(map(test.get_node_of_thread, range(test.concurrency)))
 
     async def _inject_fallback_faults(self, clients: Generator, kind: str, attempt: int) -> Generator | None:
         """Inject and then heal extra faults of type `kind`, because no scheduled one has taken effect.

@@ -112,6 +112,7 @@ class RecoveryPhase:
         """The time that the system has been given so far."""
         self._limit_seconds = find_longest_recovery(test.system, test.options)[0]
         self._healed_ns = self._resumed_ns = driver.now()
+        self._fault_free_ns = self._healed_ns if fault_free_since_ns is None else fault_free_since_ns
         self._promised_ns = self._healed_ns + gen.nanoseconds(self.bound_seconds)
         # The operation that shows the recovery may itself take as long as an operation may.
         self._wait_ns = gen.nanoseconds(self.bound_seconds + test.operation_timeout)
@@ -244,11 +245,11 @@ class RecoveryPhase:
         return self._await_settling
 
     async def _watch_errors(self) -> _State:
-        """Run the clients past the deadline, to see whether occasional errors outlast it."""
+        """Run the clients past the deadline, to see whether occasional errors or a new outage last."""
         self._is_sparing = False
         self._clients = await self.driver.run_generator(
             self._clients,
-            deadline=self.driver.now() + gen.nanoseconds(_WATCH_SECONDS),
+            deadline=self.driver.now() + max(gen.nanoseconds(_WATCH_SECONDS), self._wait_ns),
             stop_when=lambda event: not self._has_undecided_errors(),
         )
         return self._conclude
@@ -381,7 +382,11 @@ class RecoveryPhase:
         probes = gen.each_thread(gen.until_ok(gen.repeat(test.workload.make_probe_operation())))
         rate = max(test.rate, _PROBE_RATE_MIN) if is_costly else test.rate
         paced = gen.stagger(1 / rate, gen.on_threads(is_silent, probes))
-        await self.driver.run_generator(paced, deadline=deadline_ns, stop_when=should_stop, patient=is_costly)
+        # A probe that was lost earlier does not show whether its node serves when the time is up.
+        with self.driver.interpreter.retry_at(self._fault_free_ns + gen.nanoseconds(self.bound_seconds)):
+            await self.driver.run_generator(
+                paced, deadline=deadline_ns, stop_when=should_stop, patient=is_costly
+            )
         self.driver.interpreter.operation_timeout = test.operation_timeout
 
     def _report_silent_nodes(self) -> None:
