@@ -3,6 +3,7 @@
 Verifies
     that in each period without a fault, every operation was served as before by the deadline, whatever
     repaired it later. A recovery that the next fault interrupted before its deadline is reported as not seen.
+    Shorter outages must not keep returning after the deadline.
 
 Does not verify
     service during faults. A system that still serves worse when the run ends is reported by
@@ -24,6 +25,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.deadlines import allow_for_backoff, list_setback_ends_ns
+from splitbrain.checkers.evidence._relapses import Relapses
 from splitbrain.checkers.evidence._shortfalls import Stretch, iter_stretches
 from splitbrain.checkers.evidence._subjects import Subject, Subjects
 from splitbrain.checkers.evidence.operations import OperationsRecover
@@ -81,6 +83,10 @@ class _Recovery:
     @property
     def deadline_seconds(self) -> float:
         return max(self.run.recovery_seconds, self.run.recovery_limit_seconds)
+
+    def add_doubt(self, evidence: Evidence, reason: str) -> None:
+        summary = f"{evidence.summary} {reason}"
+        self.doubts.append(msgspec.structs.replace(evidence, kind="recovery", summary=summary))
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,7 +173,8 @@ class ServiceOverTime:
             everything = get_service_account(run.history).attempts.within(period)
             recovery.served_ns = _find_first_answer_ns(everything) or _find_first_answer_ns(during)
         bounds = run.compute_bounds(period.begin_ns, requirement.grace_seconds)
-        for stretch in iter_stretches(during, subjects.get_standard(subject), bounds):
+        stretches = [*iter_stretches(during, subjects.get_standard(subject), bounds)]
+        for stretch in stretches:
             judgement = stretch.judge()
             if not (judgement or stretch.is_outage or stretch.is_significant):
                 continue
@@ -188,8 +195,30 @@ class ServiceOverTime:
             if judgement == "failed":
                 recovery.failures.append(evidence)
             else:
-                summary = f"{evidence.summary} {stretch.standard.explain_doubt()}"
-                recovery.doubts.append(msgspec.structs.replace(evidence, kind="recovery", summary=summary))
+                recovery.add_doubt(evidence, stretch.standard.explain_doubt())
+        under_load = [one for one in stretches if not self._is_in_final_operations(recovery, one)]
+        self._judge_relapses(recovery, requirement, subject, Relapses.find(during, under_load))
+
+    def _judge_relapses(
+        self, recovery: _Recovery, requirement: OperationsRecover, subject: Subject, relapses: Relapses
+    ) -> None:
+        baseline = get_service_account(recovery.run.history).periods[0]
+        if (judgement := relapses.judge(baseline.end_ns)) is None:
+            return
+        recovery.is_pending = True
+        stretch = relapses.join()
+        evidence = _build_evidence(recovery, requirement, subject, stretch, None)
+        evidence.summary += (
+            f" The errors came in {len(relapses.outages):,} outages, "
+            f"the last at {relapses.outages[-1].since_ns / 1e9:.1f} s."
+        )
+        if judgement == "failed":
+            recovery.has_failed = True
+            recovery.failures.append(evidence)
+        elif judgement == "doubtful":
+            recovery.add_doubt(evidence, "The system may always have had them: start the faults later.")
+        elif self._is_last(recovery):
+            recovery.add_doubt(evidence, "The run ended before they were seen to stop: raise --time-limit.")
 
     def _is_last(self, recovery: _Recovery) -> bool:
         """Return whether the run itself has waited for this recovery."""

@@ -61,10 +61,11 @@ class ShortfallWatch:
         return any(tally.shortfall.debt for tally in self._list_awaited())
 
     def is_undecided(self, bound_ns: int, deadline_ns: int) -> bool:
-        """Return whether errors come and go, and too few came after the deadline to judge them."""
+        """Return whether errors have returned, and too few came after the deadline to judge them."""
         decided = []
         for tally in self._list_awaited():
-            if tally.shortfall.debt and tally.shortfall.relapses >= recovery.ATTEMPTS_MIN:
+            relapses_min = 1 if tally.shortfall.is_suspicious else recovery.ATTEMPTS_MIN
+            if tally.shortfall.debt and tally.shortfall.relapses >= relapses_min:
                 due_ns = max(deadline_ns, tally.errors_ns[0] + bound_ns)
                 late = sum(at_ns > due_ns for at_ns in tally.errors_ns[-_LATE_ERRORS:])
                 decided.append(late == _LATE_ERRORS and tally.shortfall.is_significant)

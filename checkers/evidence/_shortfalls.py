@@ -16,6 +16,7 @@ from splitbrain.harness.judge import recovery
 DOWN_CODES = (ErrorCode.TIMEOUT, ErrorCode.NO_CONNECTION)
 """The errors that need no statistics, because a healthy node does not cause them."""
 
+_SILENCE_SECONDS_MIN = 1.0
 _PARTS = 4
 """Lasting errors occur in each of this many parts of a stretch. Two stalls of the machine do not."""
 
@@ -77,6 +78,12 @@ class Stretch:
         share = self.answers / len(self.attempts) if self.is_intermittent else 0.0
         return self.is_open and share**self.later_answers > recovery.LATE_PROBABILITY_MAX
 
+    def has_silence(self) -> bool:
+        """Return whether the errors are too many for chance, and nothing was answered for a while."""
+        if not self.is_significant:
+            return False
+        return self.attempts.measure(self.since_ns, self.until_ns).outage >= _SILENCE_SECONDS_MIN
+
     def judge(self) -> Literal["failed", "doubtful"] | None:
         """Return whether the errors outlasted the deadline, and began with the faults. None clears them."""
         late = self.attempts.between(self.due_ns)
@@ -96,6 +103,8 @@ class Stretch:
         duration_ns = int(self.attempts.began_ns[-1]) - self.since_ns
         if duration_ns >= self.bounds.bound_ns:  # at a low rate, the attempts are too few for more than doubt
             return self.standard.is_still_missed(self.answers, len(self.attempts))
+        if self.is_outage and not (self.later_answers or self.standard.is_proven) and self.has_silence():
+            return True
         return self.is_significant and duration_ns >= self.bounds.bound_ns / 2
 
     def _is_steady(self) -> bool:

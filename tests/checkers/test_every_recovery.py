@@ -107,6 +107,44 @@ def test_an_awkward_recovery_passes(name):
     assert (results.outcome, results.untested) == ("valid", [])
 
 
+@pytest.mark.parametrize(
+    ("fault_at", "outages_at", "end", "limit", "outcome"),
+    [
+        (15, (25, 37, 49), 60, 0, "no liveness"),
+        (2, (25, 37, 49), 60, 0, "unknown"),  # the baseline fits between two outages
+        (15, (25, 37, 49), 60, 90, "unknown"),
+        (15, (37, 49), 60, 0, "unknown"),
+        (15, (25, 37, 49), 90, 90, "valid"),
+        (15, (25, 37), 60, 0, "valid"),
+        (15, (49,), 60, 0, "valid"),
+        (15, (1, 13, 25, 37, 49), 60, 0, "valid"),
+        (15, (25, 100, 200), 240, 0, "valid"),
+    ],
+)
+def test_short_outages_must_not_keep_returning(fault_at, outages_at, end, limit, outcome):
+    steps = fault("kill", fault_at, fault_at + 1)
+    history = build(lambda at, n: any(0 < at - since < 3 for since in (fault_at, *outages_at)), steps, end)
+    checkers = [ServiceOverTime(BOUND, time_limit=end - 1, recovery_limit_seconds=limit)]
+    assert check_history_and_decide_outcome(history, checkers, []).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("since", "until", "outcome"), [(20, END, "no liveness"), (34, END, "unknown"), (32, 34, "valid")]
+)
+def test_a_service_that_dies_after_its_recovery_never_passes(since, until, outcome):
+    assert judge(build(lambda at, n: since < at < until, FIRST)).outcome == outcome
+
+
+@pytest.mark.parametrize(("until", "is_watched"), [(12, True), (7.5, False)])
+def test_a_run_watches_a_new_outage_past_the_deadline(until, is_watched):
+    run = ObservedRun(build(lambda at, n: 7 < at < until and n % 6 == 0, FIRST, end=12), BOUND)
+    progress = Progress({*NODES}, {"read", "write"}, [], run.list_earliest(), has_had_faults=True)
+    collector = OperationsRecover().create_collector(progress)
+    for _, op in run.iter_completed(run.heal_ns):
+        collector.record(op)
+    assert collector.shortfalls.is_undecided(BOUND * 10**9, 8 * 10**9) == is_watched
+
+
 def test_the_verdict_names_the_fault_and_the_repair():
     results = judge(build(is_down_until_restart))
     assert "After the fault pause on n1 at 2.0 s, none of 250 attempts at read" in results.summary
