@@ -24,6 +24,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers._watched_service import describe_new_errors, describe_watch
 from splitbrain.checkers.deadlines import allow_for_backoff, list_setback_ends_ns
 from splitbrain.checkers.evidence._relapses import Relapses
 from splitbrain.checkers.evidence._shortfalls import Stretch, iter_stretches
@@ -49,7 +50,7 @@ from splitbrain.checkers.service_record import (
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
-from splitbrain.harness.verdict import OUTAGE_PROVEN_AT, UNTESTED, Evidence, Verdict
+from splitbrain.harness.verdict import OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
 _EVIDENCE_MAX = 5
 
@@ -114,9 +115,11 @@ class ServiceOverTime:
 
     def check(self, history: History) -> Verdict:
         recoveries = self._list_recoveries(history)
+        kinds: dict[str, Attempts] = {}
         for requirement in self.requirements if recoveries else ():
             subjects = Subjects(requirement, recoveries[0].run.list_earliest())
             groups = subjects.group_answers(classify_attempts(history, requirement.classify))
+            kinds |= {one.kind: some for one, some in groups.items() if one.kind and not one.node}
             for subject, attempts in groups.items():
                 for recovery in recoveries:
                     self._judge(recovery, requirement, subjects, subject, attempts)
@@ -131,6 +134,8 @@ class ServiceOverTime:
             details[UNTESTED] = notes
         if failures:
             details[OUTAGE_PROVEN_AT] = failures[0].details["until"]
+        elif recoveries:
+            details[TESTED] = _describe_seen(history, [*kinds.values()], recoveries)
         evidence = failures or doubts
         return Verdict(
             checker=self.name,
@@ -179,8 +184,8 @@ class ServiceOverTime:
             if not (judgement or stretch.is_outage or stretch.is_significant):
                 continue
             recovery.is_pending |= stretch.may_go_on
-            if recovery.served_ns is not None and stretch.since_ns < period.begin_ns + bounds.bound_ns:
-                recovery.served_ns = max(recovery.served_ns, stretch.until_ns)
+            if recovery.served_ns is not None:
+                recovery.served_ns = max(recovery.served_ns, _find_end_of_recovery_ns(stretch))
             if judgement is None or self._is_in_final_operations(recovery, stretch):
                 continue
             returned_ns = _find_first_answer_ns(attempts.between(int(stretch.attempts.began_ns[-1])))
@@ -232,6 +237,14 @@ class ServiceOverTime:
         if self.client_restart_seconds is None or returned_ns is None:
             return False
         return returned_ns >= self.client_restart_seconds * 1e9
+
+
+def _find_end_of_recovery_ns(stretch: Stretch) -> int:
+    """Return when the last failed attempt began, or 0 if the stretch is an outage after the recovery."""
+    heal_ns, bound_ns, limit_ns = stretch.bounds
+    last_ns = int(stretch.attempts.began_ns[-1])
+    is_early = stretch.since_ns < heal_ns + bound_ns and last_ns < heal_ns + max(bound_ns, limit_ns)
+    return last_ns if is_early or stretch.since_ns == heal_ns else 0
 
 
 def _find_first_answer_ns(attempts: Attempts) -> int | None:
@@ -293,6 +306,18 @@ def _name_fault(fault: Fault) -> str:
     return f"the fault {fault.kind}{victims} at {fault.begin_ns / 1e9:.1f} s"
 
 
+def _describe_seen(history: History, kinds: Sequence[Attempts], recoveries: Sequence[_Recovery]) -> list[str]:
+    last = get_service_account(history).periods[-1]
+    served = [
+        replace(one.period, begin_ns=one.served_ns)
+        for one in recoveries
+        if one.served_ns is not None and not one.has_failed
+        if one.period is last or not one.is_pending
+    ]
+    watch = describe_watch(kinds, last) if last is recoveries[-1].period else []
+    return watch + describe_new_errors(history, kinds, served)
+
+
 def _describe_unseen(history: History, recoveries: Sequence[_Recovery]) -> list[str]:
     """Return a sentence on the longest recovery that a fault interrupted, if there is one."""
     account = get_service_account(history)
@@ -306,7 +331,7 @@ def _describe_unseen(history: History, recoveries: Sequence[_Recovery]) -> list[
         return []
     longest = max(unseen, key=lambda one: one.period.seconds)
     sentence = (
-        f"The recovery from {_name_cause(longest.period)} was not seen: the system did not yet serve as "
+        f"The recovery from {_name_cause(longest.period)} was not seen: the system did not serve as "
         f"before when the next fault came {longest.period.seconds:.1f} s after the heal, and it may take "
         f"{longest.deadline_seconds:g} s."
     )

@@ -1,4 +1,4 @@
-"""States the longest outage during a run's faults. It need not break a promise."""
+"""States the longest outages during a run's faults and after them. They need not break a promise."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.service_account import DECLINE, Attempts, Service
-from splitbrain.checkers.service_record import read_periods
+from splitbrain.checkers.service_record import PeriodRecord, read_periods
 from splitbrain.harness.faults.kinds.narration import quote
 from splitbrain.harness.history import History
 from splitbrain.harness.report import outages
@@ -16,6 +16,8 @@ from splitbrain.harness.report.formatting import format_duration, pluralize
 from splitbrain.harness.store import Results
 
 _SECONDS_MIN = 1.0
+_HEALED_SECONDS_MIN = 3.0
+"""A shorter outage after a heal is an ordinary restart."""
 _OPERATION_ERRORS_MIN = 5
 _UNHARMED_SIDES = ("majority", "spared")
 
@@ -57,6 +59,38 @@ def list_stored_downtime(results: Results | None) -> list[str]:
         return []
     duration = format_duration(longest.service.outage)
     return [f"During the fault at {longest.at:.1f} s, no request was served for {duration}."]
+
+
+def list_downtime_after_heals(results: Results | None) -> list[str]:
+    """Return a sentence on the longest outage while no fault was active, if any."""
+    periods = read_periods(results.verdicts if results else ())
+    found = [
+        (period, *outage)
+        for period in periods
+        if period.kind == "recovery" and (outage := _find_healed_outage(period, periods[0]))
+    ]
+    if not found:
+        return []
+    period, subject, seconds = max(found, key=lambda one: one[2])
+    duration = format_duration(seconds)
+    return [
+        f"With no fault active, after the heal at {period.at:.1f} s, no {subject} was served for {duration}."
+    ]
+
+
+def _find_healed_outage(period: PeriodRecord, baseline: PeriodRecord) -> tuple[str, float] | None:
+    """Return the subject and length of an outage: of all requests, or of those that did not recover."""
+    services = {"request": period.service}
+    if period.recovery != "recovered":
+        for name, own in period.by_operation.items():
+            if baseline.by_operation.get(name, Service()).answers:
+                services[quote(name)] = own
+        for node, own in period.by_node.items():
+            if baseline.by_node.get(node, Service()).answers:
+                services[f"request via {node}"] = own
+    found = [(subject, own.outage) for subject, own in services.items() if own.errors >= outages.ATTEMPTS_MIN]
+    seconds_min = max([_HEALED_SECONDS_MIN, *(seconds / 2 for _, seconds in found)])
+    return next(((subject, seconds) for subject, seconds in found if seconds >= seconds_min), None)
 
 
 def _measure(requests: Attempts, row: FaultRow, span: FaultSpan, end_ns: int) -> Iterator[_Downtime]:

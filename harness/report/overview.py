@@ -15,7 +15,11 @@ from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds.narration import join_words
 from splitbrain.harness.history import FAIL
 from splitbrain.harness.report import explanation, run_files, run_logs
-from splitbrain.harness.report.downtime import describe_downtime, list_stored_downtime
+from splitbrain.harness.report.downtime import (
+    describe_downtime,
+    list_downtime_after_heals,
+    list_stored_downtime,
+)
 from splitbrain.harness.report.expectations import describe_expectation
 from splitbrain.harness.report.fault_spans import list_fault_spans
 from splitbrain.harness.report.fault_table import FaultRow, count_faults, list_fault_rows
@@ -125,12 +129,13 @@ class Overview:
         return f"Of those rejected, {'; '.join(reasons)}." if reasons else ""
 
     def list_service_notes(self) -> list[tuple[str, str]]:
-        """Return labelled sentences on what an interrupted run still missed, and on outages during faults."""
+        """Return labelled sentences on what an interrupted run still missed, and on outages."""
         if not self.run.history:
             return []
+        during_faults = describe_downtime(self.run.history, self.faults)
         notes = {
             "unfinished": describe_interrupted_wait(self.run),
-            "outage": describe_downtime(self.run.history, self.faults),
+            "outage": " ".join([during_faults, *list_downtime_after_heals(self.run.results)]).strip(),
         }
         return [(label, text) for label, text in notes.items() if text]
 
@@ -183,7 +188,10 @@ def read_service_lines(directory: Path, results: Results | None) -> list[str]:
     """Return the lines on the outages of the run in `directory`, and on what it missed if it was ended."""
     try:
         if (directory / "history.jsonl").stat().st_size > _QUICK_HISTORY_BYTES:
-            return [f"outage: {text}" for text in list_stored_downtime(results)]
+            return [
+                f"outage: {text}"
+                for text in list_stored_downtime(results) + list_downtime_after_heals(results)
+            ]
         run = replace(run_files.load(directory), results=results)
         return [*map(make_printable, _format_service_lines(build_overview(run, ())))]
     except Exception:  # no error may hide the verdict, and writing the report has recorded it

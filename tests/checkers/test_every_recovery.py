@@ -145,6 +145,27 @@ def test_a_run_watches_a_new_outage_past_the_deadline(until, is_watched):
     assert collector.shortfalls.is_undecided(BOUND * 10**9, 8 * 10**9) == is_watched
 
 
+@pytest.mark.parametrize(
+    ("fails", "is_new"),
+    [
+        (lambda at, n: at > 2 and n % 32 == 0, True),
+        (lambda at, n: n % 32 == 0, False),
+        (lambda at, n: 2 < at < 6, False),
+    ],
+)
+def test_a_pass_says_how_long_it_watched_and_mentions_new_errors(fails, is_new):
+    results = judge(build(fails, FIRST))
+    assert results.outcome == "valid"
+    assert "The service was watched for 33.0 s after the last heal." in results.tested
+    assert ("requests still failed, against" in str(results.tested)) == is_new
+
+
+@pytest.mark.parametrize(("until", "seconds"), [(7.5, 4.5), (10, 0)])
+def test_a_stall_across_the_deadline_is_no_late_recovery(until, seconds):
+    results = judge(build(lambda at, n: 6 < at < until, FIRST))
+    assert read_periods(results.verdicts)[-1].recovered == pytest.approx(seconds, abs=0.1)
+
+
 def test_the_verdict_names_the_fault_and_the_repair():
     results = judge(build(is_down_until_restart))
     assert "After the fault pause on n1 at 2.0 s, none of 250 attempts at read" in results.summary

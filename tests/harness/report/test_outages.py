@@ -149,6 +149,16 @@ def test_a_pass_states_its_outage_in_the_first_lines(application):
     assert "recovered at once" in summary and "recovered at once" in page
 
 
+@pytest.mark.parametrize(("until", "subject"), [(26, "request"), (26, "`mail`"), (9, None)])
+def test_a_pass_states_an_outage_that_a_fault_ended_before_its_deadline(application, until, subject):
+    application.inject("kill", 25, 26, nodes=["api"])
+    application.send(lambda at: 2 < at < until)
+    application.send(lambda at: subject == "request" and 2 < at < until, "view")
+    summary, page = application.tell(ServiceOverTime(20, recovery_limit_seconds=90))
+    assert ("With no fault active" in summary) == ("With no fault active" in page) == bool(subject)
+    assert (f"no {subject} was served for 16.9 s" in summary) == bool(subject)
+
+
 def test_a_large_history_is_not_read_again_for_its_outage(application, monkeypatch):
     application.send()
     application.explain(ServiceOverTime(5))
