@@ -51,7 +51,7 @@ from splitbrain.checkers._invariant.violations import find_violations, list_unfi
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.harness.faults.timeline import list_cluster_fault_states
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.recovery import find_lasting_declines
+from splitbrain.harness.judge.recovery import describe_declines, find_lasting_declines
 from splitbrain.harness.verdict import LATE, UNTESTED, Evidence, Verdict
 
 _DECLINES_MAX = 20
@@ -188,8 +188,8 @@ class EffectsAreSeen(Requirement):
             is_grouped = any(name in query.grouped for query in queries)
             if not is_grouped and (onset := find_lasting_declines(effects, run.list_fault_changes_ns())):
                 why = (
-                    f"The application began to decline {name} with a fault, at {effects[onset][0] / 1e9:.1f} "
-                    "s, and never stopped. If it was only sold out, use {group} for new resources."
+                    f"The application has {describe_declines(name, effects, onset)}. "
+                    "If it was only sold out, use {group} for new resources."
                 )
                 yield Finding("missing", "effects", why, needs_recovery=True, example=served[onset].end)
             elif done[-1].time < (run.heal_ns or 0) <= served[-1].invoke.time:

@@ -149,8 +149,14 @@ class PromisedService:
         events = [history.operations.invoke[unserved.row[0]], history.operations.complete[unserved.row[0]]]
         has_failed = unserved.result[0] == ERROR and unserved.ended_ns[0] <= absence.period.end_ns
         example = f"the first: {history.ops[int(events[1])].error}" if has_failed else "the first one hung"
-        lack = "served only in part" if answers else "did not serve"
+        alike = (
+            get_service_account(history).attempts.on_nodes(hosts).of_operations(unserved.group_by_operation())
+        )
+        early_answers = alike.measure(outage.since_ns, outage.deadline_ns).answers
+        lack = "served only in part" if answers or early_answers else "did not serve"
         subject = f" at {outage.operation}" if outage.operation else ""
+        if outage.deadline_ns > absence.period.begin_ns + round(within * 1e9):
+            subject += f" from {outage.deadline_ns / 1e9:.1f} s on"
         summary = (
             f"{when}, {', '.join(hosts)} {lack} for {(outage.until_ns - outage.since_ns) / 1e9:.1f} s. After "
             f"{bound}, {len(unserved):,} of {outage.attempts:,} attempts{subject} went unserved; {example}."

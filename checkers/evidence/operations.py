@@ -224,8 +224,8 @@ def _describe_declines(run: ObservedRun, requirement: OperationsRecover, kind: s
     if sold.issuperset(op.key for op in answers[onset:]):
         return None
     sentence = (
-        f"The system began to decline {kind} with a fault, at {answers[onset].time / 1e9:.1f} s, and never "
-        f"stopped; the last: {answers[-1].error}. If it was only sold out, make the item the operation's key."
+        f"The system has {recovery.describe_declines(kind, effects, onset)}; "
+        f"the last: {answers[-1].error}. If it was only sold out, make the item the operation's key."
     )
     return Finding("missing", "recovery", sentence, needs_recovery=True, example=answers[-1])
 

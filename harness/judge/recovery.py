@@ -192,6 +192,15 @@ class Shortfall:
         self.debt = min(self.debt + cost, streak if self.relapses else ANSWERS_AFTER_OUTAGE)
 
 
+def describe_declines(kind: str, answers: Sequence[tuple[int, bool]], onset: int) -> str:
+    """Return a predicate that counts the declines before and after the result of `find_lasting_declines`."""
+    declines = [not has_effect for _, has_effect in answers]
+    return (
+        f"declined {sum(declines[onset:]):,} of {len(answers) - onset:,} attempts at {kind} since a fault at "
+        f"{answers[onset][0] / 1e9:.1f} s, against {sum(declines[:onset]):,} of {onset:,} before"
+    )
+
+
 def find_lasting_declines(answers: Sequence[tuple[int, bool]], changes_ns: Iterable[int]) -> int | None:
     """Return the position in `answers` at which declines began with a fault and never ended, or None.
 

@@ -70,9 +70,13 @@ def list_fault_rows(run: StoredRun, spans: Sequence[FaultSpan], leaders: Leaders
         statistics[stored["fault"], stored["at"]].append(stored)
     marks = run.test.marks if run.test else []
     colours = {f.removeprefix("start-"): mark.colour for mark in marks for f in mark.start}
+    periods = read_periods(run.results.verdicts if run.results else ())
+    # The checker does not judge the probes with which the run waited in vain.
+    if periods and periods[-1].recovery == "not seen" and _has_failed_last_recovery(run):
+        periods[-1].recovery = "failed"
     recoveries = {
         (kind, at): _describe_recovery(period)
-        for period in read_periods(run.results.verdicts if run.results else ())
+        for period in periods
         if period.recovery
         for kind, at, _ in period.faults
     }
@@ -114,6 +118,12 @@ def count_faults(rows: Sequence[FaultRow]) -> str:
     text = f"{pluralize(len(rows), 'fault')} in all: {counts}."
     missed = sum(row.has_missed for row in rows)
     return f"{text} {missed:,} of them had no effect." if missed else text
+
+
+def _has_failed_last_recovery(run: StoredRun) -> bool:
+    if run.results is None or run.results.outcome != "no liveness":
+        return False
+    return any(problem.kind == "recovery" for problem in run.results.problems)
 
 
 def _describe_recovery(period: PeriodRecord) -> str:

@@ -47,6 +47,10 @@ _TIMEOUT_FACTOR_MAX = 4
 _State = Callable[[], Awaitable["_State | None"]]
 
 
+def _get_kind(op: Op) -> tuple[object, ...]:
+    return op.node, op.f, op.f == "submit" and op.key
+
+
 class _OneAtATime(PassiveWrapper, frozen=True):
     """A generator that waits until all clients are idle. Later phases keep it, so it can be turned off."""
 
@@ -113,6 +117,8 @@ class RecoveryPhase:
         self._limit_seconds = find_longest_recovery(test.system, test.options)[0]
         self._healed_ns = self._resumed_ns = driver.now()
         self._fault_free_ns = self._healed_ns if fault_free_since_ns is None else fault_free_since_ns
+        self._earlier = [op for op in driver.latest if op.time > self._fault_free_ns]
+        """The last completions between the end of the last fault and this phase."""
         self._promised_ns = self._healed_ns + gen.nanoseconds(self.bound_seconds)
         # The operation that shows the recovery may itself take as long as an operation may.
         self._wait_ns = gen.nanoseconds(self.bound_seconds + test.operation_timeout)
@@ -341,7 +347,7 @@ class RecoveryPhase:
         self._last_completions[completion.node] = completion
         if completion.type == "ok" and completion.node is not None:
             self._silent.discard(completion.node)
-        kind = (completion.node, completion.f, completion.f == "submit" and completion.key)
+        kind = _get_kind(completion)
         if kind in self._working or completion.code in HEALTHY_CODES:
             return
         if completion.type == "ok":
@@ -398,6 +404,9 @@ class RecoveryPhase:
                 "cluster-not-serving",
             )
         last = self._last_completions.get(nodes[0])
+        earlier = {_get_kind(op): op for op in self._earlier if op.node in nodes}
+        if last and any(op.type == "ok" and kind not in self._failing for kind, op in earlier.items()):
+            what = f"no {last.f} succeeded on {', '.join(nodes)}"  # another kind may still work
         why = [] if last is None else [f"the last {last.f} on {last.node}: {last.error}"]
         reason = self._settling.get_last_reason()
         if isinstance(self.test.system, DescribedSystem) and reason is not None and reason.node in nodes:
@@ -407,9 +416,14 @@ class RecoveryPhase:
     def _report(self, what: str, why: str, code: str, node: str | None) -> None:
         seconds = (self.driver.now() - self._healed_ns) / 1e9
         without = f", without {', '.join(sorted(self.left_out))}" if self.left_out else ""
+        since = "after the last heal"
+        if any(op.type == "ok" and op.node in self._silent for op in self._earlier):
+            since = f"from {self._healed_ns / 1e9:.1f} s on"
         parts = (
-            f"{what} in the {seconds:.1f} s after the last heal{without}",
-            describe_recovery_duty(self.test.system, self.test.options, self.test.promise),
+            f"{what} in the {seconds:.1f} s {since}{without}",
+            describe_recovery_duty(
+                self.test.system, self.test.options, self.test.promise, self.bound_seconds
+            ),
             why,
         )
         status = OVERLOADED if self._load is not None and self._load.was_saturated() else None

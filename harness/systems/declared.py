@@ -119,11 +119,15 @@ def describe_bound(system: object, key: str, seconds: float) -> str:
     return ", ".join(filter(None, (f"{seconds:g} s", get_bound_origins(system).get(key))))
 
 
-def describe_recovery_duty(system: System, options: Options, promise: Promise | None) -> str:
+def describe_recovery_duty(
+    system: System, options: Options, promise: Promise | None, given_seconds: float = 0.0
+) -> str:
     """Return the clause that tells how soon the system had to recover, and how to change that."""
     bound = describe_bound(system, "recovery", system.get_max_recovery_seconds(options))
     if "recovery" not in get_bound_origins(system):
         return f"{system.name} promises {bound}"
+    if given_seconds > system.get_max_recovery_seconds(options):
+        bound = f"{given_seconds:g} s, {find_longest_recovery(system, options)[1]}"
     duty = f"{system.name} must recover within {bound}"
     if promise is not None and promise.unless:
         duty += "; `unless` excuses only lost data, and `survives` lists the faults to recover from"

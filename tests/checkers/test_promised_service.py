@@ -34,6 +34,18 @@ def test_a_store_that_never_fails_over_is_blamed_beside_a_harmless_fault(kind):
     assert "n2, n3 did not serve for 20.0 s" in verdict.summary
 
 
+@pytest.mark.parametrize(
+    ("fails", "words"),
+    [
+        (lambda at: 5 <= at < 7 or 8 < at < 25, "served only in part for 20.0 s"),
+        (lambda at: 15 <= at < 25, "116 of 116 attempts from 19.2 s on went unserved"),
+        (lambda at: 5 <= at < 25, "attempts went unserved"),
+    ],
+)
+def test_the_summary_says_what_was_served_and_what_was_counted(fails, words):
+    assert words in check(build_history(KILL, lambda at, *_: fails(at))).summary
+
+
 BROKEN = {
     "late": lambda at, host, f: at < 11,
     "blocks until late": lambda at, host, f: max(0.0, 12 - at),

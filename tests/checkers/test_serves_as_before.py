@@ -121,6 +121,13 @@ def test_the_cases_catch_a_mutation_of_the_law(monkeypatch, attribute, mutation,
     assert judge(build_case(caught_by)) != CASES[caught_by][0]
 
 
+def test_lasting_declines_are_counted_since_a_few_requests_may_succeed():
+    answers = [(at * 10**9, at < 20 or at == 50) for at in range(80)]
+    onset = recovery.find_lasting_declines(answers, [20 * 10**9])
+    words = "declined 59 of 60 attempts at order since a fault at 20.0 s, against 0 of 20 before"
+    assert recovery.describe_declines("order", answers, onset) == words
+
+
 def test_a_system_may_break_without_a_fault():
     assert judge(build(change("o", "oxxxx"), fault=None)) == "invalid"
 

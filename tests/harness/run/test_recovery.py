@@ -60,6 +60,27 @@ def test_a_node_that_has_only_lost_races_is_probed_before_it_is_blamed(bench):
     assert "recovery" not in [problem.kind for problem in SimulatedLoop().run(bench.start()).problems]
 
 
+@pytest.mark.parametrize(
+    ("sent", "words"),
+    [("browse", "no read succeeded on"), ("read", "all nodes stopped serving")],
+)
+def test_failed_probes_deny_no_earlier_success(bench, monkeypatch, sent, words):
+    answers = iter(range(6))
+
+    async def perform(kv, operation):
+        await asyncio.sleep(0.01)
+        if operation.f == "read" and (sent != "read" or next(answers, None) is None):
+            raise Refused("down")
+
+    monkeypatch.setattr("splitbrain.harness.run.recovery.QUIET", 1.0)
+    bench.workload.perform, bench.workload.source = perform, lambda: repeat(Operation(sent))
+    bench.change(rate=20.0, time_limit=3.0)
+    (message,) = [
+        one.message for one in SimulatedLoop().run(bench.start()).problems if one.kind == "recovery"
+    ]
+    assert message.startswith(words) and "s from 3.0 s on" in message
+
+
 def plan_gossip(*words):
     return build_test_record(parse_options(["--world=sim", "--rate=5", *words]), "gossip", "kill")
 

@@ -60,6 +60,11 @@ def test_a_default_is_marked_as_one(tmp_path, text, bound):
     assert duty == f"shop must recover within {bound}"
 
 
+def test_the_duty_after_a_longer_wait_names_that_wait(tmp_path):
+    duty = declared.describe_recovery_duty(load(tmp_path, ""), Options(("n1",), 1), None, 90)
+    assert duty == "shop must recover within 90 s, the longest wait without `recovery`"
+
+
 def test_an_exemption_says_that_it_does_not_cover_recovery(tmp_path):
     system, options = load(tmp_path, 'promises.ids.unless = "crash"'), Options(("n1",), 1)
     promise = system.promises(options)["ids"]

@@ -102,7 +102,7 @@ def test_a_missing_recovery_names_the_default_and_the_remedy(tmp_path):
     found = run_store(tmp_path, "fragile", keys, "--nemesis=kill:one", has_short_defaults=True)
     assert found["outcome"] == "no liveness"
     assert float(re.search(r"in the (\S+) s after the last heal", found["summary"])[1]) >= 10
-    assert "must recover within 1 s, the default of `recovery`" in found["summary"]
+    assert re.search(r"must recover within \d\d s, the longest wait without `recovery`", found["summary"])
     assert "`survives` lists the faults to recover from" in found["summary"]
 
 
