@@ -30,7 +30,7 @@ from splitbrain.checkers.service_account import ERROR, get_service_account
 from splitbrain.harness.history import History
 from splitbrain.harness.systems.availability import TARGETS, AvailabilityPromise
 from splitbrain.harness.systems.options import Options
-from splitbrain.harness.verdict import OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
+from splitbrain.harness.verdict import MISSED_DEADLINE, OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
 UNAVAILABLE = "unavailable"
 PROOF_SECONDS = 3.0
@@ -168,6 +168,11 @@ class PromisedService:
         details |= {
             "since": round(outage.since_ns / 1e9, 3),
             "until": round(outage.until_ns / 1e9, 3),
+            MISSED_DEADLINE: [
+                round(outage.deadline_ns / 1e9 - within, 3),
+                round(outage.until_ns / 1e9, 3),
+                within,
+            ],
             "nodes": hosts,
             "operation": outage.operation,
             "attempts": outage.attempts,

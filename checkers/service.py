@@ -50,7 +50,7 @@ from splitbrain.checkers.service_record import (
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
-from splitbrain.harness.verdict import OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
+from splitbrain.harness.verdict import MISSED_DEADLINE, OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
 _EVIDENCE_MAX = 5
 
@@ -213,6 +213,7 @@ class ServiceOverTime:
         recovery.is_pending = True
         stretch = relapses.join()
         evidence = _build_evidence(recovery, requirement, subject, stretch, None)
+        del evidence.details[MISSED_DEADLINE]  # each outage met it, so short bursts of load may explain them
         evidence.summary += (
             f" The errors came in {len(relapses.outages):,} outages, "
             f"the last at {relapses.outages[-1].since_ns / 1e9:.1f} s."
@@ -285,6 +286,9 @@ def _build_evidence(
             "since": round(stretch.since_ns / 1e9, 3),
             "until": stretch.until_ns / 1e9,
             "deadline": recovery.deadline_seconds + requirement.grace_seconds,
+            MISSED_DEADLINE: recovery.run.measure_outage(
+                stretch.since_ns, stretch.until_ns, requirement.grace_seconds
+            ),
             "attempts": len(stretch.attempts),
             "answers": stretch.answers,
             "returned": None if returned_ns is None or stretch.answers else round(returned_ns / 1e9, 3),

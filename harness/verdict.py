@@ -22,6 +22,8 @@ Validity = Literal["valid", "allowed", "unknown", "invalid"]
 CONTROLLED = "controlled"
 """The key in `Verdict.details` that marks a liveness verdict as reliable on a saturated machine too,
 because the same node repeatedly served a control request while the failed one waited."""
+MISSED_DEADLINE = "missed deadline"
+"""The key in `Evidence.details` for an outage's start, its end, and how long it may last, in seconds."""
 EXCUSED_BY = "excused by"
 """The key in `Verdict.details` that lists the kinds of problem, such as "crash", after which the violations
 prove nothing."""

@@ -21,7 +21,15 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.harness.history import History
-from splitbrain.harness.verdict import EXCUSED_BY, TESTED, UNTESTED, UNTESTED_RECOVERY, Evidence, Verdict
+from splitbrain.harness.verdict import (
+    EXCUSED_BY,
+    MISSED_DEADLINE,
+    TESTED,
+    UNTESTED,
+    UNTESTED_RECOVERY,
+    Evidence,
+    Verdict,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,4 +103,6 @@ def _build_evidence(finding: Finding, history: History) -> Evidence:
         operations = history.operations
         evidence.operations = [*operations.invoke[operations.complete == op.index].tolist(), op.index]
         evidence.details = {"node": op.node}
+    if finding.outage:
+        evidence.details[MISSED_DEADLINE] = [*finding.outage]
     return evidence

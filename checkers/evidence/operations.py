@@ -150,7 +150,10 @@ class OperationsRecover(Requirement):
         elif subjects.has_plain_refusals(stretch):
             sentence += _USE_CONFLICT
         if judgement == "failed" and not subjects.may_be_sold_out(stretch):
-            return Finding("unrecovered", "not-recovered", sentence, needs_recovery=True, example=last)
+            outage = run.measure_outage(stretch.since_ns, last.time, self.grace_seconds)
+            return Finding(
+                "unrecovered", "not-recovered", sentence, needs_recovery=True, example=last, outage=outage
+            )
         return Finding("missing", "recovery", sentence, needs_recovery=True, example=last)
 
     def _find_lack(self, run: ObservedRun, subject: Subject, attempts: Successes) -> Finding | None:
@@ -190,7 +193,10 @@ class OperationsRecover(Requirement):
                 sentence += " That began far from any fault, so it is no failure to recover."
                 return Finding("missing", "recovery", sentence, needs_recovery=True, example=last)
         if attempts.has_stopped_working():
-            return Finding("unrecovered", "not-recovered", sentence, needs_recovery=True, example=last)
+            outage = run.measure_outage(attempts.failing_since_ns, last.time, self.grace_seconds)
+            return Finding(
+                "unrecovered", "not-recovered", sentence, needs_recovery=True, example=last, outage=outage
+            )
         advice = " That is too few attempts to blame the system: raise --rate." if attempts.successes else ""
         return Finding("missing", "recovery", sentence + advice, needs_recovery=True, example=last)
 

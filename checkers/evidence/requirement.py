@@ -40,6 +40,8 @@ class Finding:
     """Whether only a system that has recovered can give this evidence."""
     example: Op | None = None
     """A completion that shows the lack."""
+    outage: Sequence[float] = ()
+    """For an operation that has not recovered, the result of `ObservedRun.measure_outage`."""
 
 
 @dataclass(frozen=True)
@@ -54,6 +56,10 @@ class ObservedRun:
     """Where `recovery_seconds` comes from, such as "the default of `recovery`"."""
     recovery_limit_seconds: float = 0.0
     """If `recovery_seconds` is only a default, the time within which a later recovery still counts."""
+
+    def measure_outage(self, since_ns: int, until_ns: int, grace_seconds: float) -> list[float]:
+        """Return an outage's start, its end, and the time to recover, in seconds."""
+        return [round(since_ns / 1e9, 3), round(until_ns / 1e9, 3), self.recovery_seconds + grace_seconds]
 
     def describe_bound(self, grace_seconds: float = 0.0) -> str:
         """Return a phrase such as "bound 20 s, the default of `recovery`"."""

@@ -6,7 +6,8 @@ Rules
    that rests only on such a bound is `unknown`. A crash does not excuse a bound that was missed well before.
 2. The problems in `LIVENESS_EXCUSES` put every failure to recover in doubt too.
 3. A checker's time bound cannot be extended. If one is missed on a saturated machine, the run has no verdict.
-   The exception is a verdict with a control (`harness.verdict.CONTROLLED`).
+   The exceptions are a verdict with a control (`harness.verdict.CONTROLLED`), and an outage that the nodes'
+   waits for a processor cannot explain (`harness.run.starvation`).
 4. An application that is still not answering on a saturated machine may not have finished its work. So a
    check's unwanted rows and missing IDs prove nothing then. Nor do they under a very large clock skew.
 """
@@ -110,6 +111,14 @@ def can_saturation_explain(
     if has_waited_in_vain or all(verdict.details.get(CONTROLLED) for verdict in failed):
         return False
     return outcome == "no liveness" or any("crowded" in _list_excusing_problem_kinds(one) for one in failed)
+
+
+def has_only_outages_in_doubt(verdicts: Sequence[Verdict], problems: Sequence[ProblemRecord]) -> bool:
+    """Return whether the violations of safety, if any, count on a saturated machine too."""
+    load = [SATURATION, *(one for one in problems if one.kind == "crowded")]
+    return all(
+        downgrade_unreliable_verdict(one, load) is one for one in verdicts if one.outcome != "liveness"
+    )
 
 
 def doubt_outages(

@@ -10,6 +10,7 @@ Rules
 3. With `AvailabilityPromise.adds_faults`, each entry gets one fault that outlasts the promised time, because
    a service may fail only after a while. Its other victims and kinds get a fault as in rule 2.
 4. The system recovers before each such fault, so that the fault neither hides nor inherits an outage.
+5. A broken promise is watched until load cannot explain it, because its reruns share the processors.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.history import History
 from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.run.starvation import compute_conclusive_seconds
 from splitbrain.harness.systems.availability import DATACENTER, LEADER, ONE
 from splitbrain.harness.systems.losable_nodes import count_losable, is_target, iter_voting_groups
 from splitbrain.harness.test import Test
@@ -73,19 +75,20 @@ def compute_longest_absence_seconds(test: Test) -> float:
     if is_fixed or not (promise and promise.without and test.nemesis.untimed):
         return 0.0
     waiting = max(promise.rejoin_seconds, test.system.get_max_recovery_seconds(test.options))
-    return waiting + 2 * (promise.within_seconds + PROOF_SECONDS) + test.operation_timeout
+    return waiting + compute_conclusive_seconds(promise.within_seconds) + test.operation_timeout
 
 
 class AbsencePlanner:
     """Chooses the added faults of one run, from its history so far."""
 
-    def __init__(self, test: Test) -> None:
+    def __init__(self, test: Test, *, shares_processors: bool = False) -> None:
         assert test.options.roles.available is not None
         self._test, self._promise = test, test.options.roles.available
         self.checker = PromisedService(
             self._promise, test.options, test.system.get_max_recovery_seconds(test.options)
         )
         self._added: set[AddedFault] = set()
+        self._shares_processors = shares_processors
 
     def choose_fault(self, history: History) -> AddedFault | None:
         """Return the next fault, or None if the promise is tested or broken. No fault is returned twice."""
@@ -93,7 +96,8 @@ class AbsencePlanner:
         if promised.last_fault is not None or len(self._added) >= FAULTS_MAX:
             return None
         judged = self.checker.judge_absences(history, promised.absences)
-        if any(one.status == "broken" for one in judged):
+        broken, within = [one for one in judged if one.status == "broken"], self._promise.within_seconds
+        if any(not self._shares_processors or _is_conclusive(one, within) for one in broken):
             return None
         for fault in (*self._iter_repetitions(judged), *self._iter_untried(judged)):
             if fault not in self._added:
@@ -198,7 +202,8 @@ async def inject_and_watch(
         return left
     invoked_ns = driver.now()
     await driver.run_generator(gen.nemesis(fault.build_start(test.nodes)), await_clients=False)
-    begin_ns, full_seconds = driver.now(), checker.promise.within_seconds + PROOF_SECONDS
+    within = checker.promise.within_seconds
+    begin_ns, full_seconds = driver.now(), within + PROOF_SECONDS
     for seconds in _list_looks(full_seconds, compute_longest_absence_seconds(test), is_long=fault.is_long):
         if left is None or is_stopped():
             break
@@ -208,12 +213,19 @@ async def inject_and_watch(
         history = driver.recorder.read_history()
         own = [one for one in checker.find_absences(history).absences if one.period.begin_ns >= invoked_ns]
         judged = checker.judge_absences(history, own)
-        # A broken promise gets its full time, so that a replay of the fault fails too.
-        if all(one.is_served or (one.status == "broken" and seconds >= full_seconds) for one in judged):
+        if all(one.is_served or (one.status == "broken" and _is_conclusive(one, within)) for one in judged):
             break
         if seconds >= full_seconds + test.operation_timeout and all(one.status == "kept" for one in judged):
             break  # its errors are the usual ones
     return left
+
+
+def _is_conclusive(judged: JudgedAbsence, within_seconds: float) -> bool:
+    """Return whether the outage has lasted long enough for rule 5."""
+    if (outage := judged.outage) is None:
+        return False
+    needed_seconds = compute_conclusive_seconds(within_seconds)
+    return outage.has_ended or outage.until_ns - outage.deadline_ns >= (needed_seconds - within_seconds) * 1e9
 
 
 def _list_looks(full_seconds: float, longest_seconds: float, *, is_long: bool) -> list[float]:

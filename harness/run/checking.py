@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, get_args
 
 from splitbrain.harness import store
 from splitbrain.harness.history import History
+from splitbrain.harness.judge.doubts import has_only_outages_in_doubt
 from splitbrain.harness.judge.judgement import collect_sentences, decide, judge_run
 from splitbrain.harness.judge.outages import OUTAGES
 from splitbrain.harness.judge.outcomes import WEIGHT as WEIGHT
@@ -22,6 +23,7 @@ from splitbrain.harness.judge.responses import judge_both_readings
 from splitbrain.harness.kernels.timing import COMPILATION, read_checker_clock
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.problems import Problem, to_problem_record
+from splitbrain.harness.run.starvation import Starvation
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
 from splitbrain.harness.verdict import (
     UNTESTED,
@@ -62,6 +64,10 @@ def check_history_on_shared_machine(
 
     def judge(reading: History) -> Results:
         verdicts = [run_checker_with_timeout(one, reading, CHECK_TIMEOUT) for one in checkers]
+        starvation = Starvation(reading, crowding.samples if crowding else {})
+        if has_only_outages_in_doubt(verdicts, records) and any(map(starvation.has_proven_outage, verdicts)):
+            others = [one for one in records if one.kind != "crowded"]
+            return judge_run(reading, verdicts, others, safety_only=safety_only)
         was_saturated = crowding is not None and crowding.was_saturated()
         return judge_run(reading, verdicts, records, safety_only=safety_only, was_saturated=was_saturated)
 

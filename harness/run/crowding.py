@@ -5,7 +5,10 @@ Hunts and script replays run many clusters at once, and use this. Other runs hol
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+
 from splitbrain.harness.judge.doubts import CROWDED as CROWDED
+from splitbrain.harness.store.samples import Sample
 from splitbrain.harness.workers import load
 
 SATURATED = 0.93
@@ -19,6 +22,8 @@ class CpuLoadMonitor:
 
     def __init__(self) -> None:
         self.was_last_wait_saturated = False
+        self.samples: Mapping[str, Sequence[Sample]] = {}
+        """The nodes' samples so far, which show how much the load has delayed them."""
         self._first = self._sample = load.sample_cpu_counters()
         self._has_saturated_wait = False
         self._waits_left = EXTRA_WAITS

@@ -4,7 +4,7 @@ Rules
 -----
 1. If the processors were saturated during a wait for the system, the wait is repeated. A system that recovers
    only then is in doubt. One that does not has failed, unless they were saturated during the last wait too:
-   one large cluster can saturate a small machine by itself.
+   one large cluster can saturate a small machine by itself. Then `harness.run.starvation` decides.
 2. The default of a system file's `recovery` is no promise. A system that misses it gets longer
    (`declared.find_longest_recovery`), and can pass with a note.
 """

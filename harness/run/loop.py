@@ -487,6 +487,8 @@ class _TestRunner:
             self.problems.add("untested", message, code="finding-rules")
         if isinstance(cluster, SamplingCluster):
             self._sampler = Sampler(cluster, recorder.now, rules)
+            if self.crowding is not None:
+                self.crowding.samples = self._sampler.build_record().nodes
             if self.phases is not None:
                 self.phases.harm_watch = HarmWatch(self.test, self.phases.driver, self._sampler)
         elif any(rules):

@@ -367,7 +367,8 @@ class PhaseRunner:
 
         Return the clients' remaining operations, and False if the run has had its last recovery.
         """
-        planner, problems = absences.AbsencePlanner(self.test), self.problems
+        planner = absences.AbsencePlanner(self.test, shares_processors=self.crowding is not None)
+        problems = self.problems
         slow_recoveries = 0
         patience_seconds = planner.checker.recovery_seconds + 2 * self.test.operation_timeout
         left: Generator | None = clients

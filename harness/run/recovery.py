@@ -22,12 +22,13 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Source, St
 from splitbrain.harness.generator.core import PassiveWrapper
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.client_restarts import HEALTHY_CODES, ClientRestarts
-from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.crowding import CROWDED, CpuLoadMonitor
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.evidence import EvidenceCollection, extend_default_deadline
 from splitbrain.harness.run.lateness import OVERLOADED, Overtime, note_missed_default
 from splitbrain.harness.run.settling import SettlingPoller
 from splitbrain.harness.run.slow_reads import GrowingTimeout
+from splitbrain.harness.run.starvation import Starvation, compute_conclusive_seconds
 from splitbrain.harness.systems import MayRejectReadinessProbes
 from splitbrain.harness.systems.declared import describe_recovery_duty, find_longest_recovery
 from splitbrain.harness.systems.described.system import DescribedSystem
@@ -223,7 +224,7 @@ class RecoveryPhase:
         running = map(self.cluster.is_process_running, set(self.test.nodes) - self.left_out)
         if self._is_overdue() and self._overtime.request(are_nodes_running=all(running)):
             return self._work_overtime
-        return self._watch_errors if self._has_undecided_errors() else self._conclude
+        return self._watch_errors if self._has_undecided_errors() else self._outlast_load
 
     async def _wait_longer(self) -> _State:
         """Go on until the longest wait is over, because the bound that has passed was only a default."""
@@ -258,6 +259,20 @@ class RecoveryPhase:
             deadline=self.driver.now() + max(gen.nanoseconds(_WATCH_SECONDS), self._wait_ns),
             stop_when=lambda event: not self._has_undecided_errors(),
         )
+        return self._outlast_load
+
+    async def _outlast_load(self) -> _State:
+        """On a saturated machine, watch overdue errors until the load no longer explains them."""
+        end_ns = self._healed_ns + gen.nanoseconds(compute_conclusive_seconds(self._wait_ns / 1e9))
+        if self.crowding is None or self.test.nemesis.safety_only or self.problems.has_kind("interrupted"):
+            return self._conclude
+        if self.driver.now() < end_ns and self._has_overdue_errors() and self.crowding.was_saturated():
+            self._is_sparing = False
+            self._clients = await self.driver.run_generator(
+                self._clients, deadline=end_ns, stop_when=lambda event: self._evidence.is_complete()
+            )
+            if not self._evidence.has_shortfall():
+                self.problems.add("crowded", CROWDED, code="saturated")
         return self._conclude
 
     async def _conclude(self) -> None:
@@ -266,10 +281,11 @@ class RecoveryPhase:
         is_serving = self._has_recovered() and not self._evidence.has_shortfall()
         if is_serving and self._first_bound_seconds < seconds <= self._limit_seconds:
             note_missed_default(self.test, self.problems, "recover", seconds)
-        if (
-            self._overtime.excuse(self.problems, has_recovered=self._has_recovered())
-            or not self._is_overdue()
-        ):
+        has_recovered = self._has_recovered()
+        may_be_starved = has_recovered or self._can_load_explain_outage()
+        if may_be_starved and self._overtime.excuse(self.problems, has_recovered=has_recovered):
+            return
+        if not self._is_overdue():
             return
         if self._silent:
             self._report_silent_nodes()
@@ -308,6 +324,18 @@ class RecoveryPhase:
             return False
         bound_ns = gen.nanoseconds(self._first_bound_seconds)
         return self._evidence.has_undecided_shortfall(bound_ns, self._promised_ns)
+
+    def _has_overdue_errors(self) -> bool:
+        is_late = self._evidence.find_end_of_shortfalls_ns() > self._promised_ns + self._evidence.grace_ns
+        return is_late and self._has_recovered() and self._evidence.has_shortfall()
+
+    def _can_load_explain_outage(self) -> bool:
+        if self.crowding is None or not self._is_overdue():
+            return True
+        starvation = Starvation(self.driver.recorder.read_history(), self.crowding.samples)
+        return starvation.can_explain(
+            self._healed_ns / 1e9, self.driver.now() / 1e9, self._first_bound_seconds
+        )
 
     def _may_client_be_broken(self) -> bool:
         if self._restarts is None or not self.test.options.client or self.problems.has_kind("interrupted"):

@@ -1,0 +1,62 @@
+"""Saturated processors put only those outages in doubt that the nodes' waits can explain."""
+
+import pytest
+
+from splitbrain.checkers.evidence.checker import EvidenceForPass
+from splitbrain.checkers.evidence.operations import OperationsRecover
+from splitbrain.checkers.promised_service import PromisedService
+from splitbrain.checkers.service import ServiceOverTime
+from splitbrain.harness.run.checking import check_history_on_shared_machine
+from splitbrain.harness.run.crowding import CpuLoadMonitor
+from splitbrain.harness.run.starvation import Starvation
+from splitbrain.harness.store.samples import Sample
+from splitbrain.harness.systems import Options
+from splitbrain.harness.systems.availability import AvailabilityPromise
+from tests.support.absences import NODES, build_history, down, lose
+
+DEADLINE = 4
+
+
+def build_outage(kind, end):
+    """Return a checker, and a history with an outage from 5 s to `end`."""
+    if kind == "no failover":
+        promise = AvailabilityPromise(without=("one",), within_seconds=DEADLINE)
+        history = build_history(lose("kill", "n1", 5, end), down(5, end))
+        return PromisedService(promise, Options(NODES, NODES), DEADLINE), history
+    steps = lose("kill", "n1", 4, 5)
+    if kind == "mid-run":
+        steps += lose("kill", "n1", end, end + 1)
+        return ServiceOverTime(DEADLINE), build_history(steps, down(4, end))
+    history = build_history([*steps, (end - 3, "stop-kill", {"nodes": []})], down(4, 99), code="timeout")
+    return EvidenceForPass([OperationsRecover()], DEADLINE), history
+
+
+@pytest.mark.parametrize("kind", ["no failover", "mid-run", "lasting"])
+@pytest.mark.parametrize(
+    ("waiting_before", "waiting", "end", "outcome"),
+    [
+        (0.05, 0.05, 12, "no liveness"),
+        (0.9, 0.9, 19, "no liveness"),
+        (0.9, 0.9, 12, "unknown"),
+        (0.05, 0.7, 45, "unknown"),
+        (0.9, 1.7, 45, "unknown"),
+        (0.05, None, 45, "unknown"),
+    ],
+)
+def test_a_doubt_covers_only_what_the_waits_explain(monkeypatch, kind, waiting_before, waiting, end, outcome):
+    monkeypatch.setattr(CpuLoadMonitor, "was_saturated", lambda _: True)
+    checker, history = build_outage(kind, end)
+    waits = [waiting_before] * 5 + ([waiting] * end if waiting else [])
+    monitor = CpuLoadMonitor()
+    monitor.samples = {"n2": [Sample(at, at + 1, 0, 0.1, wait, 4, 9, 0.001) for at, wait in enumerate(waits)]}
+    assert check_history_on_shared_machine(history, [checker], [], False, None).outcome == "no liveness"
+    results = check_history_on_shared_machine(history, [checker], [], False, monitor)
+    rechecked = check_history_on_shared_machine(history, [checker], results.problems, False, None)
+    assert results.outcome == rechecked.outcome == outcome
+
+
+@pytest.mark.parametrize(("waiting", "is_explained"), [(0.9, True), (0.3, False)])
+def test_a_restarted_node_that_never_idles_may_still_be_starting(waiting, is_explained):
+    samples = [Sample(at, at + 1, int(at > 4), 0.1, waiting, 4, 9, 0.001) for at in range(30) if at != 4]
+    history = build_outage("mid-run", 30)[1]
+    assert Starvation(history, {"n1": samples}).can_explain(5, 30, DEADLINE) == is_explained
