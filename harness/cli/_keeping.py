@@ -221,6 +221,7 @@ def _add_to_document(options: argparse.Namespace, entry: KeptFailure, route: Rou
         "file": route.file,
         "lost_before": route.lost_before,
         "lost_after": route.lost_after,
+        "lost_while_down": route.lost_while_down,
         "repeats": route.repeats,
         "required_runs": _count_required_runs(route),
     }

@@ -142,11 +142,12 @@ class Problem:
         if self.open_crash:
             keys, causes = [self.open_crash, *keys], [self.open_crash]
         extent = measure_extent(self.list_losses(), needs)
-        after, record = extent.after, self.record
+        after, while_down, record = extent.after, extent.while_down, self.record
         if after is not None and record.said and len(record.nodes) > 1 and record.roles.has_majority:
             after = max(after, record.said.fault_seconds)  # a deposed primary may go on after the heal
+            while_down = True  # only a long fault shows what a failover loses
         consequences = tuple(key for key in keys if key not in causes)
-        return Route(tuple(keys), needs, repeats, None, consequences, extent.before, after)
+        return Route(tuple(keys), needs, repeats, None, consequences, extent.before, after, while_down)
 
     def _list_causes(self) -> list[str]:
         causes = [key for key in self.keys if key == self.key or key not in self.followers]

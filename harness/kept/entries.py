@@ -29,11 +29,20 @@ from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.text_files import InvalidToml, UnsupportedEncoding, parse_toml, read_text
 
 FORMAT = 2
-"""Format 1 has no `consequences`, `lost_before` or `lost_after`."""
+"""Format 1 has no `consequences`, `lost_before`, `lost_after` or `lost_while_down`."""
 SCRIPT = "script.json"
 
 RUNS_MAX = 10_000
-_ROUTE_KEYS = ("keys", "consequences", "needs", "lost_before", "lost_after", "repeats", "file")
+_ROUTE_KEYS = (
+    "keys",
+    "consequences",
+    "needs",
+    "lost_before",
+    "lost_after",
+    "lost_while_down",
+    "repeats",
+    "file",
+)
 _TOP_KEYS = ("format", "status", "reason", "system", *_ROUTE_KEYS, "routes")
 _EXAMPLES = {
     "format": f"format = {FORMAT}",
@@ -45,6 +54,7 @@ _EXAMPLES = {
     "consequences": 'consequences = ["not-recovered"]',
     "lost_before": 'lost_before = "1.5s", or remove it to accept a loss of any age',
     "lost_after": 'lost_after = "0.1s", or remove it to accept the loss of any later write',
+    "lost_while_down": "lost_while_down = true",
     "repeats": "repeats = [4, 5] for 4 failures in 5 runs",
     "file": f'file = "{SCRIPT}" for a file in the same directory',
     "routes": "[[routes]] above each further route",
@@ -69,10 +79,11 @@ class Route:
     """Those of `keys` that are accepted only beside one of the others."""
     lost_before: float | None = None
     lost_after: float | None = None
+    lost_while_down: bool = False
 
     @property
     def extent(self) -> Extent:
-        return Extent(self.needs, self.lost_before, self.lost_after, self.keys)
+        return Extent(self.needs, self.lost_before, self.lost_after, self.keys, self.lost_while_down)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -316,6 +327,7 @@ def _read_route(table: _Table, directory: Path, default_file: str) -> Route:
         consequences,
         _read_bound(table, "lost_before", needs),
         _read_bound(table, "lost_after", needs),
+        table.get("lost_while_down", bool, False),
     )
 
 

@@ -9,13 +9,15 @@ Rules
 3. A side gets a bound only if writes well beyond the lost ones have survived. Otherwise only the length of
    the run has limited the loss.
 4. A few runs seldom show the worst case, so a loss is worse only beyond `compute_limit_seconds`.
+5. A dead node has no buffer. To lose what others acknowledged meanwhile is therefore another problem, unless
+   the entry's own runs did so, or another fault can have taken those writes.
 """
 
 from __future__ import annotations
 
 import math
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -33,6 +35,8 @@ from splitbrain.harness.systems.options import Roles
 _FACTOR, _SLACK_SECONDS = 2, 1.0
 _STEPS_PER_SECOND = 10
 """A bound is rounded up to such a step."""
+_IN_FLIGHT_SECONDS = 0.25
+"""How long after a node's death its last responses may reach the clients."""
 
 
 class _Instant(NamedTuple):
@@ -42,6 +46,19 @@ class _Instant(NamedTuple):
     last_write: float
     next_write: float
     labels: frozenset[str]
+
+    def meets_any(self, needs: Needs) -> bool:
+        return any(is_match(need, label) for some in needs for need in some for label in self.labels)
+
+
+class _Downtime(NamedTuple):
+    """A fault that kept its victims dead."""
+
+    position: int
+    """Index into `Loss.faults`."""
+    seconds: float
+    lost: Sequence[float]
+    """For each lost write that was acknowledged meanwhile, the real time since their death."""
 
 
 class Distance(NamedTuple):
@@ -58,15 +75,14 @@ class Loss:
     lost: Sequence[float]
     survived: Sequence[float]
     faults: Sequence[_Instant]
+    downtimes: Sequence[_Downtime] = ()
+
+    def list_downtimes(self, needs: Needs) -> list[_Downtime]:
+        return [one for one in self.downtimes if self.faults[one.position].meets_any(needs)]
 
     def measure(self, writes: Iterable[float], needs: Needs) -> list[Distance]:
         """Return the distance of each write from the faults that meet any of the needs."""
-        wanted = {need for labels in needs for need in labels}
-        faults = [
-            fault
-            for fault in self.faults
-            if any(is_match(need, label) for need in wanted for label in fault.labels)
-        ]
+        faults = [fault for fault in self.faults if fault.meets_any(needs)]
         times, distances = [fault.at for fault in faults], []
         for write in writes:
             following, preceding = bisect_left(times, write), bisect_right(times, write) - 1
@@ -109,7 +125,17 @@ def locate_loss(history: History, writes: LostWrites, roles: Roles) -> Loss:
     for at, (_, labels) in zip(instants, faults, strict=True):
         position = min(bisect_right(acknowledged, at), len(acknowledged) - 1)
         located.append(_Instant(at, acknowledged[position - 1], acknowledged[position], labels))
-    return Loss(convert(writes.lost_ns), convert(writes.survived_ns), located)
+    downtimes = [*_iter_downtimes([fault for fault, _ in faults], writes.lost_ns)]
+    return Loss(convert(writes.lost_ns), convert(writes.survived_ns), located, downtimes)
+
+
+def _iter_downtimes(faults: Sequence[Fault], lost_ns: Sequence[int]) -> Iterator[_Downtime]:
+    for position, fault in enumerate(faults):
+        if fault.kind_definition.kills and fault.start and fault.start.completed:
+            died_ns = fault.start.completed.time
+            end_ns = fault.stop.begun.time if fault.stop else fault.end_ns
+            lost = lost_ns[bisect_right(lost_ns, died_ns) : bisect_left(lost_ns, end_ns)]
+            yield _Downtime(position, (end_ns - died_ns) / 1e9, [(at - died_ns) / 1e9 for at in lost])
 
 
 def _get_end_seconds(fault: Fault) -> float:
@@ -145,11 +171,39 @@ def describe_excess(loss: Loss, extents: Sequence[Extent]) -> str:
             write for write, far in distances if min(far) < math.inf and not _is_within(far, before, after)
         ]
     if not rest:
-        return ""
+        return _describe_loss_while_down(loss, extents)
     kept = extents[0]
     worst = max(loss.measure(rest, kept.needs), key=min)
     side, bound = ("before", kept.before) if worst.age <= worst.delay else ("after", kept.after)
     return f"it lost writes from {min(worst):.1f} s {side} the fault, and the entry has {bound:g} s"
+
+
+def _describe_loss_while_down(loss: Loss, extents: Sequence[Extent]) -> str:
+    for downtime in loss.list_downtimes(tuple(labels for extent in extents for labels in extent.needs)):
+        if downtime.lost and not any(_accepts_downtime(loss, extent, downtime) for extent in extents):
+            return (
+                f"it lost writes from when the victim had been dead for {downtime.lost[-1]:.1f} s, and the "
+                "entry has no `lost_while_down`"
+            )
+    return ""
+
+
+def _accepts_downtime(loss: Loss, extent: Extent, downtime: _Downtime) -> bool:
+    before, after = (bound and compute_limit_seconds(bound) for bound in (extent.before, extent.after))
+    own = loss.faults[downtime.position]
+    if own.meets_any(extent.needs) and (extent.while_down or after is None or downtime.lost[-1] <= after):
+        return True
+    dead = {one.position for one in loss.downtimes if one.position <= downtime.position}
+    others = [fault for position, fault in enumerate(loss.faults) if position not in dead]
+    return _is_within(replace(loss, faults=others).measure([own.at], extent.needs)[0], before, after)
+
+
+def _may_lose_while_down(losses: Sequence[Loss], needs: Needs) -> bool:
+    """Return whether the runs show such a loss, or their faults were too short to rule it out."""
+    downtimes = [downtime for loss in losses for downtime in loss.list_downtimes(needs)]
+    if any(one.lost and one.lost[-1] > _IN_FLIGHT_SECONDS for one in downtimes):
+        return True
+    return bool(downtimes) and all(one.seconds < 2 * _IN_FLIGHT_SECONDS for one in downtimes)
 
 
 def measure_extent(losses: Sequence[Loss], needs: Needs) -> Extent:
@@ -180,7 +234,8 @@ def measure_extent(losses: Sequence[Loss], needs: Needs) -> Extent:
     unexplained = [distance for distance in lost if not _is_within(distance, *certain)]
     ages += [age for age, delay in unexplained if age <= delay]
     delays += [delay for age, delay in unexplained if age > delay]
-    return Extent(needs, *bound_both(ages, delays))
+    before, after = bound_both(ages, delays)
+    return Extent(needs, before, after, while_down=after is not None and _may_lose_while_down(losses, needs))
 
 
 def _measure_survivor(loss: Loss, needs: Needs, end: int) -> list[Distance]:

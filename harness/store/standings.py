@@ -70,6 +70,8 @@ class Extent(msgspec.Struct, frozen=True):
     after: float | None = None
     """The same for the writes that followed the fault."""
     keys: tuple[str, ...] = ()
+    while_down: bool = False
+    """Whether writes may be lost that were acknowledged while the fault's victims were dead."""
 
     @property
     def is_bounded(self) -> bool:

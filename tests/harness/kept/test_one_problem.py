@@ -112,6 +112,22 @@ def test_only_a_side_with_survivors_gets_a_bound(lost, bounds):
     assert (extent.before, extent.after) == bounds
 
 
+@pytest.mark.parametrize(
+    ("kept", "lost", "standing"),
+    [
+        ((12.5, 13), (12.5, 13.2, ("kill", 13, 18)), "open"),
+        ((12.5, 13), (12.5, 18, ("kill", 13, 18)), "new"),
+        ((12.5, 13), (12.5, 18, ("kill", 13, 18), ("kill", 18.5, 19)), "open"),
+        ((12.5, 14), (12.5, 18, ("kill", 13, 18)), "open"),
+    ],
+)
+def test_a_loss_while_the_victim_is_dead_is_new_unless_the_entry_had_it(kept, lost, standing):
+    extent = measure_extent([lose(*kept, ("kill", 13, 14))], (("kill",),))
+    entry = parse_entry(f"{FORMAT_2}lost_while_down = {str(extent.while_down).lower()}", Path("tail"))
+    matches = match_run([entry], {"lost-write": KILL}, {"lost-write": lose(*lost)})
+    assert matches["lost-write"].standing == standing
+
+
 def test_a_counter_tells_a_loss_in_a_kill_from_a_later_one():
     calls = [(second, 0, "add", 1, 1) for second in (1, 2, 5, 7, 9)]
     calls += [(second, 0, "read", None, count) for second, count in ((6, 2), (8, 2), (10, 3))]
