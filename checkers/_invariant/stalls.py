@@ -57,8 +57,15 @@ def find_stall(run: Run, violation: Violation) -> Stall | None:
 
 
 def list_faults_between(run: Run, earlier: Submission, later: Submission) -> Sequence[Fault]:
-    """Return the faults that were active at about any time from one request to another."""
+    """Return the faults that were active at about any time from one request to another.
+
+    A fault lasts until its errors have ended, because a restart takes time.
+    """
     begin_ns, end_ns = earlier.invoke.time - _NEAR_FAULT_NS, later.end.time + _NEAR_FAULT_NS
+    failures_ns = (one.invoke.time for one in reversed(run.submissions) if one.end.type != "ok")
+    for failed_ns in failures_ns:
+        if begin_ns <= failed_ns <= earlier.invoke.time:
+            begin_ns = failed_ns - _NEAR_FAULT_NS
     return [
         fault
         for fault in list_injected_faults(run.history)

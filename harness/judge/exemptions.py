@@ -110,9 +110,12 @@ class _CheckerUnderTerms:
             strict_terms = replace(terms, tolerates_clean_stops=False)
             if verdict.valid == "allowed":
                 strict = _Violation(self.checker, strict_terms, history, found).judge()
-                return (
-                    remarks.note_loss_in_clean_stop(verdict, stop) if strict.valid == "invalid" else verdict
-                )
+                if strict.valid == "invalid":
+                    return remarks.note_loss_in_clean_stop(verdict, stop)
+        if verdict.valid == "allowed" and (stops := remarks.list_failing_stops(history)):
+            strict_terms = replace(terms, tolerates_clean_stops=False, is_any_status_clean=True)
+            if _Violation(self.checker, strict_terms, history, found).judge().valid == "invalid":
+                return remarks.note_loss_in_failing_stop(history, verdict, stops)
         return verdict
 
 
@@ -285,7 +288,7 @@ class _Violation:
         """Return a verdict on the first `events`, with the losses that were permitted in them."""
         if not windows:
             return verdict
-        shown = [*dict.fromkeys(_describe_loss(one.loss) for one in windows if one.loss)][-3:]
+        shown = _describe_losses([one.loss for one in windows if one.loss])[-3:]
         summary = f"{verdict.summary} `unless` permits only the loss of writes {', or '.join(shown)}."
         details = verdict.details
         if excuses := self._list_causes_of_delay(windows, events):
@@ -309,9 +312,18 @@ def _widen(window: Window, delay_ns: float) -> Window:
     return replace(window, loss=loss)
 
 
-def _describe_loss(loss: Loss) -> str:
-    until = f"{loss.until_ns / 1e9:.1f} s"
-    return f"from {loss.since_ns / 1e9:.1f} s to {until}" if loss.since_ns > 0 else f"up to {until}"
+def _describe_losses(losses: Sequence[Loss]) -> list[str]:
+    """Return a phrase for each part of the run that the losses cover together."""
+    spans: list[list[float]] = []
+    for since, until in sorted((loss.since_ns / 1e9, loss.until_ns / 1e9) for loss in losses):
+        if spans and since <= spans[-1][1]:
+            spans[-1][1] = max(spans[-1][1], until)
+        else:
+            spans.append([since, until])
+    return [
+        f"from {since:.1f} s to {until:.1f} s" if since > 0 else f"from the run's first {until:.1f} s"
+        for since, until in spans
+    ]
 
 
 def _name_nodes(window: Window) -> str:

@@ -6,14 +6,21 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.harness.faults.timeline import list_injected_faults
+from splitbrain.harness.faults.timeline import Fault, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.judgement import collect_sentences
-from splitbrain.harness.judge.losses import is_acknowledged
+from splitbrain.harness.judge.losses import find_lost_writes, is_acknowledged
 from splitbrain.harness.judge.operations import is_write
 from splitbrain.harness.judge.weakening import Loss
-from splitbrain.harness.judge.windows import Terms, find_cleanly_stopped_nodes, list_windows
+from splitbrain.harness.judge.windows import (
+    Terms,
+    find_cleanly_stopped_nodes,
+    find_failing_statuses,
+    list_windows,
+)
 from splitbrain.harness.verdict import FINDINGS, UNTESTED, Verdict
+
+_LOSS_IN_STOP = "A graceful stop lost acknowledged writes"
 
 
 def note_untested_durability(history: History, terms: Terms, verdict: Verdict) -> Verdict:
@@ -49,12 +56,30 @@ def describe_clean_stops(history: History, terms: Terms) -> str | None:
 
 def note_loss_in_clean_stop(verdict: Verdict, stops: str) -> Verdict:
     """Return the verdict with its finding. `stops` comes from `describe_clean_stops`."""
-    title = "A graceful stop lost acknowledged writes"
     sentence = (
-        f"{title}: {stops} That is expected of data in memory. If the program should save its data when it "
-        "stops, add `loses` beside `unless` to make this a failure."
+        f"{_LOSS_IN_STOP}: {stops} That is expected of data in memory. If the program should save its data "
+        "when it stops, add `loses` beside `unless` to make this a failure."
     )
-    return replace(verdict, details={**verdict.details, FINDINGS: {title: sentence}})
+    return replace(verdict, details={**verdict.details, FINDINGS: {_LOSS_IN_STOP: sentence}})
+
+
+def list_failing_stops(history: History) -> list[Fault]:
+    """Return the graceful stops that count as crashes only because of an exit status."""
+    return [fault for fault in list_injected_faults(history) if find_failing_statuses(fault)]
+
+
+def note_loss_in_failing_stop(history: History, verdict: Verdict, stops: Sequence[Fault]) -> Verdict:
+    """Return the verdict with its finding. `stops` comes from `list_failing_stops`."""
+    exits = {
+        f"{node} ended with {status}" for one in stops for node, status in find_failing_statuses(one).items()
+    }
+    sentence = f"{_LOSS_IN_STOP}: {' and '.join(sorted(exits))}, which counts as a crash."
+    if writes := find_lost_writes(history, verdict.evidence):
+        spans = [(one.start.begun.time, one.end_ns) for one in stops if one.start]
+        if late := sum(any(begin < at < end for begin, end in spans) for at in writes.lost_ns):
+            sentence += f" The system acknowledged {late:,} of the lost writes after the stop signal."
+    sentence += " With status 0, and `loses` beside `unless`, this would be a failure."
+    return replace(verdict, details={**verdict.details, FINDINGS: {_LOSS_IN_STOP: sentence}})
 
 
 def _has_binding_write(history: History, losses: Sequence[Loss], before_ns: int) -> bool:

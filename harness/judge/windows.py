@@ -56,6 +56,8 @@ class Terms:
     recovery_seconds: float = 20.0
     tolerates_clean_stops: bool = True
     """Whether an unbounded exemption, as for data in memory, permits a loss in a clean stop all the same."""
+    is_any_status_clean: bool = False
+    """Whether a stop is clean whenever the program exits by itself."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,6 +210,8 @@ class _Faults:
                 exemption.covers_clean_stops or is_tolerated
             ):
                 nodes -= find_cleanly_stopped_nodes(fault)
+                if self._terms.is_any_status_clean:
+                    nodes -= find_failing_statuses(fault).keys()
             if kind.restarts == "during the operation":  # a rolling restart
                 yield from ({node} for node in nodes)
             elif nodes:
@@ -265,6 +269,15 @@ def find_cleanly_stopped_nodes(fault: Fault) -> set[str]:
         clean |= record.cleanly_stopped_nodes
         unclean |= record.exits.keys() - record.cleanly_stopped_nodes
     return clean - unclean
+
+
+def find_failing_statuses(fault: Fault) -> dict[str, str]:
+    """Return the nodes that exited by themselves after their stop signal, each with its nonzero status."""
+    return {
+        node: status
+        for node, status in fault.record.exits.items()
+        if status.startswith("exit status") and node not in fault.record.cleanly_stopped_nodes
+    }
 
 
 def _find_primary(writes: Sequence[Op]) -> str | None:

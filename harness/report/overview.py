@@ -143,7 +143,11 @@ class Overview:
         """Return the promise with its verdict, and the reason, for a terminal."""
         headline, _, why = build_headline(results)
         seen = (anomaly.evidence.summary for anomaly in rank_anomalies(results) if anomaly.evidence)
-        reason = (why or f"{headline}. {next(seen, results.summary)}".rstrip()).partition("\n")[0]
+        evidence = next(seen, results.summary)
+        # Without its evidence, the summary of a violation may be only a remark on it.
+        if why and results.outcome == "invalid" and f"{evidence} {why}".lower() in results.summary.lower():
+            why = f"{headline}. {evidence} {why}"
+        reason = (why or f"{headline}. {evidence}".rstrip()).partition("\n")[0]
         if self.run.test is None:
             return [f"why: {reason}"]
         if results.outcome in FAILED:

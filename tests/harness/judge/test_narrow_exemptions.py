@@ -115,6 +115,8 @@ def test_an_unsurvived_fault_hides_no_doubt():
         ("exit status 0", None, WITHOUT_NEWEST, "allowed", ["A graceful stop lost acknowledged writes"]),
         ("exit status 0", None, [*ALL, 5], "invalid", []),
         ("exit status 0", 3, ALL, "valid", []),
+        ("exit status 143", 3, WITHOUT_NEWEST, "allowed", ["A graceful stop lost acknowledged writes"]),
+        ("exit status 143", 3, ALL, "valid", []),
         ("killed by SIGTERM", 3, WITHOUT_NEWEST, "allowed", []),
         ("killed by SIGKILL", 3, WITHOUT_NEWEST, "allowed", ["A graceful stop needed SIGKILL"]),
     ],
@@ -126,8 +128,9 @@ def test_a_stop_with_status_0_is_no_crash(kind, status, loses, listed, valid, fi
     assert [*collect_findings([verdict, FaultEffectiveness().check(history)])] == findings
 
 
-def test_a_loss_that_a_kill_explains_is_not_blamed_on_a_stop():
-    verdict = judge(unless(), record_shop(WITHOUT_NEWEST, fault() + fault("terminate", "exit status 0")))
+@pytest.mark.parametrize("status", ["exit status 0", "exit status 143"])
+def test_a_loss_that_a_kill_explains_is_not_blamed_on_a_stop(status):
+    verdict = judge(unless(), record_shop(WITHOUT_NEWEST, fault() + fault("terminate", status)))
     assert (verdict.valid, collect_findings([verdict])) == ("allowed", {})
 
 

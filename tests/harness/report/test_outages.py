@@ -9,9 +9,12 @@ from msgspec.structs import replace
 from splitbrain.checkers.invariant import FinalChecks
 from splitbrain.checkers.service import ServiceOverTime
 from splitbrain.harness.history import History
+from splitbrain.harness.judge.exemptions import apply_terms
+from splitbrain.harness.judge.windows import Terms
 from splitbrain.harness.report import issue, overview, run_files, run_page, story
 from splitbrain.harness.report.unfinished import describe_unfinished
 from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.systems.promises import Exemption
 from splitbrain.harness.verdict import Evidence, Verdict
 from tests.harness.report.stories import Story
 
@@ -78,6 +81,23 @@ def test_a_stuck_worker_is_named_everywhere_and_gets_no_advice(application):
     for room in range(2, 6):
         lines = story.read_terminal_lines(application.directory, room)
         assert len(lines) <= room and {"Outage", "Seen"} <= {line.partition(":")[0] for line in lines}
+
+
+@pytest.mark.parametrize(("served", "is_limit"), [(8, True), (11, False)])
+def test_no_limit_is_suspected_where_a_slow_restart_ended(application, served, is_limit):
+    application.send(lambda at: False)
+    application.send(lambda at: 2 < at < served, name="browse")
+    application.check(lambda at: at > 11)
+    assert ("is a limit" in FinalChecks().check(application.history).summary) == is_limit
+
+
+def test_the_reason_names_the_failure_before_what_is_permitted(application):
+    application.send()
+    application.check(lambda at: not 9 < at < 10)
+    terms = Terms(NODES, unless=[Exemption("crash", only_loses_writes=True)])
+    summary = application.tell(apply_terms(FinalChecks(), terms))[0]
+    (why,) = [line for line in summary.splitlines() if "why:" in line]
+    assert "lacks 10 acknowledged IDs" in why and "from the run's first 2.0 s" in why
 
 
 def test_a_worker_that_was_restarted_is_not_said_to_have_kept_running(application):
