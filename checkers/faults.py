@@ -38,7 +38,7 @@ import msgspec
 from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.absences import has_hit_leader
 from splitbrain.checkers._common.operator_actions import describe_unperformed_actions, list_failing_actions
-from splitbrain.checkers.majority_service import UNASKED, find_idle_majority
+from splitbrain.checkers.majority_service import find_idle_majority
 from splitbrain.checkers.service_account import SUCCESS, Attempts, get_service_account
 from splitbrain.harness.faults.kinds import ClockRecord, FaultId, PartitionRecord
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
@@ -176,10 +176,10 @@ class FaultEffectiveness:
         if not served and (unserved := self._find_idle_majority(history)) is not None:
             advice = (
                 " Raise --concurrency, so that each node has a client."
-                if unserved.kind == UNASKED
+                if unserved.kind == "majority-unasked"
                 else " If a failover takes longer, raise `failover` in the system file."
             )
-            if not self.has_system_file and unserved.kind != UNASKED:
+            if not self.has_system_file and unserved.kind != "majority-unasked":
                 advice = ""
             elif self.has_via or self._list_proxies(clients):
                 advice = " If the nodes are unlike services, name those that get requests in `requests_to`."
@@ -393,7 +393,7 @@ class FaultEffectiveness:
         if self.requests_to or not self.expects_failover:
             return None
         found = find_idle_majority(history, self.nodes, self.servers, _DURATION_SHARE_MIN * self.seconds)
-        return found if found and (self._requested or found.kind != UNASKED) else None
+        return found if found and (self._requested or found.kind != "majority-unasked") else None
 
 
 def _abridge(sentences: Sequence[str]) -> Sequence[str]:

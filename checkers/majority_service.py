@@ -26,8 +26,6 @@ from splitbrain.checkers.service_account import Service, get_service_account
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 
-UNSERVED, UNASKED = "majority-unserved", "majority-unasked"
-
 _FAILOVERS = 3
 _OUTAGE_SECONDS_MIN = 15.0
 
@@ -64,7 +62,7 @@ class MajorityService:
                 valid="unknown",
                 outcome="test",
                 summary=f"{summary} {advice}",
-                evidence=[Evidence(kind=UNSERVED, summary=summary, details=details)],
+                evidence=[Evidence(kind="majority-unserved", summary=summary, details=details)],
             )
         summary = f"No connected majority was out of service for {bound:g} s."
         return Verdict(checker=self.name, valid="valid", summary=summary)
@@ -83,10 +81,10 @@ def find_idle_majority(
         when = f"From {period.begin_ns / 1e9:.1f} s on {together} were together for {period.seconds:.1f} s"
         if service.attempts and not service.successes:
             what = f"none of the {service.attempts:,} operations that their clients began succeeded meanwhile"
-            return Evidence(kind=UNSERVED, summary=f"{when}, and {what}.")
+            return Evidence(kind="majority-unserved", summary=f"{when}, and {what}.")
         if not service.attempts and get_service_account(history).select(period):
             unasked = unasked or Evidence(
-                kind=UNASKED, summary=f"{when}, but all requests went to other nodes."
+                kind="majority-unasked", summary=f"{when}, but all requests went to other nodes."
             )
     return unasked
 

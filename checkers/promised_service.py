@@ -32,7 +32,6 @@ from splitbrain.harness.systems.availability import TARGETS, AvailabilityPromise
 from splitbrain.harness.systems.options import Options
 from splitbrain.harness.verdict import MISSED_DEADLINE, OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
-UNAVAILABLE = "unavailable"
 PROOF_SECONDS = 3.0
 """By how much a fault should outlast the promised time, so that enough attempts can show an outage."""
 
@@ -143,7 +142,7 @@ class PromisedService:
         advice = "That is too little to blame the system: raise --rate or --fault-duration."
         if outage is None:
             summary = f"{when}, the last attempts got no clear answer, after {bound}. {advice}"
-            return Evidence(kind=UNAVAILABLE, summary=summary, details=details)
+            return Evidence(kind="unavailable", summary=summary, details=details)
         unserved = outage.unserved
         hosts, answers = [*unserved.group_by_node()], outage.attempts - len(unserved)
         events = [history.operations.invoke[unserved.row[0]], history.operations.complete[unserved.row[0]]]
@@ -180,7 +179,7 @@ class PromisedService:
             "returned": outage.has_ended,
         }
         operations = [int(event) for event in events[: 2 if has_failed else 1]]
-        return Evidence(kind=UNAVAILABLE, summary=summary, operations=operations, details=details)
+        return Evidence(kind="unavailable", summary=summary, operations=operations, details=details)
 
     def _describe_gaps(self, promised: PromisedAbsences, judged: Sequence[JudgedAbsence]) -> list[str]:
         """Return a sentence for each part of a user's own promise that no fault has decided."""

@@ -24,6 +24,7 @@ pytestmark = pytest.mark.filterwarnings(r"ignore:splitbrain\.:DeprecationWarning
 UNRELATED = {
     "impl.server.requests.Standing",
     "checkers.elle._findings.KEPT",
+    "checkers.membership._membership.Stretch",
     "checkers.elle._graph.Rows",
     "checkers.elle._guarantees.Observed",
     "checkers.linearizability._configurations.run",
