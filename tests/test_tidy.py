@@ -72,6 +72,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/test.py": ("harness", "checkers.evidence.requirement"),
     "harness/cli/check.py": OURS,
     "harness/run/absences.py": ("harness", "checkers.promised_service", "checkers._common.absences"),
+    "harness/run/starvation.py": ("harness", "checkers.service_account"),
     "harness/plugin.py": OURS,
     "harness/night/plan.py": OURS,
     "harness/cli/doctor.py": ("harness", "nemesis"),
