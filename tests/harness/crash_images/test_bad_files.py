@@ -65,7 +65,8 @@ def assert_refused(file, message, capsys):
     (line,) = (output.out + output.err).splitlines()
     assert line.startswith(f"splitbrain replay: {file}") and message in line
     assert ".image-" not in line
-    assert {*Path().rglob("*")} - {Path("store")} == before
+    empty_store = {Path("store", name) for name in ("", "splitbrain-store.txt", ".gitignore")}
+    assert {*Path().rglob("*")} - empty_store == before
 
 
 UNPACKED = "exceeds the limit of 1 MB; raise it with --limit=unpacked"
