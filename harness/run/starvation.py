@@ -87,7 +87,8 @@ class Starvation:
 
     def _is_busier(self, node: str, during: Sequence[Sample]) -> bool:
         before = select_samples(self.samples[node], 0, get_service_account(self.history).periods[0].end_ns)
-        return _count_runnable_threads(during) > _count_runnable_threads(before) + _BUSIER_THREADS
+        limit = _count_runnable_threads(before) + _BUSIER_THREADS if before else _BUSY_THREADS
+        return _count_runnable_threads(during) > limit
 
     def _may_be_starting(self, node: str, during: Sequence[Sample]) -> bool:
         started = next(one.begin for one in self.samples[node] if one.process == during[-1].process)
@@ -97,4 +98,4 @@ class Starvation:
 
 
 def _count_runnable_threads(samples: Sequence[Sample]) -> float:
-    return median(one.cores + one.waiting for one in samples) if samples else 0.0
+    return median(one.cores + one.waiting for one in samples)

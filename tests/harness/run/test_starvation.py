@@ -60,3 +60,10 @@ def test_a_restarted_node_that_never_idles_may_still_be_starting(waiting, is_exp
     samples = [Sample(at, at + 1, int(at > 4), 0.1, waiting, 4, 9, 0.001) for at in range(30) if at != 4]
     history = build_outage("mid-run", 30)[1]
     assert Starvation(history, {"n1": samples}).can_explain(5, 30, DEADLINE) == is_explained
+
+
+@pytest.mark.parametrize(("waiting", "is_explained"), [(0.9, True), (0.6, False)])
+def test_without_samples_of_the_baseline_a_node_is_busy_if_it_never_idles(waiting, is_explained):
+    samples = [Sample(at, at + 1, 0, 0.1, waiting, 4, 9, 0.001) for at in range(4, 30)]
+    history = build_outage("no failover", 30)[1]
+    assert Starvation(history, {"n2": samples}).can_explain(5, 30, DEADLINE) == is_explained
