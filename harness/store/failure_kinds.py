@@ -123,6 +123,7 @@ KINDS: Mapping[str, FailureKind] = {
     "harm:busy-loop": FailureKind("A node ran a busy loop"),
     "harm:leak": FailureKind("Threads or descriptors grew with each fault"),
     "harm:forced-stop": FailureKind("A graceful stop needed SIGKILL"),
+    "harm": FailureKind("A fault did lasting harm"),
     # The rest are no failures of the system, but the reasons why a run has no verdict.
     NOT_SET_UP: FailureKind("The cluster did not come up"),
     LACKS_EVIDENCE: FailureKind("Too little evidence for a pass"),
