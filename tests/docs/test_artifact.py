@@ -15,7 +15,7 @@ from splitbrain.harness.keeping.problem import read_problem
 from splitbrain.harness.kept.entries import read_entries
 from splitbrain.harness.report.embedded_run import unpack_run_files
 from splitbrain.harness.suite.run import explain_failure
-from tests.docs.test_ci import EXAMPLES, STORE, upload
+from tests.docs.ci_examples import EXAMPLES, STORE, upload
 from tests.support import privileges, tally
 from tests.support.commands import SPLITBRAIN, replace_in, run
 

@@ -10,7 +10,6 @@ import sysconfig
 import tomllib
 from html import unescape
 from pathlib import Path
-from typing import Any
 from urllib.parse import unquote, urlsplit
 
 import pytest
@@ -18,13 +17,11 @@ import yaml
 
 from splitbrain.harness.night import plan
 from splitbrain.harness.store import list_runs
-from splitbrain.harness.store.public_files import is_private
 from splitbrain.workloads import get_workload_class_paths
+from tests.docs.ci_examples import EXAMPLES, STORE, upload
 
-EXAMPLES = Path(__file__).parents[2] / "docs" / "examples" / "nightly"
 WORKFLOW = Path(__file__).parents[2] / ".github" / "workflows" / "night.yml"
 SPLITBRAIN = Path(sysconfig.get_path("scripts")) / "splitbrain"
-STORE = "splitbrain-night"
 
 NIGHT = """
 [[runs]]
@@ -81,15 +78,6 @@ def run_workflow(
         elif step["uses"].startswith("actions/upload-artifact@"):
             upload(step["with"], directory)
     return failed
-
-
-def upload(settings: dict[str, Any], directory: Path) -> None:
-    """Copy the files that upload-artifact would. It follows links, and refuses some characters."""
-    for file in (file for pattern in settings["path"].splitlines() for file in directory.glob(pattern)):
-        name = file.relative_to(directory / STORE)
-        assert not is_private(name) and "latest" not in name.parts and not re.search('[":<>|*?]', str(name))
-        (directory / "artifact" / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(file, directory / "artifact" / name)
 
 
 def check_links(artifact: Path) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.harness.cli._keeping import describe_undecided
 from splitbrain.harness.crash_images.points import NodeLoss, Point
-from splitbrain.harness.execution.pool import Ended, ExperimentPool, Observation
+from splitbrain.harness.execution.pool import Observation
 from splitbrain.harness.faults.kinds.images import CrashImageRecord, DiskChange, LostChange
 from splitbrain.harness.keeping.candidates import Candidates, select_nearest
 from splitbrain.harness.keeping.experiments import ScriptExperiment
@@ -28,9 +28,9 @@ from splitbrain.harness.scenarios.scenario import Scenario
 from splitbrain.harness.shrinking.idle_faults import name_step
 from splitbrain.harness.shrinking.narrowing import Suspect
 from splitbrain.harness.systems.options import Roles
-from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.worlds.disk.cuts import Loss
 from splitbrain.harness.worlds.disk.journal import Kind
+from tests.support.planned_pool import PlannedPool
 
 PASSED = Observation("valid", "", is_complete=True, faults=frozenset(["kill"]))
 MISSED = Observation("unknown", "a fault never fired")
@@ -40,24 +40,6 @@ BROKEN = Observation("setup failed", "no such program")
 def fail(*keys, labels=("kill",)):
     faults = frozenset(labels)
     return Observation("invalid", "", dict.fromkeys(keys, faults), is_complete=True, faults=faults)
-
-
-class PlannedPool(ExperimentPool):
-    def __init__(self, observe):
-        self.slots, self.started, self._observe, self._pending = 3, [], observe, []
-        self._workers = LocalPool(3)
-
-    @property
-    def running(self):
-        return len(self._pending)
-
-    def start(self, experiment):
-        self.started.append(experiment)
-        self._pending.append(Ended(len(self.started), self._observe(experiment), 1.0))
-        return len(self.started)
-
-    def wait(self, seconds=None):
-        return [self._pending.pop(0)]
 
 
 def search(observe, suspects=("clock", "kill", "pause"), budget=1e9):

@@ -26,9 +26,9 @@ from splitbrain.harness.store import Results
 from splitbrain.harness.store.failures import list_verdict_failures
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.verdict import Evidence, Verdict
-from tests.harness.keeping.test_decisions import PlannedPool
 from tests.support.commands import replace_in
 from tests.support.forgetful_store import write_entry, write_system_file
+from tests.support.planned_pool import PlannedPool
 
 FORMAT_2 = """\
 format = 2
