@@ -7,8 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.run.crowding import CROWDED
-
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(600)]
 
 
@@ -39,8 +37,6 @@ def test_a_trial_finishes_its_wait_or_says_what_was_missing(tmp_path, stuck, end
         if ending == "Ctrl-C":
             hunt.send_signal(signal.SIGINT)
         summary = hunt.stdout.read()
-    if ending == "verdict" and hunt.returncode == 2 and CROWDED in summary:
-        pytest.skip("the wait ended, but a hunt does not blame an outage on a saturated machine")
     assert hunt.returncode == code and words in summary, summary
     assert words in (tmp_path / "store/summary.md").read_text()
     assert ("UNDECIDED" in summary) == (ending != "verdict")
