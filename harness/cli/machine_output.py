@@ -152,6 +152,7 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
     from dataclasses import replace
 
     from splitbrain.harness.index.hunt import summarize
+    from splitbrain.harness.index.hunt_doubts import explain_missing_verdict
     from splitbrain.harness.index.remarks import list_findings
     from splitbrain.harness.options.stored import suggest_trust_flag
     from splitbrain.harness.store.former_names import get_symptom_name
@@ -159,7 +160,15 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
     document["index"] = str(root / "index.html")
     if record.hunt is not None:
         summary = summarize(record)
-        names = ("outcome", "headline", "untried_promises", "untried_faults", "left_out", "places")
+        names = (
+            "outcome",
+            "headline",
+            "untried_promises",
+            "untried_faults",
+            "untried_pairs",
+            "left_out",
+            "places",
+        )
         tallies = ("outcomes", "faults", "tried", "gaps", "images")
         hunt = {name: getattr(summary, name) for name in (*names, *tallies)}
         fields = ("title", "evidence", "reruns", "repeats", "without_faults")
@@ -199,6 +208,15 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
         hunt["ended_waits"] = [
             {"run": root / wait.folder, "missing": wait.missing} for wait in summary.ended_waits
         ]
+        hunt["never_passed"] = [
+            {
+                **subject._asdict(),
+                "reason": explain_missing_verdict(entries[0].trial_runs[0]),
+                "runs": [root / str(entry.trial_runs[0].folder) for entry in entries],
+            }
+            for subject, entries in summary.judgement.never_passed
+        ]
+        hunt["unconfirmed"] = [root / run for run in summary.unconfirmed]
         hunt["failed_starts"] = [root / str(run.folder) for run in starts]
         document.setdefault("hunts", []).append(hunt)
     document.setdefault("runs", [])

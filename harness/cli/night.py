@@ -265,10 +265,11 @@ def _format_night_resume_hint(writer: NightRecordWriter, root: Path) -> str:
 def _run_night_and_print_outcomes(
     scheduler: Scheduler, writer: NightRecordWriter, root: Path, run_hunts: Callable[[], list[Outcome]]
 ) -> int:
+    from splitbrain.harness.report.formatting import pluralize
     from splitbrain.harness.run.checking import pick_most_severe_outcome
 
     entries = scheduler.record.entries
-    planned = f"{len(entries)} runs planned" if entries else "Only hunts planned"
+    planned = f"{pluralize(len(entries), 'run')} planned" if entries else "Only hunts planned"
     print_line(f"{planned}, {scheduler.compute_remaining_seconds() / 60:.0f} min: {writer.folder}")
     _print_fallback_notices([scheduler.record])
     try:

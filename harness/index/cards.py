@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -10,11 +11,15 @@ from splitbrain.harness.index import kept_notes, words
 from splitbrain.harness.index.bugs import Bug
 from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.ended_waits import EndedWait, list_ended_waits
+from splitbrain.harness.index.hunt_doubts import HuntDoubt
 from splitbrain.harness.index.listing import HEADINGS, ListedFailure, Sighting
 from splitbrain.harness.index.stories import read_story_lines
 from splitbrain.harness.index.view import NightView, SuggestedCommand, suggest_command, suggest_commands
+from splitbrain.harness.report.trust_advice import TRUST_ADVICE
+from splitbrain.harness.store.commands import shorten_path
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.kept_tally import KeptTally
+from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 
 FIXED, NO_VERDICT, NOT_SEEN = "Fixed", "No verdict", "Not seen this time"
 _RECENT_NIGHTS = 10
@@ -57,6 +62,7 @@ def build_sections(view: NightView) -> dict[str, list[Card]]:
             sections[heading].append(_build_kept_card(tally))
     waits = {wait.folder: wait for wait in list_ended_waits(*view.records)}
     doubts = [bug for bug in view.doubts if not all(run.run in waits for run in bug.runs)]
+    sections[NO_VERDICT] += [_build_hunt_card(view, doubt) for hunt in view.hunts for doubt in hunt.undecided]
     sections[NO_VERDICT] += [_build_wait_card(view, wait) for wait in waits.values()]
     sections[NO_VERDICT] += [_build_doubt_card(view, bug) for bug in doubts]
     for bug in view.absent_failures:
@@ -124,6 +130,16 @@ def _build_kept_card(tally: KeptTally) -> Card:
         ],
         keys=kept.keys,
     )
+
+
+def _build_hunt_card(view: NightView, doubt: HuntDoubt) -> Card:
+    commands = []
+    if doubt.has_image:
+        image = shorten_path(view.store.root / doubt.run / UNCONFIRMED_IMAGE)
+        command = shlex.join(["splitbrain", "replay", image])
+        commands.append(SuggestedCommand(f"Check the image again{TRUST_ADVICE}", command))
+    links = _link_report(view, doubt.run, "Report")
+    return Card(doubt.title, "unknown", paragraphs=[doubt.evidence], links=links, commands=commands)
 
 
 def _build_wait_card(view: NightView, wait: EndedWait) -> Card:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from splitbrain.harness import limits
 from splitbrain.harness.index import terminal
+from splitbrain.harness.judge.hunts import list_waiting_runs
 from splitbrain.harness.store.night import OUT_OF_TIME, NightRecord
 
 _SHOWN_MAX = 3
@@ -35,12 +36,10 @@ class EndedWait(NamedTuple):
 def list_ended_waits(*records: NightRecord) -> list[EndedWait]:
     """Return the waits of all entries, except those that have since been repeated to their end."""
     return [
-        EndedWait(run.folder, run.missing, entry.reason_code == OUT_OF_TIME)
+        EndedWait(str(run.folder), run.missing, entry.reason_code == OUT_OF_TIME)
         for record in records
         for entry in record.entries
-        if entry.state != "running" and entry.runs and entry.runs[-1].outcome is None
-        for run in entry.runs
-        if run.folder and run.missing
+        for run in list_waiting_runs(entry)
     ]
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import product
 from pathlib import Path
 
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
@@ -21,18 +21,17 @@ from splitbrain.harness.index.failures import (
 )
 from splitbrain.harness.index.failures import FailureGroup as FailureGroup
 from splitbrain.harness.index.failures import format_duration as format_duration
+from splitbrain.harness.index.hunt_doubts import HuntDoubt, format_hunt_doubts, list_hunt_doubts
 from splitbrain.harness.index.listing import build_hunt_failure, list_portability_findings
 from splitbrain.harness.index.problems import list_problems
 from splitbrain.harness.index.remarks import list_findings
+from splitbrain.harness.judge.hunts import HuntJudgement, find_trial_outcome, judge_hunt, list_counted_trials
 from splitbrain.harness.report.formatting import pluralize
-from splitbrain.harness.run.checking import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
 from splitbrain.harness.store.needed_share import find_needed_share
 from splitbrain.harness.store.night import (
-    OUT_OF_TIME,
-    STOPPED,
     EntryRecord,
     ImageStatistics,
     NightRecord,
@@ -41,8 +40,6 @@ from splitbrain.harness.store.night import (
     TrialRecord,
 )
 from splitbrain.harness.store.night import read_plan as read_plan
-from splitbrain.harness.store.records import UNCONFIRMED
-from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 from splitbrain.harness.store.signatures import choose_title
 from splitbrain.harness.store.standings import Standing
 
@@ -50,9 +47,6 @@ _LATE_CHECKS = "Checks whose work was late, not lost (set `within`)"
 _MISSED = "Drawn, but never took effect"
 _NAMES_SHOWN = 4
 """How many untried promises, and how many untried faults, a headline names."""
-_HANG_SHARE, _HANG_SECONDS_MIN = 0.25, 15.0
-"""A wait for this part of the budget may be a hang that the hunt is too short to prove. A shorter one began
-so late that it says little more than a trial that was never started."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +88,14 @@ class HuntSummary:
     is_finished: bool = False
     ended_waits: Sequence[EndedWait] = ()
     finding_count: int = 0
+    judgement: HuntJudgement = field(default_factory=HuntJudgement)
+    untried_pairs: Sequence[str] = ()
+    """The faults that stop a process, each with a service that it never hit alone: "kill on db"."""
+
+    @property
+    def undecided(self) -> list[HuntDoubt]:
+        """The reasons, other than single trials, why the hunt is no pass."""
+        return list_hunt_doubts(self.judgement, {key for group in self.red_failures for key in group.keys})
 
     @property
     def red_failures(self) -> list[FailureGroup]:
@@ -109,14 +111,15 @@ class HuntSummary:
 
     def describe_untried(self, *, with_names: bool) -> str:
         """Return a phrase such as "1 of 2 promises and 3 of 4 faults", or "" if all were tried."""
+        exercised = {subject.name for subject, _ in self.judgement.never_passed}
         parts = []
-        for names, total in (
+        for untried, total in (
             (self.untried_promises, pluralize(len(self.promises), "promise")),
             (self.untried_faults, pluralize(len(self.fault_kinds), "fault")),
         ):
-            if names:
-                shown = ", ".join(names[:_NAMES_SHOWN]) + ", …" * (len(names) > _NAMES_SHOWN)
-                parts.append(f"{len(names)} of {total}" + f" ({shown})" * with_names)
+            if names := [name for name in untried if name not in exercised]:
+                count = f"{len(names)} of {total}"
+                parts.append(f"{count} ({_join_first(names)})" if with_names else count)
         return " and ".join(parts)
 
     @property
@@ -131,16 +134,7 @@ class HuntSummary:
 
     @property
     def outcome(self) -> Outcome:
-        """The hunt's overall outcome, which is that of its most severe red failure.
-
-        Without one, it is `valid` when most trials came to a verdict, and `unknown` otherwise.
-        """
-        if red := self.red_failures:
-            outcomes = (trial.trial_runs[0].outcome for group in red for trial in group.all_trials)
-            return pick_most_severe_outcome(FAILED.intersection(outcomes))
-        if self.unconfirmed or self.hang_seconds or self.ended_waits:
-            return "unknown"
-        return "valid" if 2 * self.conclusive_trial_count > self.outcomes.total() else "unknown"
+        return self.judgement.outcome
 
     @property
     def headline(self) -> str:
@@ -179,8 +173,16 @@ class HuntSummary:
             counts += f" {pluralize(len(self.log_findings), 'error')} in the logs."
         if self.finding_count:
             counts += f" {pluralize(self.finding_count, 'finding')}."
-        untried = self.describe_untried(with_names=True)
-        return [counts, f"Not tried: {untried}."] if untried else [counts]
+        if self.unconfirmed and not self.red_failures:
+            counts += f" {pluralize(len(self.unconfirmed), 'trial')} left a failed crash image in doubt."
+        if never_passed := [str(subject) for subject, _ in self.judgement.never_passed]:
+            counts += f" Never passed: {_join_first(never_passed)}."
+        gaps = []
+        if untried := self.describe_untried(with_names=True):
+            gaps.append(f"Not tried: {untried}.")
+        if self.untried_pairs:
+            gaps.append(f"Not tried on one service alone: {_join_first(self.untried_pairs)}.")
+        return [counts, *gaps]
 
     def format_head(self) -> terminal.Note:
         """Return the headline for a terminal, with what was not tried on a line of its own."""
@@ -198,8 +200,8 @@ class HuntSummary:
             text = (
                 f"{quick:,} quick and {thorough:,} thorough checks in {pluralize(len(self.images), 'trial')}"
             )
-            if obstacles := [one.obstacle for one in self.images if one.obstacle]:
-                text += f"; in {len(obstacles)} of them, no image had a verdict: {obstacles[-1]}"
+            for obstacle, count in _count_obstacles(self.images).items():
+                text += f"; in {count} of them, no image had a verdict: {obstacle}"
             yield "Crash images", text
         elif self.tried.get("plan", Counter())[CRASH_IMAGES.name]:
             yield "Crash images", "none, because no recorded run passed"
@@ -238,17 +240,15 @@ def summarize(record: NightRecord) -> HuntSummary:
     happened: set[str] = set()
     judged_workloads: set[str] = set()
     judged_faults: set[str] = set()
-    for entry in record.entries:
+    for entry in list_counted_trials(record):
+        if (outcome := find_trial_outcome(entry)) is None:
+            continue
+        outcomes[outcome] += 1
         if not entry.trial_runs:
-            has_begun = entry.state == "interrupted" and entry.reason_code != STOPPED
-            if has_begun or (entry.state == "skipped" and entry.reason_code != OUT_OF_TIME):
-                outcomes["unknown"] += 1
-                if not any(run.missing for run in entry.runs):  # otherwise it is an `EndedWait`
-                    doubts[entry.reason].append(entry)
+            if not any(run.missing for run in entry.runs):  # otherwise it is an `EndedWait`
+                doubts[entry.reason].append(entry)
             continue
         first, trial = entry.trial_runs[0], _get_first_run_statistics(entry)
-        outcome = first.outcome if first.outcome and first.counted_outcome != "unknown" else "unknown"
-        outcomes[outcome] += 1
         if outcome not in KEPT | FAILED:
             reasons = [standing.doubt for standing in first.standings if standing.doubt]
             for cause in reasons[:1] or trial.causes:
@@ -281,6 +281,7 @@ def summarize(record: NightRecord) -> HuntSummary:
         "Never drawn": [name for names in hunt.features.values() for name in names if name not in drawn],
     }
     starts = [run for entry in record.entries for run in entry.list_checked_runs("failed start")]
+    judgement = judge_hunt(record)
     return HuntSummary(
         record.spent_seconds,
         outcomes,
@@ -304,27 +305,34 @@ def summarize(record: NightRecord) -> HuntSummary:
         needed_share=find_needed_share(record),
         kept=tally_kept_failures([record]),
         run_directories=sorted(record.list_runs()),
-        hang_seconds=_find_hang_seconds(record),
+        hang_seconds=judgement.hang_seconds,
         finding_count=len(
             {title for run in record.list_first_runs() if run.trial for title in run.trial.findings}
         ),
         ended_waits=list_ended_waits(record),
         is_finished=record.finished is not None,
-        unconfirmed=[
-            str(run.folder)
-            for run in record.list_first_runs()
-            if run.trial and UNCONFIRMED in run.trial.problems
-        ],
+        unconfirmed=[str(run.folder) for run in judgement.unconfirmed],
+        judgement=judgement,
+        untried_pairs=_list_untried_pairs(record),
     )
 
 
-def _find_hang_seconds(record: NightRecord) -> float:
-    cut_off = (entry for entry in record.entries if not entry.trial_runs)
-    waits = [run.waited_seconds for entry in cut_off for run in entry.runs]
-    trials = (run.trial for run in record.list_first_runs())
-    waits += (trial.images.waited_seconds for trial in trials if trial and trial.images)
-    least = max(_HANG_SECONDS_MIN, _HANG_SHARE * record.budget_seconds)
-    return max((seconds for seconds in waits if seconds >= least), default=0.0)
+def _list_untried_pairs(record: NightRecord) -> list[str]:
+    """Leave out faults on several services at once, because a caller's restart can hide its bug."""
+    exercises = [run.trial.exercise for run in record.list_first_runs() if run.trial and run.trial.exercise]
+    hits = {hit for exercise in exercises for hit in exercise.faults}
+    services = {service for exercise in exercises for service in exercise.services}
+    kinds = {kind for kind, _ in hits if kind in KINDS and (KINDS[kind].kills or KINDS[kind].pauses)}
+    pairs = product(sorted(kinds), sorted(services))
+    return [f"{kind} on {service}" for kind, service in pairs if (kind, (service,)) not in hits]
+
+
+def _count_obstacles(images: Sequence[ImageStatistics]) -> Counter[str]:
+    return Counter(statistics.obstacle for statistics in images if statistics.obstacle)
+
+
+def _join_first(names: Sequence[str]) -> str:
+    return ", ".join([*names[:_NAMES_SHOWN], "…"] if names[_NAMES_SHOWN:] else names)
 
 
 def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) -> Iterator[str]:
@@ -340,6 +348,7 @@ def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) 
         for group in summary.red_failures
     ]
     blocks += format_ended_waits(summary.ended_waits, root)
+    blocks += format_hunt_doubts(summary.undecided, root)
     topics = [terminal.list_kept_notes(summary.kept), *list_terminal_topics(summary, root)]
     remarks = list_findings(root, summary.run_directories)
     topics.insert(1, [remark.format_note(root) for remark in remarks])
@@ -361,13 +370,6 @@ def list_terminal_topics(summary: HuntSummary, root: Path) -> list[list[terminal
         ]
         for cause in summary.doubts
     ]
-    doubts[:0] = [
-        [
-            "A crash image failed too late to be confirmed.",
-            f"  again:  splitbrain replay --trust {shlex.quote(str(root / run / UNCONFIRMED_IMAGE))}",
-        ]
-        for run in summary.unconfirmed
-    ]
     logged = [
         [
             *wrap(f"LOGGED: {finding.error.title}"),
@@ -380,9 +382,8 @@ def list_terminal_topics(summary: HuntSummary, root: Path) -> list[list[terminal
         for heading, text in summary.coverage_sections
         if heading in ("Shared", _MISSED, _LATE_CHECKS)
     ]
-    if obstacles := [images.obstacle for images in summary.images if images.obstacle]:
-        trials = pluralize(len(obstacles), "trial")
-        advice.append(wrap(f"The crash images of {trials} have no verdict: {obstacles[-1]}", 3))
+    for obstacle, count in _count_obstacles(summary.images).items():
+        advice.append(wrap(f"The crash images of {pluralize(count, 'trial')} have no verdict: {obstacle}", 3))
     if starts := summary.failed_starts:
         title = f"{starts.title}. Nodes that start together may race."
         logs = f"  logs:   {root / str(starts.runs[0].folder) / 'nodes'}"

@@ -10,6 +10,7 @@ from splitbrain.harness.index import terminal, words
 from splitbrain.harness.index.claim_results import format_claim_counts
 from splitbrain.harness.index.ended_waits import format_ended_waits, list_ended_waits
 from splitbrain.harness.index.hunt import list_terminal_topics
+from splitbrain.harness.index.hunt_doubts import format_hunt_doubts
 from splitbrain.harness.index.listing import ListedFailure
 from splitbrain.harness.index.view import NightView
 from splitbrain.harness.report.formatting import pluralize
@@ -27,6 +28,7 @@ def format_night_summary(
         if failure.status != "open"
     ]
     blocks += format_ended_waits(list_ended_waits(*view.records), view.store.root)
+    blocks += format_hunt_doubts([doubt for hunt in view.hunts for doubt in hunt.undecided], view.store.root)
     trials = frozenset[str]().union(*(hunt.list_runs() for hunt in view.planned_hunts))
     doubts = [
         terminal.wrap(f"No verdict in {pluralize(count, 'run')}: {words.format_bug_title(bug)}")

@@ -13,6 +13,7 @@ from splitbrain.harness.index import words
 from splitbrain.harness.index.claim_results import list_claim_entries
 from splitbrain.harness.index.grid import OutcomeCell, OutcomeGrid, WorkloadRow
 from splitbrain.harness.index.view import NightView
+from splitbrain.harness.report.formatting import add_availability
 from splitbrain.harness.store.secret_index import load_secrets
 from splitbrain.harness.store.spec import IDLE
 
@@ -51,6 +52,7 @@ def _read_promise(root: Path, row: WorkloadRow) -> str:
             test = store.read_test_record(root / run.run)
             promise = test.said.promise if test.said else None
             text = str(replace(promise, source="")) if promise else test.promise
+            text = add_availability(text, test)
             return "" if test.workload == IDLE else load_secrets(root / run.run).hide_values(text)
     return ""
 

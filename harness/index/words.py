@@ -78,6 +78,11 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
         word, tone = _STILL_MISSING, "doubt"
     elif doubts and not any(run.operations for run in runs):
         word, tone = NOTHING_TESTED + " so far" * view.is_running, "doubt"
+    elif never_passed := [subject for hunt in hunts for subject, _ in hunt.judgement.never_passed]:
+        more = f" and {len(never_passed) - 1} more" if never_passed[1:] else ""
+        word, tone = f"Undecided: {never_passed[0]}{more} never passed", "doubt"
+    elif any(hunt.unconfirmed for hunt in hunts):
+        word, tone = "Undecided: a failed crash image stays in doubt", "doubt"
     elif (
         view.hunt is not None
         and not view.is_running

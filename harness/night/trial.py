@@ -12,11 +12,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness.execution.pool import delete_node_data as delete_node_data
-from splitbrain.harness.faults.kinds import ActionRecord, PartitionRecord
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.places import add_service, read_notes
 from splitbrain.harness.faults.timeline import list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.judge.exercise import find_exercise, is_idle, name_fault
 from splitbrain.harness.night.log_templates import read_templates
 from splitbrain.harness.store import Results, read_test_record
 from splitbrain.harness.store.coverage import collect_passing_findings
@@ -43,9 +43,8 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
     history, met = History.read(directory / "history.jsonl"), set[str]()
     for fault in list_effective_faults(history):
         record = fault.record
-        operation = record.condition if isinstance(record, ActionRecord) else None
-        faults[f"{fault.kind}:{operation}" if operation else fault.kind] += 1
-        if not (isinstance(record, PartitionRecord) and record.dropped == 0):
+        faults[name_fault(fault)] += 1
+        if not is_idle(fault):
             met.add(fault.kind)
         if record.met_moment:
             moments.append(record.met_moment)
@@ -71,6 +70,7 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
         former_names=map_former_names(results),
         symptom_names=map_symptom_names(list_red_failures(results)),
         faults=dict(faults),
+        exercise=find_exercise(history, results, services),
         aimed=len(moments),
         reached=sorted(reached),
         hit=sorted(hit),

@@ -16,7 +16,7 @@ from splitbrain.harness.faults.wording import format_nodes as format_nodes
 from splitbrain.harness.faults.wording import format_seconds as format_seconds
 from splitbrain.harness.history import OK, OPEN, Op
 from splitbrain.harness.report.outage_evidence import find_outage_evidence
-from splitbrain.harness.store import Outcome, Results
+from splitbrain.harness.store import Outcome, Results, TestRecord
 from splitbrain.harness.store.anomalies import (
     classify_anomalies,
     rank_anomalies,
@@ -387,6 +387,12 @@ def describe_fault_effect(nodes: Sequence[str], value: Any) -> str:
     """
     record = value if isinstance(value, FaultRecord) else decode_record("", value)
     return record.describe_effect(nodes) or ("" if record.raw is None else format_value(record.raw))
+
+
+def add_availability(promise: str, test: TestRecord) -> str:
+    """Return a run's promise about the data, followed by that of availability if the user has made one."""
+    available = test.roles.available
+    return f"{promise} {available}" if available and available.adds_faults and available.without else promise
 
 
 def pluralize(number: int, thing: str) -> str:

@@ -374,16 +374,17 @@ def _add_configuration(text: Document, run: StoredRun, setup: SetupRecord) -> No
 
 def _list_node_commands(node: NodeSetup) -> list[str]:
     lines = [f"# as the user {node.user}"] if node.user else []
+    has_policy = node.restart not in ("", "no")
     sections = {
         "only once": node.preparations,
-        f"to start it, under the restart policy {node.restart}"
-        if node.restart
-        else "to start it": node.starts[:1],
+        f"to start it, under the restart policy {node.restart}" if has_policy else "to start it": node.starts[
+            :1
+        ],
         "at later starts": node.starts[1:2],
         "it is ready when this succeeds": node.ready,
         "after each start": node.after_start,
     }
-    if not node.restart and sum(map(len, sections.values())) == len(node.starts[:1]):
+    if not has_policy and sum(map(len, sections.values())) == len(node.starts[:1]):
         return lines + node.starts
     for title, commands in sections.items():
         if commands:

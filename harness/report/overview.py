@@ -24,6 +24,7 @@ from splitbrain.harness.report.expectations import describe_expectation
 from splitbrain.harness.report.fault_spans import list_fault_spans
 from splitbrain.harness.report.fault_table import FaultRow, count_faults, list_fault_rows
 from splitbrain.harness.report.formatting import (
+    add_availability,
     build_headline,
     format_duration,
     get_fault_statistics,
@@ -84,10 +85,7 @@ class Overview:
     def describe_promise(self) -> str:
         """Return the promise about the data, and that of availability if the user has made one."""
         assert self.run.test is not None
-        promise, available = self.run.test.promise, self.run.test.roles.available
-        return (
-            f"{promise} {available}" if available and available.adds_faults and available.without else promise
-        )
+        return add_availability(self.run.test.promise, self.run.test)
 
     def describe_cluster(self) -> str:
         """Say which system ran on which nodes, and where, or return ""."""

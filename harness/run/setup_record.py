@@ -24,6 +24,7 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.real.launches import FILE_BYTES_MAX, Launch, LaunchLog
+from splitbrain.harness.worlds.services import SupervisingCluster
 
 _KEYS_WITHOUT_FILES = frozenset(
     {
@@ -91,9 +92,13 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
             service for service in description.start_order if node in service.hosts or not service.name
         )
         service = max(services, key=lambda found: found.name, default=Service())
+        policy = service.restart
+        if log.project_files and isinstance(cluster, SupervisingCluster):
+            supervision = cluster.get_supervision(node)
+            policy = supervision.policy if supervision else None
         return NodeSetup(
             user=service.user or "",
-            restart=service.restart.condition if service.restart else "",
+            restart=policy.condition if policy else "",
             ready=[describe_action(action, node) for action in service.ready],
             after_start=[describe_action(action, node) for action in service.after_start],
             address=_find_address(cluster, node),

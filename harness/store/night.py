@@ -38,6 +38,7 @@ from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
 from splitbrain.harness.store.failure_kinds import format_title, get_row
 from splitbrain.harness.store.former_names import map_successors, translate_name
+from splitbrain.harness.store.impact import Exercise, Impact
 from splitbrain.harness.store.ownership import is_night
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.repeats import FaultSet
@@ -157,6 +158,10 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     symptom_names: dict[str, list[str]] = {}
     """The names that release 0.4.0 has for each key. Empty if the keys were translated from such names."""
     images: ImageStatistics | None = None
+    exercise: Exercise | None = None
+    """None if release 0.5.0 or an earlier one recorded the run."""
+    impact: Impact | None = None
+    """What the clients saw, if the run belongs to a cell of the checklist."""
 
     def rename(self, find_keys: Callable[[str], Sequence[str]]) -> None:
         """Replace each symptom by the keys that it may mean, or by the first where only one fits."""

@@ -367,7 +367,7 @@ def test_a_trusted_night_is_resumed(ran, capsys, monkeypatch):
     interrupted_night(system="store.mine:Store", options=["--agent=theirs"])
     adapter("store/mine.py", ran)
     main(["night", "--resume", "--trust"])
-    assert "1 runs planned" in capsys.readouterr().out
+    assert "1 run planned" in capsys.readouterr().out
 
 
 # --- Modules beside a trusted file

@@ -1,0 +1,153 @@
+"""Decides the outcome of a whole hunt from its record.
+
+Rules
+-----
+1. The most severe red failure decides. Without one, any doubt below makes the hunt `unknown`.
+2. More than half of the trials must have a verdict. A cell's attempt without one does not count if the cell
+   was tried again, or if its fault missed.
+3. A promise, a fault on a service, or a cell must have passed once, if `REPEATS_MIN` trials have exercised
+   it. An open failure is a known result, and serves as well. A trial that was cut off has exercised nothing.
+4. No crash image may stay in doubt, and the budget must not have ended a long wait for the system.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+from splitbrain.harness.judge.cells import judge_cell
+from splitbrain.harness.judge.outcomes import pick_most_severe_outcome
+from splitbrain.harness.store import FAILED, KEPT, Outcome
+from splitbrain.harness.store.night import OUT_OF_TIME, STOPPED, EntryRecord, NightRecord, RunRecord
+from splitbrain.harness.store.records import UNCONFIRMED
+
+REPEATS_MIN = 2
+_HANG_SHARE, _HANG_SECONDS_MIN = 0.25, 15.0
+"""A wait for this part of the budget may be a hang that the hunt is too short to prove. A shorter one began
+so late that it says little more than a trial that was never started."""
+
+
+class Subject(NamedTuple):
+    """Something that trials exercise. The name is a workload, a kind of fault, or a checklist's column."""
+
+    kind: Literal["promise", "fault", "cell"]
+    name: str
+    service: str = ""
+
+    def __str__(self) -> str:
+        if self.kind == "promise":
+            return f"the promise {self.name}"
+        name = f"“{self.name}”" if self.kind == "cell" else self.name
+        return f"{name} on {self.service}" if self.service else name
+
+
+class NeverPassed(NamedTuple):
+    """A subject that breaks rule 3, and the trials that have exercised it."""
+
+    subject: Subject
+    trials: Sequence[EntryRecord]
+
+
+@dataclass(frozen=True, slots=True)
+class HuntJudgement:
+    """The red outcomes of a hunt, and its doubts."""
+
+    red_outcomes: frozenset[Outcome] = frozenset()
+    has_majority: bool = False
+    never_passed: Sequence[NeverPassed] = ()
+    unconfirmed: Sequence[RunRecord] = ()
+    """The runs with a failed crash image that stays in doubt."""
+    hang_seconds: float = 0.0
+    """The longest wait for the system that the cut-off has ended, if it is too long for a pass."""
+    has_ended_wait: bool = False
+
+    @property
+    def outcome(self) -> Outcome:
+        if self.red_outcomes:
+            return pick_most_severe_outcome(self.red_outcomes)
+        if self.never_passed or self.unconfirmed or self.hang_seconds or self.has_ended_wait:
+            return "unknown"
+        return "valid" if self.has_majority else "unknown"
+
+
+def judge_hunt(record: NightRecord) -> HuntJudgement:
+    first_runs = record.list_first_runs()
+    outcomes = [*filter(None, map(find_trial_outcome, list_counted_trials(record)))]
+    return HuntJudgement(
+        red_outcomes=frozenset(outcome for entry in record.entries for outcome in _list_red_outcomes(entry)),
+        has_majority=2 * sum(outcome in KEPT | FAILED for outcome in outcomes) > len(outcomes),
+        never_passed=_list_never_passed(record),
+        unconfirmed=[run for run in first_runs if run.trial and UNCONFIRMED in run.trial.problems],
+        hang_seconds=_find_hang_seconds(record),
+        has_ended_wait=any(map(list_waiting_runs, record.entries)),
+    )
+
+
+def find_trial_outcome(entry: EntryRecord) -> Outcome | None:
+    """Return the outcome with which a trial counts, or None if it has not run, or was stopped by Ctrl-C."""
+    if entry.trial_runs:
+        first = entry.trial_runs[0]
+        return first.outcome if first.outcome and first.counted_outcome != "unknown" else "unknown"
+    has_begun = entry.state == "interrupted" and entry.reason_code != STOPPED
+    return "unknown" if has_begun or (entry.state == "skipped" and entry.reason_code != OUT_OF_TIME) else None
+
+
+def list_counted_trials(record: NightRecord) -> list[EntryRecord]:
+    """Return the entries, without the attempts of cells that rule 2 leaves out."""
+    return record.entries
+
+
+def list_waiting_runs(entry: EntryRecord) -> list[RunRecord]:
+    """Return the runs that were ended while work or a service was missing, unless a later one finished."""
+    if entry.state == "running" or not entry.runs or entry.runs[-1].outcome is not None:
+        return []
+    return [run for run in entry.runs if run.folder and run.missing]
+
+
+def _list_red_outcomes(entry: EntryRecord) -> list[Outcome]:
+    """Return the outcomes of a trial's first red run and of its failed images. Reruns only repeat those."""
+    red = [run for run in entry.runs if run.trial and run.is_red]
+    return [run.outcome for run in red if run.outcome and (run is red[0] or run.role == "image")]
+
+
+def _list_never_passed(record: NightRecord) -> list[NeverPassed]:
+    settled: set[Subject] = set()
+    doubted: defaultdict[Subject, list[EntryRecord]] = defaultdict(list)
+    for entry in record.entries:
+        subjects = dict.fromkeys(_list_subjects(entry))
+        if judge_cell(entry) == "no verdict":
+            for subject in subjects:
+                doubted[subject].append(entry)
+        elif find_trial_outcome(entry) in KEPT | FAILED:
+            settled.update(subjects)
+    found = [
+        NeverPassed(subject, trials)
+        for subject, trials in sorted(doubted.items())
+        if len(trials) >= REPEATS_MIN and subject not in settled
+    ]
+    narrowed = {Subject(subject.kind, subject.name) for subject, _ in found if subject.service}
+    return [doubt for doubt in found if doubt.subject not in narrowed]
+
+
+def _list_subjects(entry: EntryRecord) -> Iterator[Subject]:
+    """Yield what a trial has exercised. Release 0.5.0 and earlier ones have recorded no services."""
+    trial = entry.trial_runs[0].trial if entry.trial_runs else None
+    if trial is None or entry.trial_runs[0].outcome == "setup failed":
+        return
+    yield Subject("promise", entry.workload)
+    if trial.exercise is None:
+        yield from (Subject("fault", name) for name in trial.faults if name not in trial.idle)
+        return
+    for name, services in trial.exercise.faults:
+        yield from (Subject("fault", name, service) for service in ("", *services))
+
+
+def _find_hang_seconds(record: NightRecord) -> float:
+    cut_off = (entry for entry in record.entries if not entry.trial_runs)
+    waits = [run.waited_seconds for entry in cut_off for run in entry.runs]
+    trials = (run.trial for run in record.list_first_runs())
+    waits += (trial.images.waited_seconds for trial in trials if trial and trial.images)
+    least = max(_HANG_SECONDS_MIN, _HANG_SHARE * record.budget_seconds)
+    return max((seconds for seconds in waits if seconds >= least), default=0.0)

@@ -1,0 +1,151 @@
+"""Measures what the clients saw of a run's faults, for a cell of the checklist. It decides no outcome.
+
+Rules
+-----
+1. A request is *disturbed* if it got an error, took far longer than any before the faults, or was declined
+   although its operation had never been. The errors that an operation also had before do not count.
+2. Clients of a dead node always see errors. If other nodes get requests too, only those count.
+3. The time until the service was back is the one that the checker "service" has stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import get_args
+
+import numpy as np
+from numpy.typing import NDArray
+
+from splitbrain.checkers._invariant.stalls import STALL
+from splitbrain.checkers.service_account import DECLINE, DOUBTED, ERROR, UNSENT, Attempts
+from splitbrain.checkers.service_record import read_periods
+from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.timeline import Fault, list_effective_faults
+from splitbrain.harness.history import History
+from splitbrain.harness.judge.exercise import list_victims
+from splitbrain.harness.report.outages import ATTEMPTS_MIN, select_requests
+from splitbrain.harness.store import Results
+from splitbrain.harness.store.failure_kinds import NOT_RECOVERED
+from splitbrain.harness.store.failures import Failure, list_all_failures
+from splitbrain.harness.store.impact import Damage, Disruption, Impact, Symptom
+from splitbrain.harness.store.setup_record import SetupRecord
+from splitbrain.harness.store.signatures import list_allowed_keys, list_keys, list_red_failures
+
+_ERRORS, _HUNG, _DECLINED, _SERVED = range(4)
+"""The states of a request. The first three are in the order of `Symptom`."""
+_HANG_SECONDS_MIN = 1.0
+_EXCESS_FACTOR = 3
+"""By what factor a latency, or a share of errors, must exceed that before the faults."""
+_MOST = 0.8
+_AFTERMATH_SECONDS = 5.0
+"""For how long after the recovery a disturbed request is still put down to the fault."""
+
+
+def measure_impact(history: History, results: Results, project: SetupRecord | None = None) -> Impact:
+    """Return the impact of a run's faults. `project` is the set-up of a run on Compose."""
+    damage = tuple(_list_damage(history, results))
+    faults = list_effective_faults(history)
+    if not faults:
+        return Impact(damage=damage)
+    first = faults[0]
+    begin_ns = first.start.begun.time if first.start else first.begin_ns
+    heal_ns = max(fault.end_ns for fault in faults)
+
+    requests = select_requests(history)
+    requests = requests.take(~requests.has_code(*UNSENT))
+    later = requests.between(heal_ns)
+    is_answered = not later or bool((later.result <= DECLINE).any())
+    has_outage = any(failure.key == NOT_RECOVERED for failure in list_all_failures(results))
+    recoveries = [period for period in read_periods(results.verdicts) if period.kind == "recovery"]
+    back_seconds = recoveries[-1].recovered if recoveries else None
+
+    requests = requests.of_operations(requests.between(0, heal_ns).group_by_operation())
+    asked = requests.between(0, heal_ns).group_by_node().keys()
+    others = asked - {*list_victims(first)}
+    if others:
+        requests = requests.on_nodes(others)
+    baseline = requests.take(requests.ended_ns < begin_ns)
+    during = requests.take((requests.ended_ns >= begin_ns) & (requests.began_ns < heal_ns))
+    end_ns = heal_ns + round(((back_seconds or 0.0) + _AFTERMATH_SECONDS) * 1e9)
+    exits = (problem.node for problem in results.tolerated if any(ended.at for ended in problem.exits))
+    return Impact(
+        fault_seconds=round((first.end_ns - first.begin_ns) / 1e9, 1),
+        requests=len(during),
+        is_via_others=0 < len(others) < len(asked),
+        during=_find_disruption(during, baseline, heal_ns),
+        after=_find_disruption(requests.between(heal_ns, end_ns), baseline, end_ns),
+        has_returned=is_answered and not has_outage,
+        back_seconds=back_seconds,
+        damage=damage,
+        restarted=tuple(sorted({*filter(None, exits)})),
+        unsupervised=tuple(_list_unsupervised(first, project)) if project else (),
+    )
+
+
+def _classify(requests: Attempts, baseline: Attempts) -> NDArray[np.int8]:
+    """Return the state of each request."""
+    states = np.full(len(requests), _SERVED, np.int8)
+    seconds = (requests.ended_ns - requests.began_ns) / 1e9
+    is_error = (requests.result == ERROR) | requests.has_code(*DOUBTED)
+    is_decline = requests.result == DECLINE
+    for code in np.unique(requests.operation):
+        is_own = requests.operation == code
+        before = baseline.take(baseline.operation == code)
+        if len(before) >= ATTEMPTS_MIN and DECLINE not in before.result and is_decline[is_own].mean() > _MOST:
+            states[is_own & is_decline] = _DECLINED
+        limit = max(_HANG_SECONDS_MIN, _EXCESS_FACTOR * before.list_latencies().max(initial=0.0))
+        is_slow = (seconds > limit) | requests.has_code(ErrorCode.TIMEOUT)
+        states[is_own & is_slow & ~is_error] = _HUNG
+        usual_share = np.count_nonzero(before.result == ERROR) / max(len(before), 1)
+        if is_error[is_own].mean() > min(_EXCESS_FACTOR * usual_share, (1 + usual_share) / 2):
+            states[is_own & is_error] = np.where(is_slow[is_own & is_error], _HUNG, _ERRORS)
+    return states
+
+
+def _find_disruption(requests: Attempts, baseline: Attempts, end_ns: int) -> Disruption | None:
+    states = _classify(requests, baseline)
+    is_disturbed = states != _SERVED
+    disturbed = requests.take(is_disturbed)
+    if not disturbed:
+        return None
+    first_ns, last_ns = int(disturbed.began_ns[0]), int(disturbed.began_ns[-1])
+    operations = disturbed.group_by_operation().keys()
+    meanwhile = requests.between(first_ns, last_ns + 1)
+    alike = meanwhile.of_operations(operations)
+    served = requests.of_operations(operations).between(last_ns + 1)
+    answers_ns = served.ended_ns[served.ended_ns < end_ns]
+    # Between sporadic errors there are answers too, so only a longer series shows their end.
+    has_ended = len(answers_ns) >= ATTEMPTS_MIN * len(alike) / len(disturbed)
+    return Disruption(
+        symptom=get_args(Symptom)[np.bincount(states[is_disturbed]).argmax()],
+        requests=len(disturbed),
+        operations=tuple(operations) if len(meanwhile) - len(alike) >= ATTEMPTS_MIN else (),
+        is_partial=len(disturbed) < _MOST * len(alike),
+        seconds=round((int(answers_ns.min()) - first_ns) / 1e9, 1) if has_ended else None,
+    )
+
+
+def _list_damage(history: History, results: Results) -> Iterator[Damage]:
+    failures = list_all_failures(results, history)
+    for key in list_keys(results) if list_red_failures(results) else list_allowed_keys(results):
+        yield _measure_damage(key, [failure for failure in failures if failure.key == key])
+
+
+def _measure_damage(key: str, failures: Sequence[Failure]) -> Damage:
+    details = [failure.evidence.details for failure in failures if failure.evidence]
+    lists = (found.get("affected") for found in details)  # a user's checker may have other data there
+    affected = {str(event) for events in lists if isinstance(events, list) for event in events}
+    return Damage(
+        key=key,
+        count=len(affected),
+        nodes=tuple(sorted({node for failure in failures for node in failure.nodes})),
+        is_stall=any(STALL in found for found in details),
+    )
+
+
+def _list_unsupervised(fault: Fault, project: SetupRecord) -> list[str]:
+    """Return the crashed nodes without a restart policy. After a graceful stop, the operator starts them."""
+    kind = fault.kind_definition
+    if not kind.kills or kind.is_graceful:
+        return []
+    return sorted(node for node in fault.nodes & project.nodes.keys() if project.nodes[node].restart == "no")
