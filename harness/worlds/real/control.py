@@ -285,6 +285,8 @@ class NodeHandle:
         process = next(self._ids)
         (stdout_read, stdout_write), (stderr_read, stderr_write) = os.pipe(), os.pipe()
         outputs = [os.fdopen(read, "rb") for read in (stdout_read, stderr_read)]
+        # Read from the start. In a tunnel, output can precede the response to the spawn, and would block it.
+        readers = [asyncio.create_task(_read_to_end(output)) for output in outputs]
         try:
             try:
                 ended = await self._spawn(process, argv, env, stdout_write, stderr_write, user, alone=False)
@@ -292,7 +294,7 @@ class NodeHandle:
                 os.close(stdout_write)
                 os.close(stderr_write)
             async with asyncio.timeout(convert_real_to_loop_seconds(timeout)):
-                stdout, stderr = await asyncio.gather(*map(_read_to_end, outputs))
+                stdout, stderr = await asyncio.gather(*readers)
                 status = await ended
         except SetupError:
             raise
@@ -304,8 +306,7 @@ class NodeHandle:
                 raise TimeoutError(description) from None
             raise
         finally:
-            for output in outputs:
-                output.close()
+            await _close_outputs(outputs, readers)
         return CommandResult(os.waitstatus_to_exitcode(status), stdout, stderr)
 
     def close(self) -> None:
@@ -439,6 +440,15 @@ def format_wait_status(status: int) -> str:
 def _close_fds(fds: Sequence[int]) -> None:
     for fd in fds:
         os.close(fd)
+
+
+async def _close_outputs(outputs: Sequence[BinaryIO], readers: Sequence[asyncio.Task[bytes]]) -> None:
+    try:
+        if cancelled := [reader for reader in readers if reader.cancel()]:
+            await asyncio.wait(cancelled)
+    finally:
+        for output in outputs:
+            output.close()
 
 
 async def _read_to_end(output: BinaryIO) -> bytes:
