@@ -19,6 +19,7 @@ SYMPTOMS = {
     "needs-every-node.backoff.three.default.terminate.3s.counter.timeout": DURING_FAULT,
     "down-until-repair.breaker.database.apart.kill.5s.invariant.timeout": AFTER_FAULT,
     "third-fails.steady-errors.single.once.kill.5s.counter.error": AFTER_FAULT,
+    "third-fails.cold-cache.database.last.terminate.default.invariant.error": AFTER_FAULT,
     "fifth-fails.backlog.five.once.terminate.5s.set.error": AFTER_FAULT,
 }
 """Together they have every quirk and layout."""

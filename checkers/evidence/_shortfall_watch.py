@@ -14,6 +14,8 @@ _FAILING_DRAWS_MAX = 4 * DRAWS_MAX
 """A failing kind must be watched until its time is up, and chance may spare its node for long."""
 _SEARCH_NS = 2_500_000_000
 """At a low rate, the longest wait for `recovery.ANSWERS_AFTER_FAULTS`."""
+_SLOW_SEARCH_NS = 4 * _SEARCH_NS
+"""The same while the answers are less than half as many as `_SEARCH_NS` had before the faults."""
 _LATE_ERRORS = 25
 """So many errors after a deadline decide whether a shortfall has outlasted it."""
 
@@ -37,6 +39,7 @@ class ShortfallWatch:
         self._was_answered: dict[tuple[Subject, str | None], bool] = {}
         self._count = 0
         self._first_answer_ns: int | None = None
+        self._usual_answers = _count_usual_answers(progress.baseline)
         self.served_ns = 0
         """The time of the last error that chance does not explain."""
         for completion in progress.latest:
@@ -105,5 +108,13 @@ class ShortfallWatch:
             return (is_watched and tally.answers < recovery.ATTEMPTS_MIN) or (
                 has_relapsed and has_few_answers
             )
-        is_early = now_ns < (self._first_answer_ns or now_ns) + _SEARCH_NS
+        search_ns = _SLOW_SEARCH_NS if 2 * tally.answers < self._usual_answers else _SEARCH_NS
+        is_early = now_ns < (self._first_answer_ns or now_ns) + search_ns
         return has_relapsed or (self._progress.has_had_faults and has_few_answers and is_early)
+
+
+def _count_usual_answers(baseline: Sequence[Op]) -> float:
+    """Return how many successes came within `_SEARCH_NS` before the faults."""
+    if not baseline:
+        return 0.0
+    return len(baseline) * _SEARCH_NS / max(baseline[-1].time - baseline[0].time, _SEARCH_NS)
