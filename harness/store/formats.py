@@ -39,7 +39,7 @@ Format 1 has no `causes` or `former_names`, format 2 names crashes as release 0.
 NIGHT = 6
 """night.json. Format 1 has no hunts, format 2 no codes, format 3 no `--egress` or `role`, and format 4 no
 `fallback` or `symptom_names`, and English names in place of keys. Format 5 has no `mismatch` in standings,
-and no `consequences`, `bounds`, `stale` or `applies` in kept failures."""
+no `consequences`, `bounds`, `stale` or `applies` in kept failures, and no checklist."""
 VARIANTS = 1
 """The version of variants.json."""
 CALLS = 2

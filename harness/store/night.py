@@ -36,6 +36,7 @@ from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
+from splitbrain.harness.store.checklist import Cell, ChecklistRecord
 from splitbrain.harness.store.failure_kinds import format_title, get_row
 from splitbrain.harness.store.former_names import map_successors, translate_name
 from splitbrain.harness.store.impact import Exercise, Impact
@@ -279,6 +280,10 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     """The trial's new causes for which there are more reruns to try."""
     probes: list[str] = []
     """The open failures whose workload and faults the trial was drawn with."""
+    cell: Cell | None = None
+    """The cell of the checklist that the trial tests. A second attempt is another entry."""
+    is_advisory: bool = False
+    """Whether the trial's failures are only findings, because the user has not named its fault."""
 
     def __post_init__(self) -> None:
         self.reason_code = self.reason_code or old_messages.derive_reason_code(self.reason)
@@ -409,6 +414,7 @@ class HuntRecord(msgspec.Struct, kw_only=True):
     places: PlaceCoverage | None = None
     fallback: str = ""
     """The `EntryRecord.fallback` of its trials."""
+    checklist: ChecklistRecord | None = None
 
     @property
     def redacted_options(self) -> list[str]:
