@@ -116,6 +116,10 @@ class ImageStatistics(msgspec.Struct, kw_only=True):
     """How many of that image's `reruns` had the symptom."""
     waited_seconds: float = 0.0
     """By how much a check had outlasted the control when the hunt cut it off."""
+    doubt: str = ""
+    """Which failed images are unconfirmed, and why."""
+    doubted: list[str] = []
+    """The keys of their failures."""
 
 
 class TrialRecord(msgspec.Struct, kw_only=True):
