@@ -69,6 +69,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True):
     """The name of a fault that must have ended."""
     start: float | None = None
     """The time since that fault's start or end, or else since the run's first operation."""
+    is_start_movable: bool = False
+    """Whether the fault waits for the run's first success despite its `start`."""
     at: Place | None = None
     seen_on: tuple[str, ...] = ()
     """The nodes on which `at` counts. By default they are the possible victims."""

@@ -135,7 +135,7 @@ def format_fault(fault: PlannedFault) -> str:
         "between": f"{senders}/{receivers}" if senders and not links.is_one_way else "",
         "during": trigger.during,
         "after": trigger.after,
-        "start": _format_number(trigger.start),
+        "start": ("~" if trigger.is_start_movable else "") + _format_number(trigger.start),
         "at": format_place(trigger.at) if trigger.at else "",
         "seen_on": "+".join(trigger.seen_on),
         "timeout": _format_number(trigger.timeout),
@@ -215,7 +215,8 @@ def _read_fault(position: int, table: Mapping[str, Any]) -> PlannedFault:
         Trigger(
             during=read("during", _read_name) or "",
             after=read("after", _read_name) or "",
-            start=read("start", _read_delay),
+            start=read("start", lambda v: _read_delay(v.removeprefix("~") if isinstance(v, str) else v)),
+            is_start_movable=str(table.get("start")).startswith("~"),
             at=read("at", _read_place),
             seen_on=read("seen_on", _read_group) or (),
             timeout=read("timeout", _read_seconds),

@@ -85,6 +85,15 @@ def pidfd_open(pid: int) -> int:
     return fd
 
 
+def signal_thread(pid: int, thread: int, number: int) -> None:
+    """Send a signal to one thread, unless that has exited."""
+    if hasattr(_libc, "tgkill"):
+        _libc.tgkill(pid, thread, number)
+    else:  # glibc has a wrapper only since 2.30
+        call = {"x86_64": 234, "aarch64": 131}[os.uname().machine]
+        _libc.syscall(*map(ctypes.c_long, (call, pid, thread, number)))
+
+
 def spawn_detached(argv: Sequence[str], env: Mapping[str, str], **options: Any) -> int:
     """Start a program in a new session, and return its pid.
 

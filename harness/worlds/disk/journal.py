@@ -15,7 +15,7 @@ import os
 import stat
 import struct
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import IntEnum
 from io import BufferedIOBase
@@ -168,6 +168,8 @@ class Journal:
 
     def __init__(self, path: str, bytes_max: int = BYTES_MAX) -> None:
         self.needs_snapshot = True
+        self.on_change: Callable[[Record], None] | None = None
+        """Gets each recorded change before the program learns of it."""
         self._stream = open(path, "wb", buffering=_CHUNK_BYTES)  # noqa: SIM115
         self._room = bytes_max
         self._full_ns: int | None = None
@@ -177,6 +179,12 @@ class Journal:
     def add(self, kind: Kind, file: int, path: str, number: int = 0, data: bytes | memoryview = b"") -> None:
         now = time.monotonic_ns()
         self._append(now, encode(kind, now, file, number, path, data))
+        if self.on_change is not None and self._full_ns is None and not self._error:
+            self.on_change(Record(kind, now, file, number, path, bytes(data)))
+
+    def flush(self) -> None:
+        """Make the records so far readable. Raises OSError."""
+        self._stream.flush()
 
     def note_mapped_write(self, path: str) -> None:
         """Note that the kernel has written back a page which the program changed at an unknown time."""

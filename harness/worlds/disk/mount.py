@@ -37,6 +37,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds import CrashStep, linux
 from splitbrain.harness.worlds.disk import backing, fuse, journal
+from splitbrain.harness.worlds.disk.change_trap import ChangeTrap
 from splitbrain.harness.worlds.disk.filesystem import FileSystem
 from splitbrain.harness.worlds.disk.fuse import DelayedResponse, Request
 from splitbrain.harness.worlds.disk.page_cache import start_writeback
@@ -157,6 +158,17 @@ class Disk:
             writer.needs_snapshot = True
             if self._mounted:
                 self._call_on_fuse_thread(writer.add_snapshot_if_needed)
+
+    def set_change_trap(self, trap: ChangeTrap | None) -> None:
+        """Replace the trap that follows the journal, and flush the journal."""
+
+        def set_trap() -> None:
+            writer = self._filesystem.journal
+            assert writer is not None
+            writer.on_change = None if trap is None else trap.follow
+            writer.flush()
+
+        self._call_on_fuse_thread(set_trap)
 
     def end_journal(self) -> dict[str, Any]:
         """Unmount the disk, and return the result of `Journal.close`. No process may be running."""

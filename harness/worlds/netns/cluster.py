@@ -49,6 +49,7 @@ from splitbrain.harness.worlds.capabilities import (
     GOROUTINE_HOLD,
     REQUEST_FAULTS,
 )
+from splitbrain.harness.worlds.disk.change_trap import ChangePattern
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns import temporary
@@ -446,6 +447,17 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         """Let half of the syncs of a healthy disk take up to `seconds`."""
         for node in self.nodes:
             await self._hosts[node].request({"op": "sync time", "seconds": seconds})
+
+    async def arm_change_trap(self, node: str, pattern: ChangePattern, ordinal: int, due_ns: int) -> None:
+        """Freeze the node at a change in its journal. The arguments are those of `ChangeTrap`."""
+        trap = {"pattern": pattern.arguments, "ordinal": ordinal, "due_ns": due_ns}
+        await self._hosts[node].send_request_for_result({"op": "change trap", "step": "arm", **trap})
+
+    async def read_change_trap(self, node: str, *, clears: bool = False) -> int | None:
+        """Return the time of the change at which the trap fired, if it has. `clears` flushes the journal."""
+        request = {"op": "change trap", "step": "clear" if clears else "read"}
+        fired_ns: int | None = await self._hosts[node].send_request_for_result(request)
+        return fired_ns
 
     async def end_journals(self) -> dict[str, dict[str, Any]]:
         """Kill the nodes, which writes their mapped pages back. Return each one's `Journal.close`."""

@@ -16,6 +16,7 @@ The others are:
     {"op": "written"}   returns whether any process on the node has ever written to the disk
     {"op": "loss", "at_crash_points": a bool}   returns what such cuts have discarded since the last request
     {"op": "journal", "step": "begin", "snapshot" or "end"}    record the disk's changes (`disk.journal`)
+    {"op": "change trap", "step": "arm", "read" or "clear"}    returns when it fired (`disk.change_trap`)
     {"op": "sync time", "seconds": the longest sync of a healthy disk}
     {"op": "trap", "step": a `worlds.CrashStep`}    cut the power at that step of the next sync; null clears
 """
@@ -31,6 +32,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+from splitbrain.harness.worlds.disk.change_trap import ChangePattern, ChangeTrap
 from splitbrain.harness.worlds.disk.mount import Disk
 from splitbrain.harness.worlds.node.init import RequestRejected
 
@@ -45,6 +47,7 @@ class PowerAndDiskFaults:
     """The handler of a node's power cuts and disk faults. Implements `node.init.FaultHandler`."""
 
     has_disk = True
+    _change_trap: ChangeTrap | None = None
 
     def __init__(self, directory: str, silence: Callable[[bool], None] | None = None) -> None:
         """Prepare a faulty disk that will be mounted over `directory`.
@@ -86,6 +89,8 @@ class PowerAndDiskFaults:
                 self._disk.add_snapshot_to_journal()
             case "journal":
                 return self._disk.end_journal()
+            case "change trap":
+                return self._operate_change_trap(request)
             case "sync time":
                 self._disk.sync_seconds = request["seconds"]
             case "written":
@@ -97,6 +102,15 @@ class PowerAndDiskFaults:
             case op:
                 raise RequestRejected(f"unknown request {op!r}")
         return None
+
+    def _operate_change_trap(self, request: dict[str, Any]) -> int | None:
+        if request["step"] == "arm":
+            pattern = ChangePattern(*request["pattern"])
+            self._change_trap = ChangeTrap(pattern, request["ordinal"], request["due_ns"])
+            self._disk.set_change_trap(self._change_trap)
+        elif request["step"] == "clear":
+            self._disk.set_change_trap(None)
+        return None if self._change_trap is None else self._change_trap.fired_ns
 
     def _cut_power_now(self) -> None:
         """Disconnect the node's network and kill its processes, to simulate a power cut at a crash point.
