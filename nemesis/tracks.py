@@ -70,6 +70,11 @@ class Track(msgspec.Struct, frozen=True):
     is_cued: bool = False
     """Whether the wait of its next start is over."""
 
+    def has_fixed_start(self) -> bool:
+        trigger = self.trigger
+        is_movable = trigger.start is None or trigger.is_start_movable or bool(trigger.anchor)
+        return self.key is None or not is_movable
+
     def peek(self) -> Step:
         """Return the next step with its planned time, or None if the track has nothing to do for now."""
         if self.awaited_events and (self.waiting_since_ns is not None or not self.may_overlap):
@@ -204,6 +209,15 @@ class TriggeredSchedule(msgspec.Struct, frozen=True):
             for follower in self.followers.get(track.name, ()) if track.state != before.state else ():
                 schedule = schedule.with_track(follower, schedule.tracks[follower].follow(track, event.time))
         return schedule
+
+    def find_movable_start_ns(self) -> int | None:
+        """Return when the first fault is due, or None if a script or a plan has fixed a fault's time.
+
+        A fault that begins with the run, such as a constant skew, does not count.
+        """
+        if any(track.has_fixed_start() for track in self.tracks):
+            return None
+        return next((due.time_ns for due in self.queue if due.time_ns > 0), None)
 
     def with_track(self, number: int, track: Track) -> TriggeredSchedule:
         """Return the schedule with one track replaced."""

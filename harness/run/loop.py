@@ -15,7 +15,8 @@ Theory of operation
 -------------------
     setup      open the world, start the system and wait until it serves; measure its capacity if the
                rate is open
-    main       run the clients and the nemesis for the test's time limit
+    main       run the clients and the nemesis for the test's time limit; the faults wait for the first
+               success
     heal       run the nemesis's final generator, which heals links, and resumes and restarts processes
     redraw     if a kind of fault has not taken effect: run the clients with spare faults of that kind, and
                heal again

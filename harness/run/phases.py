@@ -24,6 +24,7 @@ from splitbrain.harness.run.evidence import (
     keep_completion,
 )
 from splitbrain.harness.run.fault_order import has_own_schedule, keep_order
+from splitbrain.harness.run.first_success import FirstSuccessWait
 from splitbrain.harness.run.harm_watch import HarmWatch
 from splitbrain.harness.run.injection import FaultInjector
 from splitbrain.harness.run.interpreter import PATIENCE, Interpreter
@@ -296,7 +297,8 @@ class PhaseRunner:
                 reads := test.workload.build_observations(test)
             ):
                 paced = gen.any_of(reads, paced)
-            script = Script(paced, keep_order(test, test.nemesis.generator), final=True)
+            schedule = FirstSuccessWait(test, self.driver).apply(test.nemesis.generator)
+            script = Script(paced, keep_order(test, schedule), final=True)
         clients, faults = gen.clients(script.operations), gen.to_generator(script.faults)
         with self.driver.interpreter.keep_clients_while(self._is_recovery_due):
             left = await self.driver.run_generator(

@@ -1,0 +1,89 @@
+"""Holds a run's faults back until an operation has succeeded. Before that, a fault has nothing to break.
+
+If the first success comes before the first fault is due, nothing changes. Otherwise the whole schedule and
+the time limit count from that success, so the faults keep their lengths and their order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol, runtime_checkable
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.harness.generator import PENDING, Context, Generator, Source, Step, nanoseconds, to_generator
+from splitbrain.harness.history import Op
+from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.test import Test
+
+WAIT_SECONDS_MAX = 60.0
+"""The longest wait. A run with a shorter time limit waits only that long."""
+
+
+@runtime_checkable
+class _MovableSchedule(Protocol):
+    def find_movable_start_ns(self) -> int | None: ...
+
+
+class FirstSuccessWait:
+    """The delay of one run's faults."""
+
+    def __init__(self, test: Test, driver: PhaseDriver) -> None:
+        self._test, self._driver = test, driver
+        self._longest_ns = nanoseconds(min(test.time_limit, WAIT_SECONDS_MAX))
+        self._due_ns = 0
+        self._is_waiting = False
+        self._delay_ns: int | None = None
+
+    def apply(self, faults: Source) -> Source:
+        """Return the faults with the wait, unless a simulator's seed or the user has fixed their times."""
+        if self._test.is_simulated or not isinstance(faults, _MovableSchedule):
+            return faults
+        if (due_ns := faults.find_movable_start_ns()) is None:
+            return faults
+        self._due_ns = due_ns
+        return _DelayedFaults(to_generator(faults), self._decide_delay_ns)
+
+    def _decide_delay_ns(self, now_ns: int) -> int | None:
+        """Return the delay of the faults, or None while they wait. Move the phase's deadline with them."""
+        if self._delay_ns is not None or now_ns < self._due_ns:
+            return self._delay_ns or 0
+        counts, interpreter = self._driver.recorder.counts, self._driver.interpreter
+        has_success = any(count["ok"] for count in counts.values())
+        if not self._is_waiting:
+            if has_success or not counts:  # some workloads send requests only after the faults
+                self._delay_ns = 0
+                return 0
+            self._is_waiting = True
+            interpreter.move_deadline(self._longest_ns)
+        if has_success or now_ns >= self._longest_ns:
+            self._delay_ns = now_ns
+            interpreter.move_deadline(now_ns - self._longest_ns)
+        return self._delay_ns
+
+
+class _DelayedFaults(msgspec.Struct, frozen=True):
+    """A schedule whose clock is behind that of the run."""
+
+    source: Generator
+    decide_delay_ns: Callable[[int], int | None]
+    delay_ns: int = 0
+    """The delay of the latest operation."""
+
+    def op(self, context: Context) -> Step:
+        if (delay_ns := self.decide_delay_ns(context.time)) is None:
+            return PENDING
+        step = self.source.op(context.with_time(context.time - delay_ns) if delay_ns else context)
+        if not isinstance(step, tuple):
+            return step
+        operation, rest = step
+        assert operation.time is not None
+        delayed = replace(operation, time=operation.time + delay_ns)
+        return delayed, _DelayedFaults(rest, self.decide_delay_ns, delay_ns)
+
+    def update(self, context: Context, event: Op) -> Generator:
+        if self.delay_ns:
+            context = context.with_time(context.time - self.delay_ns)
+            event = replace(event, time=event.time - self.delay_ns)
+        return replace(self, source=self.source.update(context, event))
