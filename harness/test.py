@@ -372,6 +372,10 @@ class Environment:
             self.started.append(node)
             await self.active.apply_to_new_process(self.cluster, node)
 
+    def is_starting(self, node: str) -> bool:
+        """Return whether a call of `start` for the node is under way."""
+        return node in self._starting and self._starting[node].locked()
+
     def get_grace_seconds(self, node: str) -> float:
         """Return how long the node may take to exit after its stop signal. The default is Docker's."""
         owners = (one for one in (self.cluster, self.system) if isinstance(one, _WithGracePeriods))

@@ -147,6 +147,12 @@ def build_package(
     in_part: dict[str, str] = {}
     for one in starmap(schedule, faults):
         kind, lacking = one.fault.kind, one.package.capabilities - capabilities
+        partial_needs = get_fault_kind(kind).partial_needs
+        if lacking and partial_needs and partial_needs <= capabilities and not plan.mixture:
+            chosen.append(replace(one, package=replace(one.package, capabilities=partial_needs)))
+            why = describe_missing_capabilities(lacking, forbidden)
+            in_part[f"a part of {kind}"] = f"its nodes forget their connections, but lose no writes: {why}"
+            continue
         if nodes < 2 and lacking & _LINK_CAPABILITIES:
             skipped[kind] = "links need at least 2 nodes (--nodes)"
         elif lacking:

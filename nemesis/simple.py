@@ -19,11 +19,14 @@ from typing import Any
 from splitbrain.harness.faults.active import Effect, pause_unless_ended
 from splitbrain.harness.faults.kinds import FaultId, FaultKind, FaultRecord
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.systems.addresses import explain_fixed_addresses
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.declared import get_ports
 from splitbrain.harness.systems.support.streams import open_stream
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import InjectionError
+from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
+from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.nemesis import effects, targets
 from splitbrain.nemesis.factory import build_package_of_kind
@@ -38,6 +41,8 @@ from splitbrain.nemesis.sequences import is_fault_sequence_selected, schedule_fa
 _RETURN_SECONDS = 20.0
 """The longest wait for a restarted node to listen. Another fault may keep it from starting up."""
 _CONNECT_SECONDS, _POLL_SECONDS = 1.0, 0.05
+_SPAWN_SECONDS = 3.0
+"""The longest wait for a starting node's process. An adapter may first wait for another fault to end."""
 
 
 class SimpleNemesis:
@@ -59,6 +64,9 @@ class SimpleNemesis:
         nodes, note = await targets.choose_nodes(
             environment, operation.value, environment.cluster.nodes if insists else ()
         )
+        if kind.changes_addresses:  # a replay may name a node whose address has become fixed
+            fixed = explain_fixed_addresses(environment.system, environment.options)
+            nodes = [node for node in nodes if node not in fixed]
         if kind.needs_files:
             note |= await targets.describe_nodes_without_disk_writes(environment, nodes)
         if kind.is_graceful:
@@ -67,6 +75,7 @@ class SimpleNemesis:
             environment.plans.append((loop.time(), operation.f, {"nodes": nodes}))
         new = environment.active.get_shared(effects.Victims).add(fault, nodes)
         if kind.kills:
+            await _await_spawns(environment, nodes)
             await effects.add_effect(environment, fault, Effect(down=frozenset(nodes)))
         assert kind.inject is not None
         fields = _to_fields(await kind.inject(environment, nodes if kind.kills or kind.cuts else new))
@@ -113,6 +122,18 @@ def _to_fields(result: object) -> dict[str, Any]:
     if isinstance(result, Mapping):
         return dict(result)
     return {} if result is None else {"told": result}
+
+
+async def _await_spawns(environment: Environment, nodes: Sequence[str]) -> None:
+    """Wait for the processes of the nodes that another fault is restarting, which would escape a kill."""
+    cluster, loop = environment.cluster, asyncio.get_running_loop()
+    if isinstance(loop, VirtualTimeLoop) or isinstance(cluster, ClusterWithSlowRestarts):
+        return
+    deadline = loop.time() + convert_real_to_loop_seconds(_SPAWN_SECONDS)
+    while loop.time() < deadline:
+        if all(map(cluster.is_process_running, filter(environment.is_starting, nodes))):
+            return
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 async def _await_listeners(environment: Environment, nodes: Sequence[str]) -> None:

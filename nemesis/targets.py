@@ -17,8 +17,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.systems import Options, System
+from splitbrain.harness.systems.addresses import explain_fixed_addresses
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.instants import await_idle
@@ -70,6 +72,9 @@ def spare_nodes(environment: Environment, kind: str, value: Any = None) -> Envir
     """
     survival = Survival(environment.options.roles.survives)
     spared = survival.find_spared_nodes(environment.cluster.nodes, kind, value)
+    if get_fault_kind(kind).changes_addresses:
+        fixed = frozenset(explain_fixed_addresses(environment.system, environment.options))
+        spared = fixed if spared | fixed >= {*environment.cluster.nodes} else spared | fixed
     if spared == environment.spared:
         return environment
     return replace(environment, spared=spared, one=None if environment.one in spared else environment.one)

@@ -63,7 +63,7 @@ def list_harms(kind: str, value: Any = None) -> frozenset[str]:
     ends = effects.kills or effects.restarts != "never"
     only_ends = effects.kills or (effects.loses_unsynced and not effects.damages_disk)
     harms = {
-        effects.name: not only_ends,
+        effects.name: effects.changes_addresses or not only_ends,
         _RESTART: ends,
         _SUDDEN_END: ends and not effects.is_graceful,
         _UNSYNCED_LOSS: effects.loses_unsynced,

@@ -5,7 +5,8 @@ A label is `EFFECT[:OPERATION][@SERVICE]`, such as "partition", "maintenance:com
 Rules
 -----
 1. A label names what a fault did, and not how it was aimed. A kill at a system call, at a request or in a
-   crash image is "kill". A fault that also discards unsynced writes is "power", and is no "kill".
+   crash image is "kill". A fault that also discards unsynced writes is "power", and is no "kill". Nor is one
+   that changes addresses.
 2. An operator's action has its name.
 3. If the nodes are unlike services, a fault that ends or pauses processes has a label for each service.
 4. A need without an operation or a service matches a label with any.
@@ -133,7 +134,7 @@ def name_effect(kind: FaultKind) -> str:
     """Return the first part of the labels of a kind of fault, or of one of its variants."""
     if kind.damages_disk:  # a history calls a broken disk "disk", like a slow one
         return next((name for name, known in KINDS.items() if known == kind), kind.name)
-    if not _ends_processes(kind) or kind.is_graceful:
+    if not _ends_processes(kind) or kind.is_graceful or kind.changes_addresses:
         return kind.name
     return POWER.name if kind.loses_unsynced else KILL.name
 

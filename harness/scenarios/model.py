@@ -23,7 +23,8 @@ from splitbrain.harness.assembly import (
     new_test_record,
     probe_world_capabilities,
 )
-from splitbrain.harness.faults.kinds import KILL, KINDS
+from splitbrain.harness.faults.kinds import KILL, KINDS, POWER
+from splitbrain.harness.faults.kinds.processes import PowerRecord
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.replayed import name_fault, require_fault
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
@@ -31,6 +32,7 @@ from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.generator.core import identify_fault
 from splitbrain.harness.scenarios.fault_script import (
     FaultScript,
+    ScriptStep,
 )
 from splitbrain.harness.scenarios.names import make_file_stem
 from splitbrain.harness.scenarios.recorded_faults import RecordedNemesis, add_wait, schedule_recorded_faults
@@ -206,7 +208,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def build_test_record(self, world: str) -> TestRecord:
         """Return the record for a run of this scenario in `world`. Raises `registry.UnknownName`."""
         spec = self._build_spec(world)
-        return msgspec.structs.replace(
+        record = msgspec.structs.replace(
             new_test_record(spec),
             name=f"{make_file_stem(self.workload)}-scenario",
             adopted=spec.project is not None,
@@ -216,6 +218,14 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
                 else probe_world_capabilities(self.create_world(world), self.nemesis)
             ),
         )
+        if spec.project is None and self._may_lose_writes_in_power_cut():  # so a part of `power` will not do
+            return msgspec.structs.replace(record, besides=sorted({*record.besides} - POWER.partial_needs))
+        return record
+
+    def _may_lose_writes_in_power_cut(self) -> bool:
+        steps: Sequence[Fault | ScriptStep] = self.script.all_steps if self.script else self.faults
+        cuts = (PowerRecord.decode(step.value) for step in steps if step.f == POWER.start_operation_name)
+        return any(not cut.kept_disks for cut in cuts)
 
     def create_world(self, world: str) -> World:
         """Return the real world called `world`, configured for this scenario. Raises

@@ -39,6 +39,8 @@ class Roles:
     """The nodes without which the system promises to serve (`StaysAvailable`)."""
     failover_seconds: float | None = None
     """The value of `failover`, if a system file sets it."""
+    fixed_addresses: tuple[str, ...] = ()
+    """The replicas whose addresses their Compose file sets."""
 
 
 def map_services(nodes: Sequence[str], roles: Roles) -> dict[str, str]:

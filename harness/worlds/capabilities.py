@@ -6,6 +6,8 @@ from collections.abc import Mapping
 
 GOROUTINE_HOLD = "goroutine hold"
 REQUEST_FAULTS = "request faults"
+SILENT_KILL = "silent kill"
+NEW_ADDRESS = "new address"
 DISK_JOURNAL = "disk journal"
 FIXED_HOMES_PATH = "/run/splitbrain-nodes"
 """Where nodes see their homes if another run will use their files, which may contain absolute paths."""
@@ -21,6 +23,8 @@ CAPABILITIES: Mapping[str, str] = {
     "pause": "SIGSTOP and SIGCONT a node's process",
     "cut": "drop all packets from one node to another, per direction",
     "power": "cut a node's power",
+    SILENT_KILL: "kill a node without closing its connections",
+    NEW_ADDRESS: "give a node a new address, which needs --world=netns or --compose",
     "crash point": "cut a node's power at an exact step of writing a certain record",
     "flush trap": "cut a node's power at an exact step of its next flush",
     "loss": "lose some packets from one node to another, per direction",

@@ -232,7 +232,8 @@ class Cluster(Protocol, metaclass=KeepsOldNames):
     async def power_off(self, node: str) -> None:
         """Cut the node's power: all its processes die at once, and unsynced writes are lost or torn.
 
-        `start` powers the node on again. Does nothing if the node is already down.
+        `start` powers the node on again, without its connections: a peer gets no FIN, and a reset only when
+        it sends something. Does nothing if the node is already down.
         """
         ...
 
@@ -435,6 +436,27 @@ class ClusterWithDiskLosses(Protocol):
         """Return the summary of a `losses.LossTally` for the cuts since the last call, or None if unknown.
 
         Crash points and calls of `power_off` are counted apart, because their faults may overlap.
+        """
+        ...
+
+
+@runtime_checkable
+class ClusterWithSilentKills(Protocol):
+    """A cluster whose kernels outlive a power cut, and must be made to forget their connections."""
+
+    def explain_kept_connections(self, node: str) -> str | None:
+        """Return why the node's last power cut has left its connections, or None if they are gone."""
+        ...
+
+
+@runtime_checkable
+class ClusterWithChangingAddresses(Protocol):
+    """A cluster whose nodes can return at another address."""
+
+    async def move_to_new_address(self, node: str) -> None:
+        """Kill the node without closing its connections, and withdraw its name until its next start.
+
+        `address` then returns the address that it will have. Its files are not affected.
         """
         ...
 

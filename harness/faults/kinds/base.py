@@ -145,6 +145,10 @@ class FaultKind:
     aim_at_links: Callable[[Any, LinkEnds], Any] | None = None
     """For a kind whose nemesis takes links, and not nodes. Returns the value of a start with the links that
     a fault plan has chosen. Only such a kind accepts `between`, `from` and `to`."""
+    changes_addresses: bool = False
+    """Its nodes return at other addresses, so it spares those that must keep theirs."""
+    partial_needs: frozenset[str] = frozenset()
+    """The capabilities that are enough for a part of its effect. Only a plan that names it uses that part."""
 
     def __post_init__(self) -> None:
         if isinstance(self.needs, str):

@@ -28,6 +28,7 @@ from splitbrain.harness.faults.kinds.traps import (
 
 _SIMPLE_KINDS = [
     "terminate",
+    "readdress",
 ]
 """The modules of this package whose `KIND` needs no nemesis of its own."""
 

@@ -22,8 +22,21 @@ async def _kill(context: FaultContext, nodes: Sequence[str]) -> None:
 
 
 async def _cut_power(context: FaultContext, nodes: Sequence[str]) -> dict[str, Any]:
-    await act_on_each(nodes, context.cluster.power_off)
-    return await collect_losses(context.cluster, nodes, at_crash_points=False)
+    from splitbrain.harness.worlds.cluster import ClusterWithSilentKills
+
+    cluster = context.cluster
+    fields: dict[str, Any] = {}
+    if unwritten := [node for node in nodes if not await cluster.has_written_to_disk(node)]:
+        fields["unwritten"] = unwritten
+    await act_on_each(nodes, cluster.power_off)
+    if isinstance(cluster, ClusterWithSilentKills):
+        if why := next(filter(None, map(cluster.explain_kept_connections, nodes)), None):
+            fields["unverified"] = f"the peers may have seen the connections close, because {why}"
+        else:
+            fields["forgot_connections"] = True
+        if "power" not in cluster.capabilities:
+            fields["kept_disks"] = True
+    return fields | await collect_losses(cluster, nodes, at_crash_points=False)
 
 
 class KillRecord(FaultRecord, frozen=True, kw_only=True):
@@ -34,10 +47,26 @@ class KillRecord(FaultRecord, frozen=True, kw_only=True):
 
 
 class PowerRecord(FaultRecord, frozen=True, kw_only=True):
-    OBSERVED = FaultRecord.OBSERVED | {LOSSES}
+    OBSERVED = FaultRecord.OBSERVED | {LOSSES, "forgot_connections"}
 
     losses: dict[str, DiskLoss] = msgspec.field(default_factory=dict)
     """What the cut discarded on each node, if the world could tell."""
+    forgot_connections: bool = False
+    """Whether real nodes lost their connections without closing them."""
+    kept_disks: bool = False
+    """Whether the world had no faulty disks, so that no write could be lost."""
+
+    @property
+    def has_taken_effect(self) -> bool:
+        return bool(self.nodes) if self.forgot_connections else super().has_taken_effect
+
+    def explain(self, begin: float) -> str:
+        if not self.forgot_connections or any(loss.describe() for loss in self.losses.values()):
+            return ""
+        return (
+            f"The power cut closed no connection of {format_nodes(self.hit_nodes)}. A peer that only waits "
+            "for data never learns that its connection is gone."
+        )
 
     def narrate(self, narration: Narration) -> str | None:
         if not self.nodes:
@@ -115,8 +144,8 @@ POWER = replace(
     name="power",
     loses_unsynced=True,
     depends_on_host=True,
-    needs_files=True,
     needs=frozenset({"power"}),
+    partial_needs=frozenset({"silent kill"}),
     inject=_cut_power,
     record_type=PowerRecord,
     noun="power cut",

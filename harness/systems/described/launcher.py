@@ -38,6 +38,16 @@ _SHARED_PORT_SECONDS = 30.0
 _START_RETRIES = 3
 
 
+def find_direct_dependencies(description: Description) -> dict[str, set[str]]:
+    """Return for each service the earlier ones, and those that its commands or variables name."""
+    servers = [one for one in description.start_order if not one.is_job]
+    names = {host.lower(): one.name for one in servers for host in (one.name, *one.hosts)}
+    return {
+        service.name: {one.name for one in servers[:number]} | find_named_services(service.words, names)
+        for number, service in enumerate(servers)
+    }
+
+
 class Launcher:
     """The replicas of one run."""
 
@@ -68,21 +78,12 @@ class Launcher:
                     is_first=not number,
                     shared_port=description.port if host in listening else None,
                 )
-        self._dependencies = close_dependencies(self._find_direct_dependencies())
+        self._dependencies = close_dependencies(find_direct_dependencies(description))
 
     def _list_hosts(self, service: Service) -> Sequence[str]:
         if service.name:
             return service.hosts or self._options.roles.services.get(service.name, ())
         return self._options.client_nodes if self._options.adopted else self._options.nodes
-
-    def _find_direct_dependencies(self) -> dict[str, set[str]]:
-        """Return for each service the earlier ones, and those that its commands or variables name."""
-        servers = [one for one in self._description.start_order if not one.is_job]
-        names = {host.lower(): one.name for one in servers for host in (one.name, *one.hosts)}
-        return {
-            service.name: {one.name for one in servers[:number]} | find_named_services(service.words, names)
-            for number, service in enumerate(servers)
-        }
 
     # --- Placeholders
 

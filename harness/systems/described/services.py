@@ -7,6 +7,7 @@ import shutil
 from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.systems import Options
+from splitbrain.harness.systems.described.addresses import explain_given_addresses
 from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.launcher import Launcher
@@ -54,6 +55,11 @@ class WithServices(DescribedPart):
                         f"{self.description.file}: {one.format_key(key)}: there is no program {command[0]!r}"
                     )
         return None
+
+    def explain_fixed_address(self, options: Options, node: str) -> str | None:
+        if node in options.roles.fixed_addresses:
+            return "the Compose file sets its address; remove `ipv4_address` and `ipv6_address`"
+        return explain_given_addresses(self.description, options).get(node)
 
     def _get_launcher(self, cluster: Cluster, options: Options) -> Launcher:
         if self._launcher is None or self._launcher.cluster is not cluster:

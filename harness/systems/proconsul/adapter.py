@@ -149,6 +149,14 @@ class Proconsul(System):
         inherits_start = all(getattr(type(self), one) is getattr(Proconsul, one) for one in methods)
         return self.name == Proconsul.name or (inherits_start and not options.agent)
 
+    def explain_fixed_address(self, options: Options, node: str) -> str | None:
+        """Return None for proconsul's own agents, which learn new addresses by gossip."""
+        if options.adopted or not self._runs_proconsul(options):
+            return "the other agents may know it only by its address"
+        if is_joined_once(options) and node == options.restrict_to_datacenter_of(node).nodes[0]:
+            return "with join=once, agents that move together find each other only through it"
+        return None
+
     def add_required_settings(
         self, settings: Mapping[str, str], features: Collection[str], operations: Collection[str]
     ) -> Mapping[str, str]:

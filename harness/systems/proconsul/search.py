@@ -28,6 +28,7 @@ SEARCH_SPACE = SearchSpace(
         Setting("limits", _LIMITS),
     ),
     reads=("default", "stale"),
+    must_survive=("readdress",),
     topologies=(
         # Three servers are cheap to simulate, and each of them matters for the quorum.
         *2 * ((1, 3, 0), (1, 3, 1), (1, 3, 2), (1, 5, 0)),

@@ -388,14 +388,20 @@ class AdoptedCluster(ContainerCluster):
 
     def _record_address(self, node: str, container: Any) -> None:
         """Note the container's address on the clients' network, or else on its first one."""
-        names = self._found[node].networks
-        name = names.get(self._network) or min(names.values(), default=None)
+        name = self._get_main_network(node)
         if name and (address := container["NetworkSettings"]["Networks"][name]["IPAddress"]):
-            if node in self._addresses:
-                dial_guard.allow_connections(f"{self._addresses[node]}.")
-            self._addresses[node] = address
+            self._set_address(node, address)
             self._located.add(node)
-            dial_guard.forbid_connections(f"{address}.")
+
+    def _get_main_network(self, node: str) -> str:
+        names = self._found[node].networks
+        return names.get(self._network) or min(names.values(), default="")
+
+    def _set_address(self, node: str, address: str) -> None:
+        if node in self._addresses:
+            dial_guard.allow_connections(f"{self._addresses[node]}.")
+        self._addresses[node] = address
+        dial_guard.forbid_connections(f"{address}.")
 
     def _inspect_container_of_node(self, node: str) -> Any:
         with self._engine.translate_errors(f"inspect the container {self._found[node].name}"):

@@ -32,7 +32,11 @@ from splitbrain.harness.worlds.node.framing import HarnessTunnelEnd
 from splitbrain.harness.worlds.real import bundle, dial_guard
 from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.real.control import NodeHandle
-from splitbrain.harness.worlds.real.disk_faults import CORRUPTION_CAPABILITIES, DISK_CAPABILITIES
+from splitbrain.harness.worlds.real.disk_faults import (
+    CORRUPTION_CAPABILITIES,
+    DISK_CAPABILITIES,
+    PLUG_CAPABILITIES,
+)
 from splitbrain.harness.worlds.real.threads import run_on_thread
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 
@@ -199,6 +203,7 @@ class Docker(metaclass=KeepsOldNames):
             | RESET_CAPABILITIES
             | SYSCALL_CAPABILITIES
             | {REQUEST_FAULTS}
+            | (PLUG_CAPABILITIES if self.options["compose"] is not None else frozenset())
         ) - self.explain_missing_capabilities().keys()
 
     def explain_missing_capabilities(self) -> Mapping[str, str]:
@@ -295,6 +300,7 @@ class Docker(metaclass=KeepsOldNames):
             cluster: DockerCluster | AdoptedCluster
             if self.options["compose"] is not None:
                 cluster = self._prepare_compose_cluster(engine, own, run_name, nodes, directory)
+                cluster.capabilities |= self.needed & PLUG_CAPABILITIES
             elif containers is not None:
                 cluster = AdoptedCluster(engine, own, run_name, nodes, directory, containers)
             else:

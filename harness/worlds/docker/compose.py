@@ -21,9 +21,11 @@ from typing import Any
 
 from splitbrain.harness import limits
 from splitbrain.harness.terminal import make_printable
-from splitbrain.harness.worlds import CommandResult, SetupError
+from splitbrain.harness.worlds import CommandResult, InjectionError, SetupError, make_unsupported_error
+from splitbrain.harness.worlds.capabilities import NEW_ADDRESS
 from splitbrain.harness.worlds.docker import images, labels, storage
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, describe_container, inspect_containers
+from splitbrain.harness.worlds.docker.compose_addresses import ContainerAddresses
 from splitbrain.harness.worlds.docker.compose_dependencies import list_dependencies
 from splitbrain.harness.worlds.docker.compose_file import (
     Project,
@@ -73,6 +75,7 @@ class ComposeCluster(AdoptedCluster):
         self._project = project
         self._replicas = replicas
         self._dependencies = list_dependencies(project)
+        self._container_addresses = ContainerAddresses(engine, run_name)
         self._left_to_engine: set[str] = set()
         """The nodes whose restart policy the engine would not hand over."""
         self._others: dict[str, str] = {}
@@ -113,6 +116,8 @@ class ComposeCluster(AdoptedCluster):
         await self._find_containers()
         for node, found in self._found.items():  # the supervisors copy only what follows
             self.get_log_path(node).write_bytes(await run_on_thread(self._read_output, found.id))
+            if self._may_vanish:
+                await run_on_thread(self._container_addresses.add_container, found.id)
         await self._adopt_containers()
         for service in self._project.services:
             for name, replica in self._project.list_replicas(service).items():
@@ -187,6 +192,8 @@ class ComposeCluster(AdoptedCluster):
         for service in services.values():
             if service.get("pull_policy") in ("always", "build") or "build" in service:
                 service.pop("pull_policy", None)  # or Compose would get the image again
+        if self._may_vanish:
+            await run_on_thread(self._container_addresses.create_networks, model)
         await self._run_compose(model, "up", "--detach")
 
     def _list_services_to_pull(self, services: Mapping[str, Any]) -> list[str]:
@@ -326,6 +333,33 @@ class ComposeCluster(AdoptedCluster):
 
     def _is_restarted_by_engine(self, node: str) -> bool:
         return node in self._left_to_engine
+
+    # --- Power cuts and new addresses
+
+    async def _vanish(self, node: str, steps: Sequence[str] = ()) -> None:
+        """Disconnect the container, and kill it. Its connections end with its network namespace."""
+        if pid := (await run_on_thread(self._inspect_container_of_node, node))["State"]["Pid"]:
+            await self._send_request_to_hub({"op": "unplug", "pid": pid})
+        await self.kill(node)
+
+    async def move_to_new_address(self, node: str) -> None:
+        if NEW_ADDRESS not in self.capabilities:
+            raise make_unsupported_error(self, NEW_ADDRESS)
+        await self._hold_down(node)
+        try:
+            addresses = await run_on_thread(self._container_addresses.move, self._found[node].id)
+        except SetupError as error:
+            raise InjectionError(f"{node} cannot get a new address: {error}") from error
+        if (network := self._get_main_network(node)) not in addresses:
+            raise InjectionError(f"{node} cannot get a new address on {network}; remove that from --share")
+        await self._vanish(node)
+        self._set_address(node, addresses[network])
+
+    async def _start_container_again(self, node: str) -> None:
+        if self._may_vanish and not self.is_process_running(node):
+            self._close_own_connections(node)
+            await run_on_thread(self._container_addresses.prepare_start, self._found[node].id)
+        await super()._start_container_again(node)
 
     # --- Services that are not nodes
 

@@ -107,6 +107,15 @@ class Project:
                     reasons[other] = "runs once"
         return reasons
 
+    def list_replicas_with_fixed_addresses(self) -> list[str]:
+        """Return the replicas of the services that the file gives an address."""
+        fixed: list[str] = []
+        for name, service in self.services.items():
+            keys = {key for attachment in service.get("networks", {}).values() for key in attachment or ()}
+            if keys & {"ipv4_address", "ipv6_address"}:
+                fixed += self.list_replicas(name)
+        return fixed
+
     def has_one_image(self, services: Iterable[str]) -> bool:
         """Return whether these services all have the same image, or the same build."""
         chosen = (self.services[name] for name in services)

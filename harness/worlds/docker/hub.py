@@ -23,6 +23,7 @@ creates the rules for faults:
     {"op": "watch", "names": [...]}           watch the calls of the nodes and, last, of the clients
     {"op": "client", "port": number, "address": a}     the clients' container has this port and MAC address
     {"op": "calls", "step": ...}              a request to `links.call_watcher`
+    {"op": "unplug", "pid": pid}              disconnect this process's container, until it restarts
     {"op": "expect", "node": 0}               the node is about to start, with new interfaces
     {"op": "found", "node": 0, "pid": pid}    the node has this process's interfaces; 0 if it did not start
 
@@ -47,7 +48,7 @@ from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import faults
 from splitbrain.harness.worlds.docker.engine import RUN, format_bridge_name
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
-from splitbrain.harness.worlds.links import families, netem, reset
+from splitbrain.harness.worlds.links import families, interfaces, netem, reset
 from splitbrain.harness.worlds.links.bridge import Bridge, BridgePort, describe_traffic_shaper
 from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
 from splitbrain.harness.worlds.links.switch import UserspaceSwitch
@@ -135,6 +136,10 @@ def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None
                     bridge.set_ports(-1, [port])
                 case "calls" if bridge is not None:
                     answer["told"] = bridge.ask_watcher(request)
+                case "unplug":
+                    for port in _find_bridge_ports(request["pid"]):
+                        with suppress(OSError):  # the container has just exited
+                            interfaces.set_down(port.name, True)
                 case "expect" if bridge is not None:
                     bridge.prepare_for_node_restart(request["node"])
                 case "found" if bridge is not None:

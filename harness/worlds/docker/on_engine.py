@@ -206,9 +206,11 @@ class ContainerCluster(CallWatching):
             raise
         # The transport owns the socket from here on. Closing it during a cancelled handshake would free a
         # descriptor that the event loop still watches.
-        return await loop.create_connection(
+        transport, protocol = await loop.create_connection(
             factory, sock=sock, ssl=tls, server_hostname=node if tls else None
         )
+        self._note_own_connection(node, transport)
+        return transport, protocol
 
     def _start_tunnel(self) -> AttachedStreams:
         """Start the tunnel's far end in the hub, which reaches the nodes even where the harness cannot."""

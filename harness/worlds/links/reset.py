@@ -15,8 +15,9 @@ import os
 import socket
 import struct
 import sys
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
+from typing import NamedTuple
 
 _NETLINK_SOCK_DIAG = 4
 _BY_FAMILY, _DESTROY = 20, 21
@@ -27,6 +28,9 @@ _ASKED = struct.Struct("=BBBxI")
 _OPEN_STATES = sum(1 << state for state in (1, 4, 5, 8))
 """The mask of the established and half-closed states in tcp_states.h."""
 _ESTABLISHED, _LISTENING = 1 << 1, 1 << 10
+_CONNECTED_STATES = 0xFFE & ~(_LISTENING | 1 << 7)
+"""The mask of all states except "listening" and "closed"."""
+_INODE = slice(68, 72)
 _ID = slice(4, 52)
 """The socket id within an inet_diag message: ports, addresses, interface and cookie."""
 _ANSWER_BYTES = 1 << 16
@@ -39,6 +43,15 @@ RESET_CAPABILITIES = frozenset({"resets"})
 
 Connection = tuple[tuple[str, int], tuple[str, int]]
 """A TCP connection as its two (address, port) endpoints, sorted so that both ends report the same value."""
+
+
+class TcpSocket(NamedTuple):
+    """A socket as the kernel lists it."""
+
+    family: int
+    id: bytes
+    inode: int
+    """0 if no process has it open."""
 
 
 def main() -> None:
@@ -69,6 +82,23 @@ def reset_connections(peers: Collection[str], spared: Collection[int] = ()) -> l
                     one, other = sorted(zip(map(_format_address, (here, there)), ports, strict=True))
                     found.append((one, other))
     return found
+
+
+def list_connected_sockets() -> list[TcpSocket]:
+    """Return this network namespace's connections, also those that are closing, or [] without sock_diag."""
+    found: list[TcpSocket] = []
+    with suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
+        for family in (socket.AF_INET, socket.AF_INET6):
+            found += _list_sockets(kernel, family, _CONNECTED_STATES)
+    return found
+
+
+def destroy_sockets(sockets: Iterable[TcpSocket]) -> None:
+    """Destroy the sockets as far as the kernel can. `explain_why_unavailable` tells whether it can at all."""
+    with suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
+        for one in sockets:
+            with suppress(OSError):  # older kernels keep a socket in TIME-WAIT, which sends nothing
+                _destroy_socket(kernel, one.family, one.id)
 
 
 def count_listening_sockets() -> int:
@@ -112,6 +142,10 @@ def _list_connections(kernel: socket.socket, family: int, states: int = _OPEN_ST
 
     `kernel` is the netlink socket over which the kernel is queried.
     """
+    return (one.id for one in _list_sockets(kernel, family, states))
+
+
+def _list_sockets(kernel: socket.socket, family: int, states: int) -> Iterator[TcpSocket]:
     _send_request(kernel, _BY_FAMILY, _DUMP, family, bytes(48), states)
     while True:
         response = kernel.recv(_ANSWER_BYTES)
@@ -121,7 +155,8 @@ def _list_connections(kernel: socket.socket, family: int, states: int = _OPEN_ST
                 return
             if kind == _ERROR:
                 _raise_on_error(response)
-            yield response[_HEADER.size : length][_ID]
+            message = response[_HEADER.size : length]
+            yield TcpSocket(family, message[_ID], int.from_bytes(message[_INODE], sys.byteorder))
             response = response[length + 3 & ~3 :]
 
 

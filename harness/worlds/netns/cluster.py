@@ -40,6 +40,7 @@ from splitbrain.harness.worlds import (
     SetupError,
     fast_loop,
     linux,
+    make_unsupported_error,
     shapes,
 )
 from splitbrain.harness.worlds.capabilities import (
@@ -47,14 +48,18 @@ from splitbrain.harness.worlds.capabilities import (
     FIXED_HOMES,
     FIXED_HOMES_PATH,
     GOROUTINE_HOLD,
+    NEW_ADDRESS,
     REQUEST_FAULTS,
 )
 from splitbrain.harness.worlds.disk.change_trap import ChangePattern
 from splitbrain.harness.worlds.file_calls import SYSCALL_CAPABILITIES
 from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns import temporary
+from splitbrain.harness.worlds.netns.addresses import NETWORK as NETWORK
+from splitbrain.harness.worlds.netns.addresses import AddressBook
 from splitbrain.harness.worlds.netns.hub_server import ForkedHub, HubServer
 from splitbrain.harness.worlds.netns.published import PublishedDirectory
+from splitbrain.harness.worlds.node.plug import SILENT_KILL_STEPS
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
 from splitbrain.harness.worlds.real.call_watching import CallWatching
 from splitbrain.harness.worlds.real.client_proxy import ClientHostConnection
@@ -66,6 +71,7 @@ from splitbrain.harness.worlds.real.control import (
 from splitbrain.harness.worlds.real.disk_faults import (
     CORRUPTION_CAPABILITIES,
     DISK_CAPABILITIES,
+    PLUG_CAPABILITIES,
 )
 from splitbrain.harness.worlds.real.goroutine_holds import GoroutineHolds
 from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
@@ -81,10 +87,6 @@ CAPABILITIES = (
 )
 
 _TRACER_CAPABILITIES = CLOCK_CAPABILITIES | {GOROUTINE_HOLD}
-
-NETWORK = "198.18.0."
-"""The prefix of all addresses. RFC 2544 reserves this block for benchmarks, so real networks do not use or
-route it."""
 
 NODES_MAX = 253
 """The host addresses of a /24, minus one for the hub."""
@@ -186,6 +188,7 @@ class Netns(metaclass=KeepsOldNames):
             | DISK_CAPABILITIES
             | RESET_CAPABILITIES
             | SYSCALL_CAPABILITIES
+            | PLUG_CAPABILITIES
             | {REQUEST_FAULTS, DISK_JOURNAL}
             if ability not in forbidden
         )
@@ -221,7 +224,7 @@ class Netns(metaclass=KeepsOldNames):
         cluster = NetnsCluster(
             [*nodes, *spared], directory, disks=bool(self.needed & {*DISK_CAPABILITIES, DISK_JOURNAL})
         )
-        cluster.capabilities |= self.needed & {*SYSCALL_CAPABILITIES, DISK_JOURNAL}
+        cluster.capabilities |= self.needed & {*SYSCALL_CAPABILITIES, *PLUG_CAPABILITIES, DISK_JOURNAL}
         cluster._tell, cluster._shared = self.tell, self._list_shared_entries()
         cluster._common = self._find_common_directories()
         self.private_entries = cluster._private_entries  # which it fills when it closes
@@ -332,6 +335,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             | RESET_CAPABILITIES
             | (DISK_CAPABILITIES if disks else frozenset())
         )
+        self._address_book = AddressBook(self.nodes, self._directory / "hosts")
         self._helper: subprocess.Popen[bytes] | ForkedHub | None = None
         self._transports: WeakSet[asyncio.Transport] = WeakSet()
         self._tell: Callable[[str], None] = lambda line: None
@@ -356,13 +360,11 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             for node, host in zip(self.nodes, hosts, strict=True)
         }
         fds = [theirs.fileno() for theirs in inner]
-        names = self._directory / "hosts"
+        names = self._address_book.hosts_file
         try:
             for node in self.nodes:
                 (self._get_home_path(node) / "data").mkdir(parents=True, exist_ok=True)
-            aliases = {host: f" {name}" for name in services for host in services[name] if host != name}
-            known = "".join(f"{self.address(node)} {node}{aliases.get(node, '')}\n" for node in self.nodes)
-            names.write_text(f"127.0.0.1 localhost\n{known}")
+            self._address_book.create_file(services)
             for path in (path for path, is_published in self._common.items() if is_published):
                 self._published[path] = PublishedDirectory(path, _build_hub_environment())
             self._helper = self._start_hub_process(fds)
@@ -413,7 +415,14 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         return sorted(self._started.difference(self.nodes))
 
     def address(self, node: str) -> str:
-        return f"{NETWORK}{self._index[node] + 1}"
+        return self._address_book.addresses[node]
+
+    async def move_to_new_address(self, node: str) -> None:
+        if NEW_ADDRESS not in self.capabilities:
+            raise make_unsupported_error(self, NEW_ADDRESS)
+        await self._hold_down(node)
+        await self._vanish(node, SILENT_KILL_STEPS)
+        await self._hosts[node].request({"op": "address", "address": self._address_book.move(node)})
 
     def get_home_directory(self, node: str) -> str:
         path = self._get_home_path(node)
@@ -500,6 +509,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             self._hosts_by_named_path[path].add(node)
         self._started.add(node)
         await self._boot_node(node)
+        self._address_book.publish(node)
         await self._start_process(node, self._locate_program(node, argv), {**os.environ, **env}, user)
 
     def _locate_program(self, node: str, argv: Sequence[str]) -> Sequence[str]:
@@ -542,6 +552,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             sock.close()
             raise
         self._transports.add(transport)
+        self._note_own_connection(node, transport)
         return transport, protocol
 
     async def _start_client_host(self, at_node: str | None) -> ClientHostConnection:

@@ -54,6 +54,7 @@ from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.netns.private_entries import list_private_entries
 from splitbrain.harness.worlds.netns.temporary import TemporaryDirectories
 from splitbrain.harness.worlds.node import init
+from splitbrain.harness.worlds.node.plug import NetworkPlug
 
 if TYPE_CHECKING:
     from pyroute2 import IPRoute
@@ -281,7 +282,7 @@ def _fork_node(node: NodeSpec, temporary: TemporaryDirectories) -> tuple[int, in
             os._exit(1)
         os.write(ready_write, b"null")
         os.close(ready_write)
-        faults = PowerAndDiskFaults("data") if node["disk"] else None
+        faults: init.FaultHandler = PowerAndDiskFaults("data") if node["disk"] else NetworkPlug()
         init.serve(socket.socket(fileno=node["fd"]), faults=faults, before_spawn=temporary.prepare_process)
     linux.setns(own, linux.CLONE_NEWPID)
     os.close(own)

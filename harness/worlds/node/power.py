@@ -2,8 +2,9 @@
 
 It adds requests to those of `node.init`. A power cut consists of these, in this order:
 
-    {"op": "unplug"}    disconnect the node from the network
-    {"op": "halt"}      (`node.init`) stop the processes, so that they do not notice the next step
+    {"op": "unplug"}    (`node.plug`) disconnect the node from the network
+    {"op": "halt"}      (`node.init`) stop the processes, so that they do not notice the next steps
+    {"op": "forget"}    (`node.plug`) destroy the node's connections
     {"op": "abort"}     abort disk operations that are in progress
     {"op": "kill"}      (`node.init`)
     {"op": "lose"}      discard or tear unsynced writes
@@ -23,24 +24,18 @@ The others are:
 
 from __future__ import annotations
 
-import fcntl
 import os
 import signal
-import socket
-import struct
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
 from splitbrain.harness.worlds.disk.change_trap import ChangePattern, ChangeTrap
 from splitbrain.harness.worlds.disk.mount import Disk
-from splitbrain.harness.worlds.node.init import RequestRejected
+from splitbrain.harness.worlds.links import reset
+from splitbrain.harness.worlds.node.plug import NetworkPlug
 
-POWER_CUT_STEPS = ("unplug", "halt", "abort", "kill", "lose")
-
-_INTERFACE = b"eth0"
-_GET_FLAGS, _SET_FLAGS, _UP = 0x8913, 0x8914, 0x1
-_FLAGS = struct.Struct("16sH14x")
+POWER_CUT_STEPS = ("unplug", "halt", "forget", "abort", "kill", "lose")
 
 
 class PowerAndDiskFaults:
@@ -56,7 +51,7 @@ class PowerAndDiskFaults:
         default sets its network interface down and up.
         """
         self._disk = Disk(directory)
-        self._silence = silence or _set_interface_down
+        self._plug = NetworkPlug(silence)
 
     @property
     def disk(self) -> Disk:
@@ -70,9 +65,7 @@ class PowerAndDiskFaults:
         match request["op"]:
             case "boot":
                 self._disk.boot()
-                self._silence(False)
-            case "unplug":
-                self._silence(True)
+                self._plug.set_disconnected(False)
             case "abort":
                 self._disk.cut_power()
             case "lose":
@@ -99,8 +92,8 @@ class PowerAndDiskFaults:
                 self._disk.clear_crash_point()
             case "trap":
                 self._disk.set_crash_point(request["step"], self._cut_power_now)
-            case op:
-                raise RequestRejected(f"unknown request {op!r}")
+            case _:
+                return self._plug.handle_request(request)
         return None
 
     def _operate_change_trap(self, request: dict[str, Any]) -> int | None:
@@ -118,18 +111,12 @@ class PowerAndDiskFaults:
         The processes cannot be paused first, because this runs while the disk is handling one of their
         requests.
         """
-        self._silence(True)  # first, so that peers do not see the connections close
+        self._plug.set_disconnected(True)  # first, so that peers do not see the connections close
+        connections = self._plug.list_connections()
         self._disk.has_no_power = True
         with suppress(ProcessLookupError):  # the processes have just exited
             os.kill(-1, signal.SIGKILL)
+        reset.destroy_sockets(connections)
 
     def heal(self) -> None:
         """Do nothing. The node's disk mount and network interface disappear when its init exits."""
-
-
-def _set_interface_down(down: bool) -> None:
-    """Set the node's network interface down if `down` is true, and up otherwise."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        _, flags = _FLAGS.unpack(fcntl.ioctl(sock, _GET_FLAGS, _FLAGS.pack(_INTERFACE, 0)))
-        flags = flags & ~_UP if down else flags | _UP
-        fcntl.ioctl(sock, _SET_FLAGS, _FLAGS.pack(_INTERFACE, flags))

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, cast
 
 from splitbrain.harness.worlds import BaseCluster, Cluster, CrashStep, DiskCondition, Exit, InjectionError
+from splitbrain.harness.worlds.capabilities import NEW_ADDRESS, SILENT_KILL
 from splitbrain.harness.worlds.cluster import DiskLimits
 from splitbrain.harness.worlds.disk import corruption
+from splitbrain.harness.worlds.node.plug import SILENT_KILL_STEPS
 from splitbrain.harness.worlds.node.power import POWER_CUT_STEPS
 from splitbrain.harness.worlds.real.cluster import RealCluster
 
@@ -17,6 +20,8 @@ DISK_CAPABILITIES = frozenset(
     {"power", "slow disk", "stalled disk", "full disk", "failing disk", "read-only disk", "flush trap"}
 )
 """The capabilities that a `power.PowerAndDiskFaults` adds."""
+PLUG_CAPABILITIES = frozenset({SILENT_KILL, NEW_ADDRESS})
+"""The capabilities that make a node vanish from its network, and leave its disk alone."""
 CORRUPTION_CAPABILITIES = frozenset({"rotten disk", "misdirected disk"})
 """The disk corruption capabilities. They need only Python on the node, and no `power.PowerAndDiskFaults`."""
 
@@ -31,27 +36,53 @@ class DiskFaultCluster(RealCluster, BaseCluster):
         super().__init__(nodes, directory)
         self._traps: dict[str, Callable[[], None]] = {}
         """The callback of each node's crash point, for the nodes that have one set."""
+        self._kept_connections: dict[str, str | None] = {}
+        self._own_connections: dict[str, list[asyncio.Transport]] = {}
 
     @property
     def _supports_disk_faults(self) -> bool:
         return self.capabilities >= DISK_CAPABILITIES
 
+    @property
+    def _may_vanish(self) -> bool:
+        return self._supports_disk_faults or bool(self.capabilities & PLUG_CAPABILITIES)
+
+    def _note_own_connection(self, node: str, transport: asyncio.Transport) -> None:
+        """Remember a result of `connect` for `_close_own_connections`."""
+        if self._may_vanish:
+            still_open = [one for one in self._own_connections.get(node, ()) if not one.is_closing()]
+            self._own_connections[node] = [*still_open, transport]
+
+    def _close_own_connections(self, node: str) -> None:
+        """Close the harness's connections to a node that restarts. Only the system may hang on a dead one."""
+        for transport in self._own_connections.pop(node, ()):
+            if not transport.is_closing():
+                transport.abort()
+
     async def _boot_node(self, node: str) -> None:
         """Mount the node's disk and connect its network. Call this before starting its process."""
-        if self._supports_disk_faults and not self.is_process_running(node):
+        if self._may_vanish and not self.is_process_running(node):
+            self._close_own_connections(node)
             await self.clear_crash_points(node)
             await self._hosts[node].request({"op": "kill"})  # no process may have a file open
             await self._hosts[node].request({"op": "boot"})
 
     async def power_off(self, node: str) -> None:
-        if not self._supports_disk_faults:
+        if not (self._supports_disk_faults or SILENT_KILL in self.capabilities):
             await super().power_off(node)
         await self._hold_down(node)
         if self.is_process_running(node):
-            await self.clear_crash_points(node)
-            await self._disarm_syscall_fault_if_armed(node)
-            for step in POWER_CUT_STEPS:
-                await self._hosts[node].request({"op": step})
+            await self._vanish(node, POWER_CUT_STEPS if self._supports_disk_faults else SILENT_KILL_STEPS)
+
+    async def _vanish(self, node: str, steps: Sequence[str]) -> None:
+        """Send the node's init the requests that disconnect and kill it."""
+        await self.clear_crash_points(node)
+        await self._disarm_syscall_fault_if_armed(node)
+        results = {step: await self._hosts[node].send_request_for_result({"op": step}) for step in steps}
+        self._kept_connections[node] = results.get("forget")
+
+    def explain_kept_connections(self, node: str) -> str | None:
+        return self._kept_connections.get(node)
 
     async def take_disk_loss(self, node: str, *, at_crash_points: bool) -> Mapping[str, Any] | None:
         if not self._supports_disk_faults:
