@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from splitbrain.harness.secrecy import Secrets, hide_in_streams, hide_recent_secrets
 
 if TYPE_CHECKING:
+    from splitbrain.harness.index.checklist import ChecklistTable
     from splitbrain.harness.index.listing import ListedFailure, Sighting
     from splitbrain.harness.index.view import NightView
     from splitbrain.harness.store import Results
@@ -147,6 +148,20 @@ def add_failures(
     ]
 
 
+def _describe_checklist(table: ChecklistTable, root: Path) -> Document:
+    cells = [
+        {
+            **{
+                name: getattr(cell, name)
+                for name in ("row", "column", "status", "text", "attempts", "impact")
+            },
+            "run": cell.run and root / cell.run,
+        }
+        for cell in table.cells
+    ]
+    return {"rows": [*table.rows], "columns": table.columns, "cells": cells}
+
+
 def add_night(document: Document, record: NightRecord, root: Path) -> None:
     """Add the runs of a night or a hunt, and its entries that did not run."""
     from dataclasses import replace
@@ -208,6 +223,7 @@ def add_night(document: Document, record: NightRecord, root: Path) -> None:
         hunt["ended_waits"] = [
             {"run": root / wait.folder, "missing": wait.missing} for wait in summary.ended_waits
         ]
+        hunt["checklist"] = summary.checklist and _describe_checklist(summary.checklist, root)
         hunt["never_passed"] = [
             {
                 **subject._asdict(),

@@ -11,6 +11,8 @@ from pathlib import Path
 from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.index import terminal
+from splitbrain.harness.index.checklist import ChecklistTable, build_checklist_table
+from splitbrain.harness.index.checklist_text import format_checklist
 from splitbrain.harness.index.ended_waits import EndedWait, format_ended_waits, list_ended_waits
 from splitbrain.harness.index.failures import (
     FailedStarts,
@@ -21,7 +23,7 @@ from splitbrain.harness.index.failures import (
 )
 from splitbrain.harness.index.failures import FailureGroup as FailureGroup
 from splitbrain.harness.index.failures import format_duration as format_duration
-from splitbrain.harness.index.hunt_doubts import HuntDoubt, format_hunt_doubts, list_hunt_doubts
+from splitbrain.harness.index.hunt_doubts import HuntDoubt, list_hunt_doubts
 from splitbrain.harness.index.listing import build_hunt_failure, list_portability_findings
 from splitbrain.harness.index.problems import list_problems
 from splitbrain.harness.index.remarks import list_findings
@@ -45,6 +47,9 @@ from splitbrain.harness.store.standings import Standing
 
 _LATE_CHECKS = "Checks whose work was late, not lost (set `within`)"
 _MISSED = "Drawn, but never took effect"
+_UNJUDGED = "Only in trials without a verdict"
+_REPLACED_BY_CHECKLIST = ("fault", "target", _UNJUDGED)
+"""The tallies that only `--json` has, if the hunt has a checklist."""
 _NAMES_SHOWN = 4
 """How many untried promises, and how many untried faults, a headline names."""
 
@@ -89,8 +94,9 @@ class HuntSummary:
     ended_waits: Sequence[EndedWait] = ()
     finding_count: int = 0
     judgement: HuntJudgement = field(default_factory=HuntJudgement)
+    checklist: ChecklistTable | None = None
     untried_pairs: Sequence[str] = ()
-    """The faults that stop a process, each with a service that it never hit alone: "kill on db"."""
+    """The checklist's untried cells, or else the kills and pauses that never hit a service alone."""
 
     @property
     def undecided(self) -> list[HuntDoubt]:
@@ -120,6 +126,8 @@ class HuntSummary:
             if names := [name for name in untried if name not in exercised]:
                 count = f"{len(names)} of {total}"
                 parts.append(f"{count} ({_join_first(names)})" if with_names else count)
+        if self.checklist and self.untried_pairs:
+            parts.append(f"{len(self.untried_pairs)} of {len(self.checklist.cells)} cells of the checklist")
         return " and ".join(parts)
 
     @property
@@ -180,7 +188,7 @@ class HuntSummary:
         gaps = []
         if untried := self.describe_untried(with_names=True):
             gaps.append(f"Not tried: {untried}.")
-        if self.untried_pairs:
+        if self.untried_pairs and not self.checklist:
             gaps.append(f"Not tried on one service alone: {_join_first(self.untried_pairs)}.")
         return [counts, *gaps]
 
@@ -208,11 +216,12 @@ class HuntSummary:
         if self.needed_share:
             text = "a trial failed until its nodes shared a temporary directory, so later ones shared it too"
             yield "Shared", f"{text}; to begin with that, add --share={self.needed_share}"
+        hidden = _REPLACED_BY_CHECKLIST if self.checklist else ()
         for group, counts in self.tried.items():
-            if counts:
+            if counts and group not in hidden:
                 yield f"Trials by {group}", _format_counts(counts)
         for heading, names in self.gaps.items():
-            if names and self.outcomes:
+            if names and self.outcomes and heading not in hidden:
                 yield heading, "; ".join(names)
         yield from self.places.describe() if self.places else ()
 
@@ -269,7 +278,7 @@ def summarize(record: NightRecord) -> HuntSummary:
     workloads = dict.fromkeys([*hunt.features.get("workloads", ()), *tried["workload"]])
     kinds = sorted({*hunt.features.get("faults", ()), *expected})
     gaps = {
-        "Only in trials without a verdict": [
+        _UNJUDGED: [
             *sorted(tried["workload"].keys() - judged_workloads),
             *sorted(happened.intersection(kinds) - judged_faults),
         ],
@@ -281,7 +290,7 @@ def summarize(record: NightRecord) -> HuntSummary:
         "Never drawn": [name for names in hunt.features.values() for name in names if name not in drawn],
     }
     starts = [run for entry in record.entries for run in entry.list_checked_runs("failed start")]
-    judgement = judge_hunt(record)
+    judgement, checklist = judge_hunt(record), build_checklist_table(record)
     return HuntSummary(
         record.spent_seconds,
         outcomes,
@@ -313,7 +322,8 @@ def summarize(record: NightRecord) -> HuntSummary:
         is_finished=record.finished is not None,
         unconfirmed=[str(run.folder) for run in judgement.unconfirmed],
         judgement=judgement,
-        untried_pairs=_list_untried_pairs(record),
+        checklist=checklist,
+        untried_pairs=checklist.list_untried() if checklist else _list_untried_pairs(record),
     )
 
 
@@ -348,13 +358,14 @@ def format_summary(summary: HuntSummary, root: Path, flags: Sequence[str] = ()) 
         for group in summary.red_failures
     ]
     blocks += format_ended_waits(summary.ended_waits, root)
-    blocks += format_hunt_doubts(summary.undecided, root)
+    tables = [[*format_checklist(summary.checklist, root)]] if summary.checklist else []
     topics = [terminal.list_kept_notes(summary.kept), *list_terminal_topics(summary, root)]
     remarks = list_findings(root, summary.run_directories)
     topics.insert(1, [remark.format_note(root) for remark in remarks])
+    topics.insert(0, [doubt.format_note(root) for doubt in summary.undecided])
     findings = list_portability_findings(root, summary.run_directories)
     topics.append(terminal.list_portability_notes(root, findings))
-    return terminal.format_screen(summary.format_head(), blocks, topics)
+    return terminal.format_screen(summary.format_head(), blocks, topics, tables)
 
 
 def list_terminal_topics(summary: HuntSummary, root: Path) -> list[list[terminal.Note]]:
@@ -472,6 +483,8 @@ def _list_drawn_parameters(entry: EntryRecord) -> Iterator[tuple[str, str]]:
 
 
 def _describe_faults(entry: EntryRecord) -> str:
+    if entry.cell is not None:
+        return f"{entry.cell.column} on {entry.cell.row}"
     kinds = ", ".join(read_plan(entry).kinds)
     return f"{' + '.join(entry.plan_names)} ({kinds})" if entry.plan_names and kinds else entry.nemesis
 

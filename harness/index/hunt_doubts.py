@@ -15,7 +15,6 @@ from splitbrain.harness.store.night import RunRecord
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 
 NOT_RETURNED = "No request was answered after the fault."
-_SHOWN_MAX = 3
 
 
 class HuntDoubt(NamedTuple):
@@ -34,19 +33,12 @@ class HuntDoubt(NamedTuple):
         else:
             link = f"report: splitbrain check {quote(str(root / self.run))}"
         title = terminal.wrap(f"UNDECIDED: {self.title}", 2)
-        return [*title, *terminal.wrap(self.evidence, 4, "  "), f"  {link}"]
+        return [*title, *terminal.wrap(self.evidence, 6, "  "), f"  {link}"]
 
 
 def list_hunt_doubts(judgement: HuntJudgement, red_keys: Collection[str]) -> list[HuntDoubt]:
     """Return the doubts, without the images whose failures are among the hunt's `red_keys` anyway."""
     return [*_describe_never_passed(judgement), *_describe_images(judgement, red_keys)]
-
-
-def format_hunt_doubts(doubts: list[HuntDoubt], root: Path) -> list[terminal.Note]:
-    blocks = [doubt.format_note(root) for doubt in doubts[:_SHOWN_MAX]]
-    if rest := len(doubts[_SHOWN_MAX:]):
-        blocks.append([f"The page has {rest:,} more like these."])
-    return blocks
 
 
 def explain_missing_verdict(run: RunRecord) -> str:
@@ -70,4 +62,12 @@ def _describe_never_passed(judgement: HuntJudgement) -> Iterator[HuntDoubt]:
 
 def _describe_images(judgement: HuntJudgement, red_keys: Collection[str]) -> Iterator[HuntDoubt]:
     for run in judgement.unconfirmed:
-        yield HuntDoubt("A crash image failed too late to be confirmed.", "", str(run.folder), has_image=True)
+        images = run.trial.images if run.trial else None
+        if images is None or not images.doubt:  # release 0.5.0 had only this doubt
+            yield HuntDoubt(
+                "A crash image failed too late to be confirmed.", "", str(run.folder), has_image=True
+            )
+        elif not (images.doubted and {*images.doubted}.issubset(red_keys)):
+            yield HuntDoubt(
+                "A failed crash image stays in doubt", images.doubt, str(run.folder), has_image=True
+            )

@@ -7,10 +7,10 @@ from itertools import chain
 
 from splitbrain.harness import store
 from splitbrain.harness.index import terminal, words
+from splitbrain.harness.index.checklist_text import format_checklist
 from splitbrain.harness.index.claim_results import format_claim_counts
 from splitbrain.harness.index.ended_waits import format_ended_waits, list_ended_waits
 from splitbrain.harness.index.hunt import list_terminal_topics
-from splitbrain.harness.index.hunt_doubts import format_hunt_doubts
 from splitbrain.harness.index.listing import ListedFailure
 from splitbrain.harness.index.view import NightView
 from splitbrain.harness.report.formatting import pluralize
@@ -28,7 +28,7 @@ def format_night_summary(
         if failure.status != "open"
     ]
     blocks += format_ended_waits(list_ended_waits(*view.records), view.store.root)
-    blocks += format_hunt_doubts([doubt for hunt in view.hunts for doubt in hunt.undecided], view.store.root)
+    undecided = [doubt.format_note(view.store.root) for hunt in view.hunts for doubt in hunt.undecided]
     trials = frozenset[str]().union(*(hunt.list_runs() for hunt in view.planned_hunts))
     doubts = [
         terminal.wrap(f"No verdict in {pluralize(count, 'run')}: {words.format_bug_title(bug)}")
@@ -42,7 +42,7 @@ def format_night_summary(
     ]
     progress = [terminal.wrap(text, 2) for text in words.describe_plan_progress(view)]
     of_hunts = zip(*(list_terminal_topics(hunt, view.store.root) for hunt in view.hunts), strict=True)
-    topics = [untried, terminal.list_kept_notes(view.kept), doubts, progress]
+    topics = [undecided, untried, terminal.list_kept_notes(view.kept), doubts, progress]
     topics.append([remark.format_note(view.store.root) for remark in view.remarks])
     topics += [[*chain(*notes)] for notes in of_hunts]
     topics.append(terminal.list_portability_notes(view.store.root, view.portability_findings))
@@ -53,7 +53,8 @@ def format_night_summary(
         topics.insert(
             0, [terminal.wrap(f"{claim.status.capitalize()}: {claim.sentence}") for claim in others]
         )
-    return terminal.format_screen(head, blocks, topics)
+    tables = [[*format_checklist(table, view.store.root, title)] for title, table in view.checklists]
+    return terminal.format_screen(head, blocks, topics, tables)
 
 
 def _format_failure(view: NightView, failure: ListedFailure, flags: Sequence[str]) -> terminal.Note:

@@ -5,9 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from html import escape
+from pathlib import Path
+from urllib.parse import quote
 
 from splitbrain.harness.index import words
 from splitbrain.harness.index.cards import Card, Link, build_sections
+from splitbrain.harness.index.checklist import CellResult, ChecklistTable
 from splitbrain.harness.index.claim_results import format_claim_counts
 from splitbrain.harness.index.grid import OutcomeCell, OutcomeGrid
 from splitbrain.harness.index.run_tables import build_tables
@@ -19,12 +22,13 @@ _MARKUP = re.compile(r"([\\`*_\[\]<>|#])")
 _MARKS = {"good": "✅", "kept": "✅", "bad": "❌", "doubt": "❔"}
 
 
-def format_markdown(view: NightView) -> str:
-    """Return the contents of summary.md."""
-    return make_lines_printable("\n".join(_format_markdown_lines(view))) + "\n"  # CI jobs print the file
+def format_markdown(view: NightView, *, within: bool = False) -> str:
+    """Return the contents of summary.md, for the store's root or, if `within`, for the night's directory."""
+    lines = _format_markdown_lines(view, "../../" if within else "")
+    return make_lines_printable("\n".join(lines)) + "\n"  # CI jobs print the file
 
 
-def _format_markdown_lines(view: NightView) -> Iterator[str]:
+def _format_markdown_lines(view: NightView, root_url: str) -> Iterator[str]:
     word, tone, why = words.build_headline(view)
     mark = "⏳" if view.is_running and tone == "good" else _MARKS[tone]
     yield f"### {mark} {word}"
@@ -47,6 +51,9 @@ def _format_markdown_lines(view: NightView) -> Iterator[str]:
         yield f"\n#### {heading}"
         for card in cards:
             yield from _format_card(card)
+    for title, table in view.checklists:
+        yield f"\n#### {escape_markdown(title)}: {table.format_counts()}\n"
+        yield from _format_checklist(table, view.store.root, root_url)
     for remark in view.remarks:
         yield f"\n**{remark.heading}:** {_format_prose(remark.sentence)}"
     for finding in view.log_findings:
@@ -63,6 +70,33 @@ def _format_markdown_lines(view: NightView) -> Iterator[str]:
         yield "\n</details>"
     for grid in build_tables(view):
         yield from _format_grid(grid)
+
+
+def _format_checklist(table: ChecklistTable, root: Path, root_url: str) -> Iterator[str]:
+    reasons = table.reasons
+
+    def format_cell(cell: CellResult | None) -> str:
+        if cell is None:
+            return words.NOT_APPLICABLE
+        label: str = cell.status
+        if cell.run and (root / cell.run / "report.html").exists():
+            label = f"[{label}]({root_url}{quote(cell.run)}/report.html)"
+        if cell.tone:
+            label = f"{'⚠️' if cell.status in ('finding', 'known') else _MARKS[cell.tone]} {label}"
+        if cell.has_verdict:
+            return f"{label}: {escape_markdown(cell.text)}"
+        return f"{label} (note {reasons.index(cell.text) + 1})" if cell.text else label
+
+    yield f"{words.CHECKLIST_INTRODUCTION} {table.describe_shortfall()}".strip()
+    yield f"\n| service | {' | '.join(map(escape_markdown, table.columns))} |"
+    yield f"|---{'|---' * len(table.columns)}|"
+    for name, row in table.rows.items():
+        cells = (format_cell(row.get(column)) for column in table.columns)
+        yield f"| {escape_markdown(name)} | {' | '.join(cells)} |"
+    yield ""
+    yield from (f"- **note {number}:** {_format_prose(reason)}" for number, reason in enumerate(reasons, 1))
+    for term, meaning in [*table.explain_columns(), *table.explain_terms()]:
+        yield f"- **{escape_markdown(term)}:** {_format_prose(meaning)}"
 
 
 def _format_card(card: Card) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Formats the end of a hunt or a night for a terminal: one screen, and a block for each red failure."""
+"""Formats the end of a hunt or a night for a terminal: one screen, each red failure and each checklist."""
 
 from __future__ import annotations
 
@@ -34,8 +34,10 @@ def wrap(text: str, lines_max: int = 1, indent: str = "") -> list[str]:
     )
 
 
-def format_screen(head: Note, blocks: Sequence[Note], topics: Sequence[Sequence[Note]]) -> Iterator[str]:
-    """Yield the head, all failures' blocks, and the notes that fit. The topics take turns for the room."""
+def format_screen(
+    head: Note, blocks: Sequence[Note], topics: Sequence[Sequence[Note]], tables: Sequence[Note] = ()
+) -> Iterator[str]:
+    """Yield the head, all blocks and tables, and the notes that fit. The topics take turns for the room."""
     room = _SCREEN_LINES - len(head) - 2  # a blank line, and the one that counts the omitted notes
     shown: list[Note] = [[] for _ in topics]
     omitted = 0
@@ -51,6 +53,8 @@ def format_screen(head: Note, blocks: Sequence[Note], topics: Sequence[Sequence[
         if len(blocks) <= room:
             yield ""
         yield from block
+    for table in tables:
+        yield from ["", *table]
     if any(shown):
         yield ""
     yield from (line for lines in shown for line in lines)

@@ -129,5 +129,5 @@ def _write_night_files(folder: Path, view: NightView, *, is_night_directory: boo
     from splitbrain.harness.index.page import render_night_page
 
     ownership.write_page(folder / JUNIT, junit.format_junit(view))
-    ownership.write_page(folder / SUMMARY, summary.format_markdown(view))
+    ownership.write_page(folder / SUMMARY, summary.format_markdown(view, within=is_night_directory))
     ownership.write_page(folder / nights.PAGE, render_night_page(view, within=is_night_directory))

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from splitbrain.harness import store
 from splitbrain.harness.index import figures, grid, hunt, nights
 from splitbrain.harness.index.bugs import Bug, collect_bugs_with_status
+from splitbrain.harness.index.checklist import ChecklistTable
 from splitbrain.harness.index.claim_results import ClaimResult, list_claim_results
 from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.failures import FailureGroup, LogFindingGroup
@@ -25,6 +26,7 @@ from splitbrain.harness.index.listing import (
 )
 from splitbrain.harness.index.nights import NightRuns, StoreSnapshot, UncheckedRun
 from splitbrain.harness.index.remarks import Remark, list_remarks
+from splitbrain.harness.judge.hunts import list_counted_trials
 from splitbrain.harness.report.trust_advice import TRUST_ADVICE, advise_on_trust, may_need_trust_flag
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store import night as record
@@ -63,8 +65,8 @@ class NightView:
     planned_hunts: Sequence[NightRecord] = ()
     """The hunts of the night's plan."""
     unproven_trials: frozenset[str] = frozenset()
-    """The directories of the trials that lack the evidence for a pass, of set-ups that were tried again,
-    and of cross-checks without a verdict. They are no findings."""
+    """The directories of the trials that lack the evidence for a pass, of set-ups and cells that were tried
+    again, and of cross-checks without a verdict. They are no findings."""
     hunts: Sequence[HuntSummary] = ()
     """The results of `hunt` or of the `planned_hunts`."""
     failures: Sequence[ListedFailure] = ()
@@ -94,6 +96,17 @@ class NightView:
         kept = {(tally.kept.system, key) for tally in self.kept for key in tally.kept.keys}
         absent = (bug for bug in self.bugs if bug.status in ("fixed", "not seen", "not looked for"))
         return [bug for bug in absent if (bug.system, bug.symptom) not in kept]
+
+    @property
+    def checklists(self) -> list[tuple[str, ChecklistTable]]:
+        """Each hunt's checklist with its title, which tells it from those of the night's other hunts."""
+        hunts = [night.hunt for night in self.records if night.hunt]
+        titles = [f"Checklist of {' '.join(settings.redacted_options)}" for settings in hunts]
+        return [
+            (title if hunts[1:] else "Checklist", summary.checklist)
+            for title, summary in zip(titles, self.hunts, strict=True)
+            if summary.checklist
+        ]
 
     @property
     def log_findings(self) -> list[LogFindingGroup]:
@@ -166,6 +179,8 @@ def build_night_view(snapshot: StoreSnapshot, name: str | None = None) -> NightV
         for run in entry.runs
         if run.role == "cross-check" and run.counted_outcome not in store.KEPT | store.FAILED
     }
+    counted = (entry for night in hunts for entry in list_counted_trials(night))
+    unproven |= trials - {run.folder for entry in counted for run in entry.runs}
     bugs = collect_bugs_with_status(shown)
     summaries = [*map(hunt.summarize, hunts)]
     groups = [group for summary in summaries for group in summary.failures]

@@ -51,6 +51,9 @@ SYMBOLS: Mapping[Tone, str] = {"good": "✓", "kept": "✓", "bad": "✗", "doub
 
 NOT_ENDED = "It had not ended when this was written. If it no longer runs, it was killed."
 
+CHECKLIST_INTRODUCTION = "Each cell is a run with one fault on one service, and says what the clients saw."
+NOT_APPLICABLE = "does not apply"
+
 _STILL_MISSING = "Undecided: work or a service was still missing"
 NOTHING_TESTED = "Nothing was tested"
 """The headline of a night in which no client operation was attempted."""
@@ -101,7 +104,7 @@ def build_headline(view: NightView) -> tuple[str, Tone, str]:
         or not all(one.finished for one in view.planned_hunts)
     ):
         word, tone = f"{nothing}, but some runs did not finish", "doubt"
-    elif any(one.untried_promises or one.untried_faults for one in hunts if one.outcomes):
+    elif any(one.describe_untried(with_names=False) for one in hunts if one.outcomes):
         word, tone = f"{nothing}, but a hunt left promises or faults untried", "doubt"
     elif unverified := count_unverified_claims(view.claims):
         word, tone = f"{nothing}, but {pluralize(unverified, 'claim')} went untested", "doubt"

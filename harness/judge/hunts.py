@@ -7,6 +7,7 @@ Rules
    was tried again, or if its fault missed.
 3. A promise, a fault on a service, or a cell must have passed once, if `REPEATS_MIN` trials have exercised
    it. An open failure is a known result, and serves as well. A trial that was cut off has exercised nothing.
+   Where a failure would only be a finding, a doubt does not count either.
 4. No crash image may stay in doubt, and the budget must not have ended a long wait for the system.
 """
 
@@ -96,7 +97,14 @@ def find_trial_outcome(entry: EntryRecord) -> Outcome | None:
 
 def list_counted_trials(record: NightRecord) -> list[EntryRecord]:
     """Return the entries, without the attempts of cells that rule 2 leaves out."""
-    return record.entries
+    last_checked = {entry.cell: at for at, entry in enumerate(record.entries) if entry.trial_runs}
+
+    def is_counted(position: int, entry: EntryRecord) -> bool:
+        if entry.cell is None or find_trial_outcome(entry) in KEPT | FAILED:
+            return True
+        return judge_cell(entry) != "missed" and position >= last_checked.get(entry.cell, 0)
+
+    return [entry for position, entry in enumerate(record.entries) if is_counted(position, entry)]
 
 
 def list_waiting_runs(entry: EntryRecord) -> list[RunRecord]:
@@ -113,12 +121,13 @@ def _list_red_outcomes(entry: EntryRecord) -> list[Outcome]:
 
 
 def _list_never_passed(record: NightRecord) -> list[NeverPassed]:
+    """Apply rule 3. A fault on a service stands for its kind, and for its cells."""
     settled: set[Subject] = set()
     doubted: defaultdict[Subject, list[EntryRecord]] = defaultdict(list)
     for entry in record.entries:
         subjects = dict.fromkeys(_list_subjects(entry))
         if judge_cell(entry) == "no verdict":
-            for subject in subjects:
+            for subject in () if entry.is_advisory else subjects:
                 doubted[subject].append(entry)
         elif find_trial_outcome(entry) in KEPT | FAILED:
             settled.update(subjects)
@@ -128,7 +137,9 @@ def _list_never_passed(record: NightRecord) -> list[NeverPassed]:
         if len(trials) >= REPEATS_MIN and subject not in settled
     ]
     narrowed = {Subject(subject.kind, subject.name) for subject, _ in found if subject.service}
-    return [doubt for doubt in found if doubt.subject not in narrowed]
+    found = [doubt for doubt in found if doubt.subject not in narrowed]
+    named = {id(trial) for subject, trials in found if subject.kind == "fault" for trial in trials}
+    return [doubt for doubt in found if doubt.subject.kind != "cell" or id(doubt.trials[0]) not in named]
 
 
 def _list_subjects(entry: EntryRecord) -> Iterator[Subject]:
@@ -137,6 +148,8 @@ def _list_subjects(entry: EntryRecord) -> Iterator[Subject]:
     if trial is None or entry.trial_runs[0].outcome == "setup failed":
         return
     yield Subject("promise", entry.workload)
+    if entry.cell is not None and judge_cell(entry) != "missed":
+        yield Subject("cell", entry.cell.column, entry.cell.row)
     if trial.exercise is None:
         yield from (Subject("fault", name) for name in trial.faults if name not in trial.idle)
         return

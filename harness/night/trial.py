@@ -18,9 +18,10 @@ from splitbrain.harness.faults.timeline import list_effective_faults, list_injec
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.exercise import find_exercise, is_idle, name_fault
 from splitbrain.harness.night.log_templates import read_templates
-from splitbrain.harness.store import Results, read_test_record
+from splitbrain.harness.store import Results, StoreError, read, read_test_record, setup_record
 from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.former_names import map_symptom_names
+from splitbrain.harness.store.impact import Impact
 from splitbrain.harness.store.night import ImageStatistics, MeasuredLoad, TrialRecord
 from splitbrain.harness.store.run_directory import UNCONFIRMED_IMAGE
 from splitbrain.harness.store.signatures import list_keys, list_red_failures, map_former_names
@@ -87,6 +88,17 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
         was_unserved=results.outcome == "unknown"
         and any(one.kind == "majority-unserved" for verdict in results.verdicts for one in verdict.evidence),
     )
+
+
+def read_impact(directory: Path, results: Results) -> Impact:
+    """Return what the clients saw in a cell's finished run."""
+    from splitbrain.harness.report.impact import measure_impact  # slow to import
+
+    project = None
+    if read_test_record(directory).compose:
+        with suppress(StoreError, FileNotFoundError):  # the set-up has failed
+            project = read(directory / setup_record.FILE, setup_record.SetupRecord)
+    return measure_impact(History.read(directory / "history.jsonl"), results, project)
 
 
 def find_image_statistics(results: Results) -> ImageStatistics | None:

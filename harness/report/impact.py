@@ -20,9 +20,9 @@ from splitbrain.checkers._invariant.stalls import STALL
 from splitbrain.checkers.service_account import DECLINE, DOUBTED, ERROR, UNSENT, Attempts
 from splitbrain.checkers.service_record import read_periods
 from splitbrain.harness.errors import ErrorCode
-from splitbrain.harness.faults.timeline import Fault, list_effective_faults
+from splitbrain.harness.faults.timeline import Fault, list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
-from splitbrain.harness.judge.exercise import list_victims
+from splitbrain.harness.judge.exercise import is_idle, list_victims
 from splitbrain.harness.report.outages import ATTEMPTS_MIN, select_requests
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.failure_kinds import NOT_RECOVERED
@@ -31,8 +31,8 @@ from splitbrain.harness.store.impact import Damage, Disruption, Impact, Symptom
 from splitbrain.harness.store.setup_record import SetupRecord
 from splitbrain.harness.store.signatures import list_allowed_keys, list_keys, list_red_failures
 
-_ERRORS, _HUNG, _DECLINED, _SERVED = range(4)
-"""The states of a request. The first three are in the order of `Symptom`."""
+_ERRORS, _HUNG, _SLOW, _DECLINED, _SERVED = range(5)
+"""The states of a request. The first four are in the order of `Symptom`."""
 _HANG_SECONDS_MIN = 1.0
 _EXCESS_FACTOR = 3
 """By what factor a latency, or a share of errors, must exceed that before the faults."""
@@ -44,9 +44,9 @@ _AFTERMATH_SECONDS = 5.0
 def measure_impact(history: History, results: Results, project: SetupRecord | None = None) -> Impact:
     """Return the impact of a run's faults. `project` is the set-up of a run on Compose."""
     damage = tuple(_list_damage(history, results))
-    faults = list_effective_faults(history)
+    faults = [fault for fault in list_effective_faults(history) if not is_idle(fault)]
     if not faults:
-        return Impact(damage=damage)
+        return Impact(damage=damage, miss=_explain_miss(history))
     first = faults[0]
     begin_ns = first.start.begun.time if first.start else first.begin_ns
     heal_ns = max(fault.end_ns for fault in faults)
@@ -82,7 +82,14 @@ def measure_impact(history: History, results: Results, project: SetupRecord | No
     )
 
 
-def _classify(requests: Attempts, baseline: Attempts) -> NDArray[np.int8]:
+def _explain_miss(history: History) -> str:
+    for fault in list_injected_faults(history):
+        if is_idle(fault):
+            return "it exchanged no packet with the other services"
+    return ""
+
+
+def _classify(requests: Attempts, baseline: Attempts, end_ns: int) -> NDArray[np.int8]:
     """Return the state of each request."""
     states = np.full(len(requests), _SERVED, np.int8)
     seconds = (requests.ended_ns - requests.began_ns) / 1e9
@@ -95,15 +102,16 @@ def _classify(requests: Attempts, baseline: Attempts) -> NDArray[np.int8]:
             states[is_own & is_decline] = _DECLINED
         limit = max(_HANG_SECONDS_MIN, _EXCESS_FACTOR * before.list_latencies().max(initial=0.0))
         is_slow = (seconds > limit) | requests.has_code(ErrorCode.TIMEOUT)
-        states[is_own & is_slow & ~is_error] = _HUNG
+        states[is_own & is_slow & ~is_error] = _SLOW
         usual_share = np.count_nonzero(before.result == ERROR) / max(len(before), 1)
         if is_error[is_own].mean() > min(_EXCESS_FACTOR * usual_share, (1 + usual_share) / 2):
             states[is_own & is_error] = np.where(is_slow[is_own & is_error], _HUNG, _ERRORS)
+    states[(states == _SLOW) & (requests.ended_ns >= end_ns)] = _HUNG
     return states
 
 
 def _find_disruption(requests: Attempts, baseline: Attempts, end_ns: int) -> Disruption | None:
-    states = _classify(requests, baseline)
+    states = _classify(requests, baseline, end_ns)
     is_disturbed = states != _SERVED
     disturbed = requests.take(is_disturbed)
     if not disturbed:

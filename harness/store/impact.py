@@ -6,10 +6,10 @@ from typing import Literal
 
 import msgspec
 
-Symptom = Literal["errors", "hung", "declined"]
+Symptom = Literal["errors", "hung", "slow", "declined"]
 
 
-class Exercise(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class Exercise(msgspec.Struct, frozen=True, kw_only=True):
     """The faults that the system met in one run."""
 
     faults: tuple[tuple[str, tuple[str, ...]], ...] = ()
@@ -24,7 +24,7 @@ class Disruption(msgspec.Struct, frozen=True, kw_only=True):
     """The requests that were served worse than before the fault."""
 
     symptom: Symptom
-    """What happened to most of them. A request "hung" if it timed out, or took far longer than before."""
+    """What happened to most of them. A request "hung" if it timed out, or got no answer until the heal."""
     requests: int
     operations: tuple[str, ...] = ()
     """Their operations, if the others were served as before."""
@@ -48,6 +48,8 @@ class Damage(msgspec.Struct, frozen=True, kw_only=True):
 class Impact(msgspec.Struct, frozen=True, kw_only=True):
     """The effect of a run's faults, from the start of the first to the recovery from the last."""
 
+    miss: str = ""
+    """A clause on why the fault has tested nothing, if that is known."""
     fault_seconds: float = 0.0
     requests: int = 0
     """How many requests were sent during the faults."""

@@ -1,0 +1,192 @@
+"""Builds the table of a hunt's checklist from its record, for the terminal, the page, summary.md and JSON."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Literal, get_args
+
+from splitbrain.harness.faults.kinds.narration import join_words
+from splitbrain.harness.index.cell_words import describe_damage, describe_service, format_seconds
+from splitbrain.harness.index.failures import describe_run_without_verdict
+from splitbrain.harness.index.hunt_doubts import explain_missing_verdict
+from splitbrain.harness.judge.cells import CellStatus, judge_cell
+from splitbrain.harness.report.formatting import Tone, pluralize
+from splitbrain.harness.store.checklist import Cell, PlannedCell
+from splitbrain.harness.store.impact import Damage, Impact
+from splitbrain.harness.store.night import EntryRecord, NightRecord, RunRecord
+
+Status = Literal["passed", "finding", "failed", "known", "no verdict", "not tested", "not tried"]
+
+_TONES: Mapping[Status, Tone] = {
+    "passed": "good",
+    "finding": "doubt",
+    "failed": "bad",
+    "known": "kept",
+    "no verdict": "doubt",
+}
+_MEANINGS: Mapping[Status, str] = {
+    "passed": "every promise held and the service returned, even if requests suffered meanwhile",
+    "finding": "it deserves a look, but does not fail the hunt",
+    "failed": "a promise was broken, a service exited, or the system did not recover",
+    "known": "you have accepted this failure, so it does not fail the hunt",
+    "no verdict": "the run proves neither a pass nor a failure",
+}
+_UNSUPERVISED = "Compose would not restart it"
+_DAMAGE_MAX = 2
+
+
+@dataclass(frozen=True, slots=True)
+class CellResult:
+    """The result of one fault on one service."""
+
+    row: str
+    column: str
+    status: Status
+    text: str = ""
+    """What the clients saw, or why the cell has no result."""
+    run: str | None = None
+    impact: Impact | None = None
+    attempts: int = 0
+
+    @property
+    def tone(self) -> Tone | None:
+        return _TONES.get(self.status)
+
+    @property
+    def has_verdict(self) -> bool:
+        return self.status in ("passed", "finding", "failed", "known")
+
+
+@dataclass(frozen=True, slots=True)
+class ChecklistTable:
+    """The cells of a checklist, and the words that explain them."""
+
+    rows: Mapping[str, Mapping[str, CellResult]]
+    """The cells by service and column. A fault that does not apply to a service has none."""
+    columns: Mapping[str, str]
+    """What each column's fault does."""
+    is_finished: bool
+
+    @property
+    def cells(self) -> list[CellResult]:
+        return [cell for row in self.rows.values() for cell in row.values()]
+
+    @property
+    def reasons(self) -> list[str]:
+        """Why cells have no verdict. A grid has no room for these, so it refers to them by number."""
+        return [*dict.fromkeys(cell.text for cell in self.cells if cell.text and not cell.has_verdict)]
+
+    def list_untried(self) -> list[str]:
+        return [f"{cell.column} on {cell.row}" for cell in self.cells if cell.status == "not tried"]
+
+    def format_counts(self) -> str:
+        """Return a phrase such as "7 passed, 1 failed, 2 not tried"."""
+        counts = Counter(cell.status for cell in self.cells)
+        phrases = {"finding": "with a finding", "no verdict": "without a verdict"}
+        present = [status for status in get_args(Status) if counts[status]]
+        return ", ".join(f"{counts[status]} {phrases.get(status, status)}" for status in present)
+
+    def describe_shortfall(self) -> str:
+        """Return a sentence on the cells that a finished hunt has not tried, or ""."""
+        if not (self.is_finished and (untried := self.list_untried())):
+            return ""
+        return (
+            f"The hunt was too short for {len(untried)} of {pluralize(len(self.cells), 'cell')}. "
+            "Give it a larger budget or more trials, or hunt again with the same store."
+        )
+
+    def explain_columns(self) -> Iterator[tuple[str, str]]:
+        """Yield each column's meaning, with the time for which its faults have lasted."""
+        for column, meaning in self.columns.items():
+            impacts = (cell.impact for cell in self.cells if cell.column == column and cell.has_verdict)
+            seconds = sorted(impact.fault_seconds for impact in impacts if impact and impact.fault_seconds)
+            ends = dict.fromkeys(map(format_seconds, seconds[:1] + seconds[-1:]))
+            yield column, f"{meaning} ({' to '.join(ends)})" if ends else meaning
+
+    def explain_terms(self) -> Iterator[tuple[str, str]]:
+        """Yield the meaning of each term that the cells use."""
+        statuses = {cell.status for cell in self.cells}
+        yield from ((status, meaning) for status, meaning in _MEANINGS.items() if status in statuses)
+        impacts = [cell.impact for cell in self.cells if cell.impact and cell.has_verdict]
+        disruptions = [found for impact in impacts for found in (impact.during, impact.after) if found]
+        if any(disruption.symptom == "hung" for disruption in disruptions):
+            yield "hung", "failed only after a long wait, or waited until the fault ended"
+        if any(disruption.symptom == "slow" for disruption in disruptions):
+            yield "slow", "answered after over a second, and far later than before the fault"
+        if any(impact.during and impact.during.seconds is None for impact in impacts):
+            yield "back in", "from the end of the fault until clients were served as before"
+        if any(impact.is_via_others for impact in impacts):
+            yield "requests", "where several nodes serve clients, those to the nodes without the fault"
+        if any(impact.unsupervised for impact in impacts):
+            yield _UNSUPERVISED, "only the test did; give the service `restart: unless-stopped`"
+
+
+def build_checklist_table(record: NightRecord) -> ChecklistTable | None:
+    """Return the table, or None if the record has no checklist."""
+    checklist = record.hunt.checklist if record.hunt else None
+    if checklist is None or not checklist.cells:
+        return None
+    attempts: defaultdict[Cell | None, list[EntryRecord]] = defaultdict(list)
+    for entry in record.entries:
+        attempts[entry.cell].append(entry)
+    cells = {plan.cell: _build_cell(plan, attempts[plan.cell]) for plan in checklist.cells}
+    used = {cell.column for cell in cells}
+    columns = {column: meaning for column, meaning in checklist.columns.items() if column in used}
+    rows = {
+        row: {column: cells[Cell(row, column)] for column in columns if Cell(row, column) in cells}
+        for row in checklist.rows
+    }
+    return ChecklistTable(rows, columns, record.finished is not None)
+
+
+def _build_cell(plan: PlannedCell, entries: Sequence[EntryRecord]) -> CellResult:
+    attempts = [entry for entry in entries if judge_cell(entry) != "not tried"]
+    if not attempts:
+        return CellResult(plan.row, plan.column, "not tested" if plan.reason else "not tried", plan.reason)
+    entry = min(reversed(attempts), key=_rank_attempt)
+    if not entry.trial_runs:
+        last = entry.runs[-1] if entry.runs else RunRecord()
+        reason = last.missing or entry.reason
+        return CellResult(plan.row, plan.column, "no verdict", reason, last.folder, attempts=len(attempts))
+    run = entry.trial_runs[0]
+    assert run.trial is not None
+    status, text = _describe_run(run, judge_cell(entry))
+    return CellResult(plan.row, plan.column, status, text, run.folder, run.trial.impact, len(attempts))
+
+
+def _rank_attempt(entry: EntryRecord) -> tuple[int, bool, bool]:
+    """Prefer the strongest evidence, then a run with a finding, and then one that reached its end."""
+    trial = entry.trial_runs[0].trial if entry.trial_runs else None
+    return get_args(CellStatus).index(judge_cell(entry)), not (trial and trial.findings), trial is None
+
+
+def _describe_run(run: RunRecord, judged: CellStatus) -> tuple[Status, str]:
+    trial = run.trial
+    assert trial is not None
+    impact = trial.impact or Impact()
+    if judged == "missed":
+        return "not tested", impact.miss or describe_run_without_verdict(run) or "the fault hit nothing"
+    if judged == "no verdict":
+        return judged, explain_missing_verdict(run)
+    status: Status = judged
+    if run.is_red or run.is_open:
+        sizes = {damage.key: damage for damage in impact.damage}
+        keys = [key for key in trial.symptoms if run.is_open or key not in run.open_keys]
+        parts = [describe_damage(sizes.get(key, Damage(key=key))) for key in keys[:_DAMAGE_MAX]]
+        parts += [f"kept as {standing.name}" for standing in run.standings if run.is_open]
+    else:
+        status = "finding" if trial.findings else status
+        parts = [*trial.findings, describe_service(impact), *_list_side_effects(impact)]
+        parts += [f"the work for “{check}” was late" for check in trial.late_checks]
+    if impact.unsupervised:
+        parts.append(_UNSUPERVISED)
+    return status, "; ".join(dict.fromkeys(parts))
+
+
+def _list_side_effects(impact: Impact) -> Iterator[str]:
+    for damage in impact.damage[:_DAMAGE_MAX]:
+        yield f"{describe_damage(damage)}, which the promise allows"
+    if impact.restarted:
+        yield f"{join_words(impact.restarted)} exited and restarted"

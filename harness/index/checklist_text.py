@@ -1,0 +1,93 @@
+"""Formats a checklist's table for a terminal of 80 columns.
+
+Nine columns of words do not fit there. So a service has a line for each different result, with its faults.
+"""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import zip_longest
+from pathlib import Path
+
+from splitbrain.harness.index.checklist import CellResult, ChecklistTable
+from splitbrain.harness.terminal import make_printable
+
+WIDTH = 80
+_GAP = "  "
+_SERVICE_WIDTH_MAX, _FAULT_WIDTH = 12, 24
+_TEXT_LINES_MAX = 6
+_LINKED = ("failed", "known", "finding", "no verdict")
+
+
+def format_checklist(table: ChecklistTable, root: Path, title: str = "Checklist") -> Iterator[str]:
+    """Yield the lines of the table and its legend. Only a path may exceed the width."""
+    yield from textwrap.wrap(f"{title}, one fault at a time: {table.format_counts()}", WIDTH)
+    if len({(cell.status, cell.text) for cell in table.cells}) == 1 and not table.cells[0].attempts:
+        yield from _wrap(table.describe_shortfall() or _format_result(table.cells[0]), WIDTH, _GAP)
+        return
+    names = [make_printable(row) for row in table.rows]
+    widths = [max(len(name) for name in ["service", *names] if len(name) <= _SERVICE_WIDTH_MAX), _FAULT_WIDTH]
+    text_width = WIDTH - sum(widths) - len(widths) * len(_GAP)
+    yield from _join_columns([["service"], ["fault"], ["result: what the clients saw"]], widths)
+    for name, row in zip(names, table.rows.values(), strict=True):
+        yield "-" * WIDTH
+        service = [name]
+        if len(name) > widths[0]:
+            yield service.pop()
+        for cells in _group_alike(row.values()):
+            faults = _wrap_names([cell.column for cell in cells])
+            result = _wrap(_format_result(cells[0]), text_width, _GAP)
+            yield from _join_columns([service, faults, result], widths)
+            yield from (" " * widths[0] + _GAP * 2 + str(report) for report in _list_reports(cells, root))
+            service = []
+    yield "-" * WIDTH
+    for term, meaning in [*table.explain_columns(), *table.explain_terms()]:
+        yield from _wrap(f"{term}: {meaning}", WIDTH, _GAP)
+    yield from textwrap.wrap(f"{table.describe_shortfall()} The page links each cell's run.".strip(), WIDTH)
+
+
+def _format_result(cell: CellResult) -> str:
+    status = cell.status.upper() if cell.status in ("failed", "finding") else cell.status
+    return f"{status}: {cell.text}" if cell.text else status
+
+
+def _group_alike(cells: Iterable[CellResult]) -> Iterable[list[CellResult]]:
+    groups: dict[str, list[CellResult]] = {}
+    for cell in cells:
+        groups.setdefault(_format_result(cell), []).append(cell)
+    return groups.values()
+
+
+def _list_reports(cells: Sequence[CellResult], root: Path) -> list[Path]:
+    reports = (root / cell.run / "report.html" for cell in cells if cell.run and cell.status in _LINKED)
+    return [report for report in reports if report.exists()]
+
+
+def _wrap(text: str, width: int, indent: str) -> list[str]:
+    return textwrap.wrap(
+        make_printable(" ".join(text.split())),
+        width,
+        subsequent_indent=indent,
+        max_lines=_TEXT_LINES_MAX,
+        placeholder=" …",
+        break_on_hyphens=False,
+    )
+
+
+def _wrap_names(names: Sequence[str]) -> list[str]:
+    """Break a list only between its names."""
+    lines = [names[0]]
+    for name in names[1:]:
+        lines[-1] += ","
+        if len(f"{lines[-1]} {name},") <= _FAULT_WIDTH:
+            lines[-1] += f" {name}"
+        else:
+            lines.append(name)
+    return lines
+
+
+def _join_columns(columns: Sequence[Sequence[str]], widths: Sequence[int]) -> Iterator[str]:
+    for *labels, text in zip_longest(*columns, fillvalue=""):
+        padded = (label.ljust(width + len(_GAP)) for label, width in zip(labels, widths, strict=True))
+        yield f"{''.join(padded)}{text}".rstrip()

@@ -1,0 +1,148 @@
+"""What the checklist's table says, in each output."""
+
+from pathlib import Path
+
+import pytest
+
+from splitbrain.checkers.service import ServiceOverTime
+from splitbrain.harness import index
+from splitbrain.harness.cli.machine_output import add_night
+from splitbrain.harness.index.cell_words import describe_damage, describe_service
+from splitbrain.harness.index.checklist import build_checklist_table
+from splitbrain.harness.index.checklist_text import format_checklist
+from splitbrain.harness.index.hunt import format_summary, summarize
+from splitbrain.harness.judge.judgement import judge_run
+from splitbrain.harness.report.impact import measure_impact
+from splitbrain.harness.store import night
+from splitbrain.harness.store.checklist import PlannedCell
+from splitbrain.harness.store.impact import Damage, Impact
+from splitbrain.harness.store.setup_record import NodeSetup, SetupRecord
+from splitbrain.harness.verdict import Evidence, Verdict
+from tests.support.absences import NODES, build_history, down, lose
+from tests.support.hunt_records import DECLINED, build_hunt, build_trial
+
+
+def measure(behave, hosts=("n1",), kind="kill", project=None, verdicts=(), **fields):
+    """Return the impact of a fault on n3 from 3 s to 13 s."""
+    history = build_history(lose(kind, "n3", 3, 13), behave, hosts, **fields)
+    results = judge_run(history, [ServiceOverTime(30).check(history), *verdicts], [])
+    return measure_impact(history, results, project)
+
+
+@pytest.mark.parametrize(
+    ("behave", "words"),
+    [
+        (down(0, 0), "no outage"),
+        (down(3, 15), "requests got errors, back in 2 s"),
+        (down(3, 7), "requests got errors for 4 s"),
+        (down(3, 3.05), "2 requests got errors"),
+        (down(13, 13.02), "1 request got an error after the fault"),
+        (down(3, 99), "service did not return"),
+        (lambda at, host, f: 3 <= at < 13 and 13 - at, "requests hung, back in 1 s"),
+        (lambda at, host, f: 3 <= at < 13 and 1.5, "requests were slow, back in 1 s"),
+        (lambda at, host, f: 3 <= at < 13 and f == "write", "“write” requests got errors, back in 1 s"),
+        (
+            lambda at, host, f: 3 <= at < 13 and round(at * 30) % 5 == 0,
+            "some requests got errors, back in 1 s",
+        ),
+        (lambda at, host, f: round(at * 30) % 5 == 0, "no outage"),
+        (lambda at, host, f: 1.5, "no outage"),
+    ],
+)
+def test_a_cell_says_what_the_clients_saw(behave, words):
+    assert describe_service(measure(behave)) == words
+
+
+def test_declines_that_begin_with_the_fault_are_an_outage():
+    assert describe_service(measure(down(3, 13), code="conflict")).startswith("requests were declined")
+
+
+def test_the_clients_of_the_victim_count_only_if_no_other_node_has_any():
+    def behave(at, host, f):
+        return host == "n3" and 3 <= at < 13
+
+    assert describe_service(measure(behave, NODES)) == "no outage on the other nodes"
+    assert describe_service(measure(behave, ["n3"])) == "requests got errors, back in 1 s"
+
+
+def test_a_failure_has_its_size():
+    details = {"check": "sent", "affected": [3, 5], "stall": {}}
+    evidence = Evidence(kind="missing", summary="", details=details)
+    verdict = Verdict(checker="invariant", valid="invalid", summary="", evidence=[evidence])
+    [damage] = measure(down(0, 0), verdicts=[verdict]).damage
+    assert describe_damage(damage) == "work stopped, 2 acknowledged requests missing from “sent”"
+
+
+@pytest.mark.parametrize(
+    ("kind", "policy", "is_named"),
+    [("kill", "no", True), ("kill", "on-failure", False), ("terminate", "no", False), ("pause", "no", False)],
+)
+def test_a_cell_says_if_compose_would_not_have_restarted_the_service(kind, policy, is_named):
+    project = SetupRecord(nodes={"n1": NodeSetup(restart="no"), "n3": NodeSetup(restart=policy)})
+    impact = measure(down(3, 13), kind=kind, project=project)
+    table = build_checklist_table(build_hunt(build_trial("valid", kind, cell=("n3", kind), impact=impact)))
+    assert ("Compose would not restart it" in table.cells[0].text) == is_named
+
+
+def build_mixed_hunt():
+    loss = Impact(damage=(Damage(key="lost-write", count=3),))
+    return build_hunt(
+        build_trial("unknown", "kill db", cell=("db", "restart")),
+        build_trial("valid", "kill db", cell=("db", "restart")),
+        build_trial("invalid", "kill db", cell=("db", "crash"), impact=loss),
+        build_trial("valid", "kill db", cell=("db", "crash")),
+        build_trial("invalid", "power db", cell=("db", "power cut"), impact=loss, is_open=True),
+        build_trial("unknown", cell=("db", "errors"), has_missed=True, impact=Impact(miss="it uses TLS")),
+        build_trial("valid", "kill api", cell=("<i>|api", "restart"), findings=["A busy <loop>"]),
+        build_trial("unknown", "kill api", cell=("<i>|api", "crash")),
+        planned=[PlannedCell(row="<i>|api", column="power cut")],
+    )
+
+
+def test_each_cell_shows_its_strongest_evidence(tmp_path):
+    record, document = build_mixed_hunt(), {}
+    add_night(document, record, tmp_path)
+    [hunt] = document["hunts"]
+    assert [(cell["status"], cell["text"]) for cell in hunt["checklist"]["cells"]] == [
+        ("passed", "no outage"),
+        ("failed", "3 acknowledged writes lost"),
+        ("known", "3 acknowledged writes lost; kept as old"),
+        ("not tested", "it uses TLS"),
+        ("finding", "A busy <loop>; no outage"),
+        ("no verdict", DECLINED),
+        ("not tried", ""),
+    ]
+    assert hunt["checklist"]["cells"][0]["run"] == tmp_path / record.entries[1].runs[0].folder
+    assert hunt["untried_pairs"] == ["power cut on <i>|api"]
+    assert hunt["tried"]["fault"]
+
+
+def test_the_table_follows_the_failures_in_the_terminal():
+    printed = "\n".join(format_summary(summarize(build_mixed_hunt()), Path()))
+    assert printed.index("FAILED: Ack") < printed.index("\nChecklist") < printed.index("No verdict in")
+    assert "too short for 1 of 7 cells" in printed
+
+
+def test_the_page_and_the_summary_link_each_run_and_escape_names(tmp_path):
+    record = build_mixed_hunt()
+    report = f"{record.entries[1].runs[0].folder}/report.html"
+    writer = night.create_night(tmp_path, record)
+    writer.close()
+    (tmp_path / report).parent.mkdir(parents=True)
+    (tmp_path / report).touch()
+    index.update(tmp_path)
+    for directory, url in ((tmp_path, report), (writer.folder, f"../../{report}")):
+        page, summary = ((directory / name).read_text() for name in ("index.html", "summary.md"))
+        assert f'<a href="{url}"' in page and "&lt;i&gt;|api" in page and "<loop>" not in page
+        assert f"| db | ✅ [passed]({url}): no outage |" in summary and r"| \<i\>\|api |" in summary
+        for text in (page, summary):
+            assert "it uses TLS" in text and "it is away (5 s)" in text and "Trials by fault" not in text
+
+
+def test_ten_services_fit_into_eighty_columns():
+    rows = [*(f"service-{number}" for number in range(9)), "a-service-with-a-very-long-name\x1b[2J"]
+    columns = ["restart", "crash", "long outage", "freeze", "callers start without it", "power cut"]
+    trials = (build_trial("valid", "kill", cell=(row, column)) for row in rows for column in columns)
+    lines = [*format_checklist(build_checklist_table(build_hunt(*trials)), Path())]
+    assert all(len(line) <= 80 and line.isprintable() for line in lines)
+    assert sum(line.endswith("passed: no outage") for line in lines) == len(rows)
