@@ -40,7 +40,7 @@ from splitbrain.checkers._common.absences import has_hit_leader
 from splitbrain.checkers._common.operator_actions import describe_unperformed_actions, list_failing_actions
 from splitbrain.checkers.majority_service import find_idle_majority
 from splitbrain.checkers.service_account import SUCCESS, Attempts, get_service_account
-from splitbrain.harness.faults.kinds import ClockRecord, FaultId, PartitionRecord
+from splitbrain.harness.faults.kinds import ClockRecord, FaultId, PartitionRecord, RequestRecord
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.kinds.record import decode_leniently
 from splitbrain.harness.faults.operations import list_fault_operations
@@ -209,6 +209,7 @@ class FaultEffectiveness:
             None if cut_short or not self.expects_failover else self._describe_missing_failover(effective)
         )
         notes = [failover, _describe_unverified_faults(effective), describe_unperformed_actions(done)]
+        notes.append(_describe_traffic_without_errors(done))
         cut_short |= CRASH_IMAGES.name in acting  # no operation can begin during an image's crash
         if not (begun or cut_short):
             notes.append("No operation began during a fault.")
@@ -521,6 +522,12 @@ def _describe_missed_durations(history: History) -> list[str]:
         for (label, planned), seen in lengths.items()
         if not any(0.8 * planned - 0.1 <= seconds <= 1.25 * planned + 1 for seconds in seen)
     ]
+
+
+def _describe_traffic_without_errors(done: Sequence[Fault]) -> str | None:
+    records = [fault.record for fault in done if isinstance(fault.record, RequestRecord)]
+    gaps = [*dict.fromkeys(gap for record in records for gap in record.list_gaps())]
+    return f"Some requests got no error responses: {'; '.join(gaps[:_NAMES_MAX])}." if gaps else None
 
 
 def _describe_unverified_faults(effective: Sequence[Fault]) -> str | None:

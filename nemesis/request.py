@@ -1,5 +1,5 @@
 """`request` hits one request on one connection: it loses the response, delays the request, resets the
-connection, or kills the caller.
+connection, or kills the caller. Its variant `error` refuses all requests to its victims while it lasts.
 
 Each fault waits for the first request at its place. Unless the user names requests exactly, the faults take
 turns among those that have just been sent. Otherwise the most frequent one would get nearly all. The links
@@ -15,13 +15,13 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from itertools import cycle
 from random import Random
-from typing import Any
+from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
 from splitbrain.harness.faults.kinds import REQUEST
 from splitbrain.harness.faults.places import note_places
-from splitbrain.harness.faults.requests import ACTIONS, KILL_CALLER, RequestPlace
+from splitbrain.harness.faults.requests import ACTIONS, ALL_ACTIONS, ERROR, KILL_CALLER, RequestPlace
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.faults.values import RequestFaultValue
 from splitbrain.harness.generator import Operation
@@ -30,16 +30,29 @@ from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Link, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from splitbrain.harness.worlds.cluster import CLIENT, CallWatchingCluster
+from splitbrain.harness.worlds.links.refusals import ERRORS
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.effects import restart_nodes
 from splitbrain.nemesis.factory import build_package_of_kind
 from splitbrain.nemesis.planned import list_suggested_targets
 from splitbrain.nemesis.schedule import FaultTiming, UnknownTarget, schedule_faults
+from splitbrain.nemesis.unblocking import unblock_clients
 
 _TURN_SECONDS = 3.0
 """The default time from one fault to the next. No election has to fit in."""
 _RECENT_SECONDS = 2.0
 _POLL_SECONDS = 0.01
+
+
+@runtime_checkable
+class _RefusingCluster(Protocol):
+    """A cluster that can answer requests with errors, like `worlds.real.call_watching.CallWatching`."""
+
+    async def refuse_requests(
+        self, links: Sequence[Link], pattern: str, errors: Sequence[str], round_seconds: float
+    ) -> list[tuple[str, int, str]]: ...
+
+    async def stop_refusing_requests(self) -> dict[str, Any]: ...
 
 
 @dataclass(slots=True)
@@ -49,6 +62,7 @@ class _ArmedFault:
     began: float
     place: RequestPlace
     killer: asyncio.Task[None] | None = None
+    unblocker: asyncio.Task[list[str]] | None = None
 
 
 class _Turns:
@@ -78,7 +92,14 @@ class RequestNemesis:
 
     fs = frozenset({REQUEST.start_operation_name, REQUEST.stop_operation_name})
 
-    def __init__(self, actions: Sequence[str], places: Sequence[RequestPlace]) -> None:
+    def __init__(
+        self,
+        actions: Sequence[str],
+        places: Sequence[RequestPlace],
+        errors: Sequence[str] = (),
+        round_seconds: float = _TURN_SECONDS,
+    ) -> None:
+        self._errors, self._round_seconds = errors, round_seconds
         self._actions, self._places = cycle(actions), places
         self._turns, self._given_turns = _Turns(), _Turns()
         self._armed: _ArmedFault | None = None
@@ -94,9 +115,11 @@ class RequestNemesis:
         recent = {
             _name_place(environment, *one) for one in await cluster.list_recent_requests(_RECENT_SECONDS)
         }
+        errors, round_seconds = self._errors, self._round_seconds
         if isinstance(operation.value, Mapping):
             given = msgspec.convert(operation.value, RequestFaultValue)
             action, place = given.action, RequestPlace.parse(given.place)
+            errors, round_seconds = given.errors, given.round_seconds
         else:
             action = next(self._actions)
             if action == KILL_CALLER and environment.victims is None and operation.value not in victims:
@@ -105,16 +128,26 @@ class RequestNemesis:
             possible = [one for one in sorted(recent) if _list_links(environment, one, action, victims)]
             place = self._take_turn(environment, action, possible)
         links = _list_links(environment, place, action, victims)
-        nodes = sorted({caller if caller in victims else callee for caller, callee in links})
-        await cluster.arm_request_fault(action, links, place.request)
-        self._armed = armed = _ArmedFault(action, nodes, asyncio.get_running_loop().time(), place)
+        unblocker = None
+        if action != ERROR:
+            nodes = sorted({caller if caller in victims else callee for caller, callee in links})
+            await cluster.arm_request_fault(action, links, place.request)
+        elif isinstance(cluster, _RefusingCluster):
+            nodes = sorted({callee if callee in victims else caller for caller, callee in links})
+            blocked = await cluster.refuse_requests(links, place.request, errors, round_seconds)
+            unblocker = asyncio.create_task(unblock_clients(environment.cluster, blocked))
+            note |= {"errors": [*errors], "round_seconds": round_seconds}
+        else:
+            raise make_unsupported_error(environment.cluster, REQUEST_FAULTS)
+        now = asyncio.get_running_loop().time()
+        self._armed = armed = _ArmedFault(action, nodes, now, place, unblocker=unblocker)
         if action == KILL_CALLER:
             armed.killer = asyncio.create_task(self._kill_at_hit(environment, cluster))
         everywhere = environment.cluster.nodes
         note_places(
             environment.cluster.get_log_path(everywhere[0]),
             reached=[f"request:{one}" for one in recent if _list_links(environment, one, "", everywhere)],
-            tried=[(f"request:{place}", action)],
+            tried=[] if action == ERROR else [(f"request:{place}", action)],
         )
         return {
             "target": targets.get_target_name(operation.value),
@@ -128,6 +161,8 @@ class RequestNemesis:
     def _take_turn(
         self, environment: Environment, action: str, recent: Sequence[RequestPlace]
     ) -> RequestPlace:
+        if action == ERROR:
+            return self._given_turns.take(action, self._places or [RequestPlace("*")], lambda _: 0.0)
         if self._places:
             given = self._given_turns.take(action, self._places, lambda _: 0.0)
             names = sorted({one.request for one in recent if _is_within(environment, one, given)})
@@ -147,6 +182,11 @@ class RequestNemesis:
 
     async def _stop(self, environment: Environment, cluster: CallWatchingCluster) -> dict[str, Any]:
         armed, self._armed = self._armed, None
+        if armed is not None and armed.unblocker is not None and isinstance(cluster, _RefusingCluster):
+            still_blocked = await armed.unblocker
+            summary = await cluster.stop_refusing_requests()
+            missed = [] if summary["fired"] else armed.nodes
+            return {"nodes": [], **summary, "still_blocked": still_blocked, "missed": missed}
         if armed is not None and armed.killer is not None:
             await armed.killer
         if armed is None or (call := await cluster.fetch_hit_call(armed.began, disarm=True)) is None:
@@ -189,7 +229,11 @@ def _is_within(environment: Environment, place: RequestPlace, pattern: RequestPl
 def _list_links(
     environment: Environment, place: RequestPlace, action: str, victims: Sequence[str]
 ) -> list[Link]:
-    """Return the place's links that have a victim at one end. Only a victim is killed."""
+    """Return the place's links that have a victim at one end. Only a victim is killed.
+
+    Only a victim answers with errors, unless the place names the callee.
+    """
+    hits_callers = action != ERROR or bool(place.callee)
 
     def list_ends(name: str) -> list[str]:
         named = environment.options.list_replicas(name)
@@ -199,7 +243,8 @@ def _list_links(
         (caller, callee)
         for caller in list_ends(place.caller)
         for callee in list_ends(place.callee)
-        if caller != callee and (caller in victims or (callee in victims and action != KILL_CALLER))
+        if caller != callee
+        and ((caller in victims and hits_callers) or (callee in victims and action != KILL_CALLER))
     ]
 
 
@@ -209,19 +254,31 @@ def list_request_ends(nodes: Sequence[str], roles: Roles) -> list[str]:
     return [*dict.fromkeys([*services, *nodes]), CLIENT]
 
 
+def _compute_round_seconds(schedule: Sequence[Operation], timing: FaultTiming) -> float:
+    """Return the length of the shortest fault, so that each fault has time for all errors."""
+    times = [(operation.time or 0) / 1e9 for operation in schedule]
+    lengths = [stop - start for start, stop in zip(times[::2], times[1::2], strict=True)]
+    return max(0.001, round(min([*lengths, timing.duration or timing.time_limit]), 3))
+
+
 def build_request_package(
     nodes: int, timing: FaultTiming, random: Random, capabilities: frozenset[str]
 ) -> Package:
     """Return the nemesis and schedule for faults on single requests.
 
-    Each of `timing.targets` is an action or a victim. Raises UnknownTarget for any other word.
+    Each of `timing.targets` is an action, an error or a victim. Raises UnknownTarget for any other word.
     """
     roles = targets.filter_targets_by_cluster_size(nodes, *targets.PROCESS_TARGETS)
     *names, _ = list_request_ends(timing.nodes, timing.roles)
     words = [word for item in timing.targets for word in item.split(":")]
+    errors = [word for word in words if word.upper() in ERRORS and word not in names]
+    words = [word for word in words if word not in errors]
+    if errors and ERROR not in words:
+        raise UnknownTarget(f"{errors[0]} needs the variant {ERROR}, as in request:{ERROR}:{errors[0]}")
     for word in words:
-        if word not in (*ACTIONS, *roles, *names):
-            known = [*ACTIONS, *list_suggested_targets(roles, timing)]
+        if word not in (*ALL_ACTIONS, *roles, *names):
+            variants = map(str.lower, ERRORS) if ERROR in words else ALL_ACTIONS
+            known = [*variants, *list_suggested_targets(roles, timing)]
             raise UnknownTarget(f"no target {word!r}; there are {', '.join(known)}")
     places = [RequestPlace.parse(text) for text in timing.place.split("|") if text]
     if not all(place.request for place in places):
@@ -233,15 +290,17 @@ def build_request_package(
             raise UnknownTarget(
                 f"{end!r} is no node or service that gets faults; there are {', '.join(names)}, {CLIENT}"
             )
-    victims = [node for one in words if one not in ACTIONS for node in timing.roles.services.get(one, [one])]
+    victims = [
+        node for one in words if one not in ALL_ACTIONS for node in timing.roles.services.get(one, [one])
+    ]
     own = replace(
         timing,
         targets=(*victims,) or ("all",),
-        period=_TURN_SECONDS,
+        period=timing.period if ERROR in words else _TURN_SECONDS,
         fault_seconds=0.0,
         long_fault_seconds=0.0,
     )
-    actions = [word for word in words if word in ACTIONS] or random.sample([*ACTIONS], len(ACTIONS))
+    actions = [word for word in words if word in ALL_ACTIONS] or random.sample([*ACTIONS], len(ACTIONS))
     may_kill = Survival(timing.roles.survives).list_survivors(
         [node for node in victims if node in timing.nodes] or timing.nodes,
         REQUEST.name,
@@ -249,10 +308,13 @@ def build_request_package(
     )
     if timing.nodes and not may_kill and KILL_CALLER not in words:
         actions = [action for action in actions if action != KILL_CALLER]
+    schedule = schedule_faults(REQUEST.name, roles, own, random)
     return build_package_of_kind(
         name=REQUEST.name,
         capabilities=frozenset({REQUEST_FAULTS}),
-        nemesis=RequestNemesis(actions, places),
-        generator=schedule_faults(REQUEST.name, roles, own, random),
+        nemesis=RequestNemesis(
+            actions, places, [*map(str.upper, errors)], _compute_round_seconds(schedule, timing)
+        ),
+        generator=schedule,
         colour="#c51b7d",
     )

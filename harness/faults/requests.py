@@ -13,7 +13,9 @@ ACTIONS: Mapping[str, str] = {
     "reset": "the connection was reset at {}",
     KILL_CALLER: "the caller was killed before {}",
 }
-"""Each action, with the sentence that reports it."""
+"""Each action on a single request, with the sentence that reports it. A plain `request` has these."""
+ERROR = "error"
+ALL_ACTIONS: Mapping[str, str] = {**ACTIONS, ERROR: "{} was refused with an error"}
 
 _HOUSEKEEPING = re.compile(r"STARTUP|HELLO|AUTH|CLIENT|INFO|PING|QUIT|gRPC /grpc\..*")
 _READ = re.compile(

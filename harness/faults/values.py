@@ -20,6 +20,7 @@ from splitbrain.harness.faults.timeline import FAULTS as FAULTS
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.worlds import CrashStep, DiskCondition, Shape, Skew
 from splitbrain.harness.worlds.file_calls import ERROR_ACTIONS, Action, Call
+from splitbrain.harness.worlds.links.refusals import ERRORS
 from splitbrain.harness.worlds.shapes import NEEDS
 
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
@@ -193,14 +194,22 @@ class GoroutineFaultValue(_NodeOrder):
 
 
 class RequestFaultValue(_NodeOrder):
-    """One of `requests.ACTIONS`, and the text of a `requests.RequestPlace`."""
+    """One of `requests.ALL_ACTIONS`, and the text of a `requests.RequestPlace`."""
 
     action: str
     place: Annotated[str, msgspec.Meta(min_length=1, max_length=1000)]
+    errors: list[str] = []
+    """The errors that the action `error` sends. By default, all."""
+    round_seconds: Annotated[float, msgspec.Meta(ge=0.001)] = 5.0
+    """The time in which each of them has one turn."""
 
     def find_error(self, kind: str, value: Mapping[str, Any], nodes: Collection[str]) -> str | None:
-        if self.action not in requests.ACTIONS:
-            return f"no action {self.action!r}; there are {', '.join(requests.ACTIONS)}"
+        if unknown := [error for error in self.errors if error not in ERRORS]:
+            return f"no error {unknown[0]!r}; there are {', '.join(ERRORS)}"
+        if self.errors and self.action != requests.ERROR:
+            return f"only the action {requests.ERROR} has `errors`"
+        if self.action not in requests.ALL_ACTIONS:
+            return f"no action {self.action!r}; there are {', '.join(requests.ALL_ACTIONS)}"
         return _describe_unknown_node(self.nodes, nodes)
 
 

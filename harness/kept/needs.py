@@ -26,7 +26,7 @@ from splitbrain.harness.faults.kinds.processes import KILL, POWER
 from splitbrain.harness.faults.kinds.traps import RequestRecord
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.plan import PlannedFault
-from splitbrain.harness.faults.requests import ACTIONS, RequestPlace
+from splitbrain.harness.faults.requests import ALL_ACTIONS, RequestPlace
 from splitbrain.harness.faults.timeline import Fault, find_kills_that_forced_elections, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.store import Results
@@ -34,7 +34,7 @@ from splitbrain.harness.store.failures import list_all_failures
 from splitbrain.harness.systems.options import Roles
 
 _LABEL = re.compile(r"([^:@]*)(?::([^@]*))?(?:@(.*))?", re.DOTALL)
-_TRAP_ACTIONS = ("hold", "kill", "hold-kill", *ACTIONS)
+_TRAP_ACTIONS = ("hold", "kill", "hold-kill", *ALL_ACTIONS)
 
 
 def split_label(label: str) -> tuple[str, str, str]:

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from splitbrain.harness.faults.requests import ACTIONS, shorten_request_name
+from splitbrain.harness.faults.requests import ALL_ACTIONS, shorten_request_name
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import format_seconds
 from splitbrain.harness.report.operation_table import OperationRow
@@ -121,7 +121,7 @@ def describe_faulted_call(call: Call, calls: Sequence[Call], rows: Sequence[Oper
 
 
 def _format_fault(call: Call) -> str:
-    clause = ACTIONS[call.fault].format(
+    clause = ALL_ACTIONS[call.fault].format(
         f"{shorten_request_name(call.request)} from {call.caller} to {call.callee}"
     )
     return f"at {format_seconds(call.sent)}, {clause}"
@@ -251,5 +251,7 @@ def _iter_messages(call: Call) -> Iterator[Message]:
     response = Message(call.ended or request.at, call.callee, call.caller, text, "response")
     if call.fault == "lose-response":
         yield response._replace(text=f"{text}: response lost", fault="dropped")
+    elif call.error and call.outcome == "error":
+        yield response._replace(text=f"{call.error}: injected error", fault="late")
     elif call.ended is not None:
         yield response

@@ -31,13 +31,15 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True):
     """What the callee did. With "answered", the response could not be read. With "closed", the connection or
     stream ended before a response. With "pushed", there was no request: the callee sent a message with an
     operation's ID, as a broker does to a subscriber."""
-    fault: Literal["", "lose-response", "delay", "reset", "kill-caller"] = ""
-    """With "reset" and "kill-caller", the request never reached the callee."""
+    fault: Literal["", "lose-response", "delay", "reset", "kill-caller", "error"] = ""
+    """With "reset" and "kill-caller", the request never reached the callee. With "error", it did nothing."""
     delivered: float | None = None
     """When the callee's TCP acknowledged a delayed request. None if it never did."""
     request_ids: tuple[int, ...] = ()
     """The IDs of the operations that the request carried. The end of a transaction has those of its calls."""
     response_ids: tuple[int, ...] = ()
+    error: str = ""
+    """The injected error, such as "503" or "READONLY"."""
 
 
 class CallRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -42,8 +42,9 @@ NIGHT = 6
 no `consequences`, `bounds`, `stale` or `applies` in kept failures, and no checklist."""
 VARIANTS = 1
 """The version of variants.json."""
-CALLS = 2
-"""calls.json. Format 1 has no IDs or pushed messages, and has "ok" in place of "answered"."""
+CALLS = 3
+"""calls.json. Format 1 has no IDs or pushed messages, and has "ok" in place of "answered". Format 2 has no
+injected errors."""
 REPEATS = 2
 """repeats.json. Format 1 has an English name in place of a key."""
 SETUP = 2

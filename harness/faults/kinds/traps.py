@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import math
 import re
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple, Self
@@ -81,6 +82,8 @@ class Firing(msgspec.Struct, frozen=True):
     request: str | None = None
     caller: str = ""
     callee: str = ""
+    errors: dict[str, int] = msgspec.field(default_factory=dict)
+    """How many requests were refused with each error."""
 
 
 class TrapRecord(FaultRecord, frozen=True, kw_only=True):
@@ -300,17 +303,77 @@ class GoroutineRecord(TrapRecord, frozen=True, kw_only=True):
 
 
 class RequestRecord(TrapRecord, frozen=True, kw_only=True):
+    FROM_STOP = TrapRecord.FROM_STOP | {"other_protocols", "called", "still_blocked"}
+
     place: str | None = None
+    errors: tuple[str, ...] = ()
+    """The errors that the plan has named. This field and the next ones belong to the action `error`."""
+    other_protocols: dict[str, list[int]] = msgspec.field(default_factory=dict)
+    """The ports of each node that got only TLS, or a protocol without injected errors."""
+    called: Nodes = ()
+    """The nodes that got a request in a protocol with injected errors."""
+    still_blocked: Nodes = ()
+    """The nodes that did not accept the order to unblock their clients."""
+
+    @property
+    def sent_errors(self) -> dict[str, int]:
+        """How many requests were refused with each error."""
+        return dict(sum((Counter(one.errors) for _, _, one in self.list_firings()), Counter[str]()))
+
+    @property
+    def untested_reason(self) -> str:
+        """Why the action `error` refused no request, or ""."""
+        if self.action != requests.ERROR or self.has_taken_effect:
+            return ""
+        reasons = self.list_gaps()
+        if self.called:
+            match = "" if self.place == "*" else f" matched {self.place} and"
+            errors = " or ".join(self.errors) or "an error"
+            reasons.insert(0, f"no request to {format_nodes(self.called)}{match} could get {errors}")
+        callees = format_nodes(self.nodes) if self.nodes else "a running target"
+        return "; ".join(reasons) or f"no other service or client library called {callees}"
+
+    def list_gaps(self) -> list[str]:
+        """Return a clause for each part of the traffic that could get no errors."""
+        return [
+            f"{node} speaks TLS, or neither HTTP/1 nor Redis's protocol, on port {', '.join(map(str, ports))}"
+            for node, ports in self.other_protocols.items()
+        ] + [
+            f"commands that were already blocked stayed so, because {node} did not accept CLIENT UNBLOCK"
+            for node in self.still_blocked
+        ]
+
+    def _name_refused_requests(self) -> str:
+        place = requests.RequestPlace.parse(self.place or "*")
+        name = "requests" if place.request == "*" else place.request
+        return str(place._replace(request=name, callee=place.callee or ", ".join(self.hit_nodes)))
+
+    def _narrate_errors(self, narration: Narration) -> str:
+        if not (sent := self.sent_errors):
+            reason = f", but {self.untested_reason}" if self.untested_reason else ""
+            return f"the test meant to {self.describe_step()}{reason}"
+        if narration.seconds is not None:
+            narration = replace(narration, seconds=max(0.0, narration.seconds - self.firing_seconds))
+        counts = ", ".join(f"{count:,} with {quote(error)}" for error, count in sent.items())
+        scope = "requests" if self.place == "*" else quote(self.place)
+        return (
+            f"{narration.name(self.hit_nodes)} answered {scope} with errors {narration.period}, "
+            f"and did not act on them ({counts})"
+        )
 
     @property
     def subject(self) -> str:
         return " at ".join(filter(None, (self.action, self.place)))
 
     def describe_step(self) -> str:
+        if self.action == requests.ERROR:
+            return f"answer {self._name_refused_requests()} with {', '.join(self.errors) or 'errors'}"
         words = _REQUEST_WORDS.get(self.action or "")
         return words.step.format(self.place) if words else f"{self.action} at {self.place}"
 
     def describe_briefly(self) -> str | None:
+        if self.action == requests.ERROR:
+            return f"refusal of {self._name_refused_requests()}"
         if self.action not in _REQUEST_WORDS or not self.place:
             return None
         hits = (
@@ -321,6 +384,8 @@ class RequestRecord(TrapRecord, frozen=True, kw_only=True):
         return _REQUEST_WORDS[self.action].label.format(next(hits, self.place))
 
     def narrate(self, narration: Narration) -> str | None:
+        if self.action == requests.ERROR:
+            return self._narrate_errors(narration)
         if self.action not in _REQUEST_WORDS or not self.place:
             return None
         words, firings = _REQUEST_WORDS[self.action], self.list_firings()
@@ -346,14 +411,17 @@ class RequestRecord(TrapRecord, frozen=True, kw_only=True):
 
     @classmethod
     def explain_misses(cls, records: Sequence[Self]) -> str:
-        places = sorted({one.place for one in records if one.place and not one.has_taken_effect})
-        if not places:
-            return ""
-        return (
-            f"No request matched {' or '.join(places[:3])} during a fault. "
-            "The run's calls.json lists the requests that were seen. Under TLS, which many database clients "
-            "use if the server offers it, they have only turns and sizes; turn it off to aim at a name."
-        )
+        missed = [one for one in records if not one.has_taken_effect]
+        reasons = [*dict.fromkeys(one.untested_reason for one in missed if one.untested_reason)]
+        sentences = [f"Error responses were not tested: {'; '.join(reasons[:3])}."] if reasons else []
+        if places := sorted({one.place for one in missed if one.place and not one.untested_reason}):
+            sentences.append(
+                f"No request matched {' or '.join(places[:3])} during a fault. "
+                "The run's calls.json lists the requests that were seen. Under TLS, which many database "
+                "clients use if the server offers it, they have only turns and sizes; turn it off to aim at "
+                "a name."
+            )
+        return " ".join(sentences)
 
 
 def _name_request(name: str) -> str:

@@ -1,10 +1,10 @@
-"""Follows the calls in the TCP packets that the switch forwards, and injects a fault into one of them.
+"""Follows the calls in the TCP packets that the switch forwards, and injects faults into them.
 
 Rules
 -----
-1. The watcher is no relay: it accepts no connection, and acknowledges nothing. Both ends therefore see cuts,
+1. The watcher is no relay: it accepts no connection, and confirms no delivery. Both ends therefore see cuts,
    refusals and dead peers as they would without it.
-2. Only the connection that a fault has hit loses or gains a packet. No packet is changed.
+2. Only the connection that a fault has hit loses or gains a packet. Only `error` changes packets.
 3. `lose-response` drops the packet with the response, and `reset` the one with the request. Both ends then
    get a reset, and another for each packet that they still send.
 4. `kill-caller` is like `reset`, but the caller hears nothing until the fault ends. The harness kills it.
@@ -17,6 +17,8 @@ Rules
 9. A turn or size of 0.3.0 still matches a packet of HTTP/2 or MySQL. If that has no call, `lose-response`
    waits for the connection's next response.
 10. A frame that no fault can take is passed on first, and read in a batch or before the next step.
+11. `error` edits a connection from its next request on (`links.error_responses`). It does so on the callee's
+    side, so the record and the other faults see the connection as its caller does.
 """
 
 from __future__ import annotations
@@ -24,7 +26,6 @@ from __future__ import annotations
 import heapq
 import math
 import re
-import struct
 from collections import OrderedDict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -33,6 +34,10 @@ from itertools import count
 from typing import Any
 
 from splitbrain.harness.worlds.links.call_log import CallLog, encode_call
+from splitbrain.harness.worlds.links.error_responses import EditedConnection, ErrorResponder
+from splitbrain.harness.worlds.links.frames import IP_OFFSET, build_reset, subtract_sequences
+from splitbrain.harness.worlds.links.frames import RECEIVER as RECEIVER
+from splitbrain.harness.worlds.links.frames import SENDER as SENDER
 from splitbrain.harness.worlds.links.held_packets import (
     ACK,
     FIN,
@@ -43,12 +48,9 @@ from splitbrain.harness.worlds.links.held_packets import (
     TcpSegment,
 )
 from splitbrain.harness.worlds.links.protocols import Conversation, WatchedCall
+from splitbrain.harness.worlds.links.splice import Splice
 from splitbrain.harness.worlds.links.wire import http2
 from splitbrain.harness.worlds.links.wire.ids import FollowedIds
-
-RECEIVER, SENDER = slice(10, 16), slice(16, 22)
-"""The MAC addresses in one of the switch's frames."""
-_IP_OFFSET = 24
 
 _CONNECTIONS_MAX = 10_000
 _BACKLOG_MAX = 16
@@ -76,6 +78,8 @@ class _Connection:
     closed_ends: set[bytes] = field(default_factory=set)
     undelivered: tuple[WatchedCall, int] | None = None
     """A delayed call, and the sequence number after its first packet."""
+    callee_ack: int | None = None
+    edited: EditedConnection | None = None
 
 
 @dataclass(slots=True)
@@ -129,6 +133,7 @@ class CallWatcher:
         self._log = CallLog()
         self._backlog = deque[tuple[bytes, TcpSegment, list[str], float]]()
         self._followed = FollowedIds()
+        self._responder = ErrorResponder(self._log)
 
     def handle_request(self, request: Mapping[str, Any], now: float) -> Any:
         """Perform a step of `real.call_watching`, and return its result."""
@@ -144,6 +149,12 @@ class CallWatcher:
             case "arm":
                 self._disarm(now)
                 self._fault = _Fault(request["action"], request["links"], request["pattern"])
+            case "refuse":
+                self._disarm(now)
+                live = (one for one in self._connections.values() if not one.closed_ends)
+                return self._responder.start(request, [(one.caller, one.conversation) for one in live], now)
+            case "accept":
+                return self._responder.stop()
             case "disarm":
                 self._disarm(now)
         return {
@@ -153,12 +164,14 @@ class CallWatcher:
 
     def inspect(self, frame: bytes, sender: str, receiver: str, now: float) -> None:
         """Put the frame into the outbox, unless a fault takes it."""
-        segment = TcpSegment.parse(frame[_IP_OFFSET:])
+        segment = TcpSegment.parse(frame[IP_OFFSET:])
         if segment is None or len(segment.tcp_header) < 20:
             self._send(frame, now)
         elif self._may_intercept(segment, now):
             self._read_backlog()
-            if not self._intercept(frame, segment, [sender, receiver], now):
+            if edited := self._find_edited(segment, is_request=False):
+                self._responder.receive(edited, segment, now, is_request=False)
+            elif not self._intercept(frame, segment, [sender, receiver], now):
                 self._send(frame, now)
         else:
             self._send(frame, now)
@@ -173,14 +186,31 @@ class CallWatcher:
 
     def _may_intercept(self, segment: TcpSegment, now: float) -> bool:
         known = self._connections.get(frozenset(_list_ends(segment)))
-        return bool(self._fault or (known and (known.is_broken or now < known.hides_close_until)))
+        is_affected = known and (known.is_broken or known.edited or now < known.hides_close_until)
+        return bool(self._fault or self._responder.refusals or is_affected)
+
+    def _find_edited(self, segment: TcpSegment, *, is_request: bool) -> EditedConnection | None:
+        """Return the segment's connection, if that is edited and the segment goes in the given direction."""
+        ends = _list_ends(segment)
+        known = self._connections.get(frozenset(ends))
+        return known.edited if known and (known.caller == ends[0]) == is_request else None
 
     def release_due_frames(self, now: float) -> Iterator[bytes]:
         while self.find_next_release_time() <= now:
-            yield heapq.heappop(self._outbox)[2]
+            for frame, link in self._responder.take_due_frames(now):
+                segment = TcpSegment.parse(frame[IP_OFFSET:])
+                if not (link and segment and self._intercept(frame, segment, link, now)):
+                    yield frame
+            if self._outbox and self._outbox[0][0] <= now:
+                frame = heapq.heappop(self._outbox)[2]
+                segment = TcpSegment.parse(frame[IP_OFFSET:]) if self._responder.has_edited else None
+                if segment and (edited := self._find_edited(segment, is_request=True)):
+                    self._responder.receive(edited, segment, now, is_request=True)
+                else:
+                    yield frame
 
     def find_next_release_time(self) -> float:
-        return self._outbox[0][0] if self._outbox else math.inf
+        return min(self._outbox[0][0] if self._outbox else math.inf, self._responder.due)
 
     def _send(self, frame: bytes, due: float) -> None:
         heapq.heappush(self._outbox, (due, next(self._numbers), frame))
@@ -193,15 +223,21 @@ class CallWatcher:
         if connection.is_broken:
             is_muted = fault and fault.connection is connection and fault.action == "kill-caller"
             if not (flags & RST or is_muted):
-                self._send(_build_reset(frame, segment, is_reply=True), now)
+                self._send(build_reset(frame, segment, is_reply=True), now)
             return True
         _skip_missed_bytes(connection, source, segment)
+        if is_request and self._responder.is_refusing(link):
+            self._try_to_edit(connection, frame, segment, link)
         data = _take_new_bytes(connection, source, segment)
         if is_request:
             calls = connection.conversation.feed(data, is_request=True) if data else []
         else:
             calls = _follow_callee(connection, segment, data, now)
         self._record(calls, link if is_request else link[::-1], now)
+        if data and is_request:
+            self._responder.note_requests(link, connection.conversation, connection.edited, calls, data)
+        elif data:
+            self._responder.note_responses(link[0], connection.conversation, calls, now)
         if data and fault and not fault.call:
             if not is_request:
                 fault.choose_response(connection, calls)
@@ -215,9 +251,9 @@ class CallWatcher:
                 # The diagram of another operation must not show a message of this packet as delivered.
                 for call in {fault.call, *(one for one in calls if one.has_ids and one.outcome != "closed")}:
                     self._mark_as_hit(call, fault.action)
-                self._send(_build_reset(frame, segment, is_reply=False), now)
+                self._send(build_reset(frame, segment, is_reply=False), now)
                 if fault.action != "kill-caller":
-                    self._send(_build_reset(frame, segment, is_reply=True), now)
+                    self._send(build_reset(frame, segment, is_reply=True), now)
             elif is_request and (segment.length or flags & RST):
                 if not fault.held:
                     self._mark_as_hit(fault.call, fault.action)
@@ -234,6 +270,21 @@ class CallWatcher:
             connection.conversation.forget()
         return connection.is_broken
 
+    def _try_to_edit(
+        self, connection: _Connection, frame: bytes, segment: TcpSegment, link: list[str]
+    ) -> None:
+        """Take the connection over if the caller's segment is its next one, and begins a request."""
+        if connection.edited or not segment.payload or any(connection.early.values()):
+            return
+        caller, callee = _list_ends(segment)
+        gap = subtract_sequences(segment.sequence, connection.expected.get(caller, segment.sequence))
+        protocol = connection.conversation.find_protocol_at_boundary(segment.payload)
+        if protocol and not gap and callee not in connection.closed_ends:
+            sequence = connection.expected.get(callee, segment.acknowledgement)
+            ack = segment.sequence if connection.callee_ack is None else connection.callee_ack
+            splice = Splice(frame, segment, sequence, ack)
+            connection.edited = self._responder.edit(splice, link, connection.conversation, protocol)
+
     def _find_connection(self, segment: TcpSegment) -> tuple[bytes, _Connection | None]:
         """Return the sender's end, and its connection unless that is unknown and idle."""
         header, ends = segment.tcp_header, _list_ends(segment)
@@ -241,8 +292,11 @@ class CallWatcher:
         key = frozenset(ends)
         if is_new or (segment.payload and key not in self._connections):
             caller, callee = ends if is_new else sorted(ends, reverse=True)
+            dropped = self._connections.pop(key, None)
             if len(self._connections) >= _CONNECTIONS_MAX:
-                self._connections.popitem(last=False)
+                _, dropped = self._connections.popitem(last=False)
+            if dropped and dropped.edited:
+                self._responder.forget(dropped.edited)
             self._connections[key] = _Connection(caller, self._start_conversation(callee, is_new), is_new)
         if connection := self._connections.get(key):
             if not connection.is_caller_known and http2.has_request(segment.payload):
@@ -287,7 +341,7 @@ class CallWatcher:
         if fault and fault.connection and fault.held:
             fault.connection.hides_close_until = now + _CLOSE_DELAY_SECONDS
             for number, frame in enumerate(fault.held):
-                segment = TcpSegment.parse(frame[_IP_OFFSET:])
+                segment = TcpSegment.parse(frame[IP_OFFSET:])
                 is_close = number > 0 and segment is not None and segment.tcp_header[13] & (FIN | RST) > 0
                 self._send(frame, now + _CLOSE_DELAY_SECONDS * is_close)
 
@@ -303,6 +357,8 @@ def _follow_callee(
     connection: _Connection, segment: TcpSegment, data: bytes, now: float
 ) -> list[WatchedCall]:
     """Note the calls that the callee's segment acknowledges. Return those that its new bytes end."""
+    if segment.tcp_header[13] & ACK:
+        connection.callee_ack = segment.acknowledgement
     if connection.undelivered and segment.tcp_header[13] & (ACK | RST) == ACK:
         call, end = connection.undelivered
         if not _count_unacknowledged_bytes(segment, end):
@@ -314,7 +370,7 @@ def _follow_callee(
 
 def _count_unacknowledged_bytes(segment: TcpSegment, end: int) -> int:
     """Return how far the segment's acknowledgement is behind the sequence number `end`."""
-    return max(0, _subtract_sequences(end, int.from_bytes(segment.tcp_header[8:12])))
+    return max(0, subtract_sequences(end, segment.acknowledgement))
 
 
 def _take_new_bytes(connection: _Connection, source: bytes, segment: TcpSegment) -> bytes:
@@ -330,8 +386,8 @@ def _take_new_bytes(connection: _Connection, source: bytes, segment: TcpSegment)
         connection.expected[source] = start + len(segment.payload)
         return segment.payload
     early[segment.sequence] = max(segment.payload, early.get(segment.sequence, b""), key=len)
-    for sequence in sorted(early, key=lambda one: _subtract_sequences(one, start)):
-        if (seen := _subtract_sequences(start + len(data), sequence)) < 0:
+    for sequence in sorted(early, key=lambda one: subtract_sequences(one, start)):
+        if (seen := subtract_sequences(start + len(data), sequence)) < 0:
             break
         data += early.pop(sequence)[seen:]
     connection.expected[source] = start + len(data)
@@ -344,31 +400,13 @@ def _skip_missed_bytes(connection: _Connection, source: bytes, segment: TcpSegme
     """Give up on a gap whose bytes the segment acknowledges, because they will not be sent again."""
     for end, early in connection.early.items():
         if early and end != source and segment.tcp_header[13] & ACK:
-            acknowledged = int.from_bytes(segment.tcp_header[8:12])
-            if _subtract_sequences(acknowledged, connection.expected[end]) > 0:
+            acknowledged = segment.acknowledgement
+            if subtract_sequences(acknowledged, connection.expected[end]) > 0:
                 _give_up_on_gap(connection, end)
 
 
 def _give_up_on_gap(connection: _Connection, source: bytes) -> None:
     start, early = connection.expected[source], connection.early[source]
-    connection.expected[source] += max(_subtract_sequences(one + len(early[one]), start) for one in early)
+    connection.expected[source] += max(subtract_sequences(one + len(early[one]), start) for one in early)
     early.clear()
     connection.conversation.forget()
-
-
-def _subtract_sequences(later: int, earlier: int) -> int:
-    return (later - earlier + SEQUENCE_SPACE // 2) % SEQUENCE_SPACE - SEQUENCE_SPACE // 2
-
-
-def _build_reset(frame: bytes, segment: TcpSegment, *, is_reply: bool) -> bytes:
-    """Return a frame that resets the connection for the segment's receiver, or else for its sender."""
-
-    def orient(pair: bytes) -> bytes:
-        return pair[len(pair) // 2 :] + pair[: len(pair) // 2] if is_reply else pair
-
-    ip, tcp = segment.ip_header, segment.tcp_header
-    start = 8 if ip[0] >> 4 == 6 else 12
-    ip = ip[:start] + orient(segment.addresses) + ip[start + len(segment.addresses) :]
-    tcp = orient(tcp[:4]) + orient(tcp[4:12]) + struct.pack("!BB6x", 5 << 4, RST | ACK)
-    ethernet = orient(frame[RECEIVER] + frame[SENDER]) + frame[SENDER.stop : _IP_OFFSET]
-    return bytes(RECEIVER.start) + ethernet + TcpSegment(ip, tcp, b"").encode()

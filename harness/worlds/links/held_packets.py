@@ -80,6 +80,10 @@ class TcpSegment(NamedTuple):
         return int.from_bytes(self.tcp_header[4:8])
 
     @property
+    def acknowledgement(self) -> int:
+        return int.from_bytes(self.tcp_header[8:12])
+
+    @property
     def length(self) -> int:
         """The segment's length in TCP sequence numbers: one for each byte of payload, and one for a FIN."""
         return len(self.payload) + (self.tcp_header[13] & FIN)

@@ -39,6 +39,7 @@ _PROTOCOLS: list[tuple[re.Pattern[bytes], Sequence[_Parse]]] = [
     (postgres.START, (postgres.parse_requests, postgres.parse_responses)),
 ]
 """The first bytes, and the parsers of requests and of responses. HTTP/2 and MySQL have no such pattern."""
+_NAMES: dict[_Parse, str] = {http1.parse_requests: "HTTP/1", resp.parse_requests: "Redis"}
 
 
 class Conversation(PendingCalls):
@@ -48,6 +49,8 @@ class Conversation(PendingCalls):
         super().__init__(port, followed or FollowedIds())
         self.protocols = _PROTOCOLS
         """The protocols that may still be recognised."""
+        self.protocol = ""
+        """The name of the protocol that is being read, if `links.refusals` has errors for it."""
         self.former_name = ""
         """The turn or size by which 0.3.0 named the last packet, if that was HTTP/2's or MySQL's."""
         self._is_new = is_new
@@ -80,6 +83,17 @@ class Conversation(PendingCalls):
         self._sent_bytes += self._previous_size
         return self._found
 
+    def find_protocol_at_boundary(self, data: bytes) -> str:
+        """Return `protocol` if the caller's next bytes, `data`, begin a request, and else "".
+
+        In HTTP/1, the callee must be between two responses too.
+        """
+        if self._parsers:
+            return self.protocol if all(stream.is_between_messages for stream, _ in self._parsers) else ""
+        if self._previous_size or self._is_http2 or self._is_greeted or (self._is_new and self._turns):
+            return ""
+        return next((_NAMES.get(both[0], "") for start, both in self.protocols if start.match(data)), "")
+
     def forget(self) -> None:
         """Give up on the pending calls, and recognise the protocol again at the next turn."""
         super().forget()
@@ -103,6 +117,7 @@ class Conversation(PendingCalls):
 
     def _start_parsers(self, both: Sequence[_Parse]) -> None:
         self._parsers = []
+        self.protocol = _NAMES.get(both[0], "") if both else ""
         for scanner in (scanners := (self.request_scanner, self.response_scanner)):
             scanner.begin_message()
             scanner.encoding = "text"

@@ -43,6 +43,24 @@ class CallWatching(BridgedCluster):
             iter(_convert_times(await self._ask_watcher("disarm" if disarm else "poll"), began)), None
         )
 
+    async def refuse_requests(
+        self, links: Sequence[Link], pattern: str, errors: Sequence[str], round_seconds: float
+    ) -> list[tuple[str, int, str]]:
+        """Answer matching requests with `errors`, or else with all, which take turns within `round_seconds`.
+
+        Returns the callee, its port and the caller's address for each command that Redis should unblock.
+        """
+        seconds = round_seconds / convert_real_to_loop_seconds(1.0)
+        order = {"links": links, "pattern": pattern, "errors": errors, "round_seconds": seconds}
+        return [(node, port, address) for node, port, address in await self._ask_watcher("refuse", **order)]
+
+    async def stop_refusing_requests(self) -> dict[str, Any]:
+        """Return the fields that the stop adds to a `harness.faults.kinds.RequestRecord`."""
+        summary: dict[str, Any] = await self._ask_watcher("accept")
+        for hit in summary["fired"].values():
+            hit["after"] = round(convert_real_to_loop_seconds(hit["after"]), 6)
+        return summary
+
     async def fetch_calls(self, began: float) -> Mapping[str, Any]:
         first = page = await self._ask_watcher("record", start=0)
         calls: list[Any] = []

@@ -9,6 +9,7 @@ from tests.harness.worlds.socket_peer import PORT, SocketPeer
 
 INCR, GET, ONE = b"*2\r\n$4\r\nINCR\r\n$6\r\nsecret\r\n", b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", b":1\r\n"
 RESET, SILENCE = "ConnectionResetError", "TimeoutError"
+POST, DONE = b"POST /pay HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}", b"HTTP/1.1 204 No Content\r\n\r\n"
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 
@@ -55,6 +56,13 @@ class Pair:
     async def arm(self, action, pattern="INCR"):
         await self.connect("a")
         await self.cluster.arm_request_fault(action, [self.link], pattern)
+
+    async def refuse(self, *errors, pattern="*"):
+        return await self.cluster.refuse_requests([self.link], pattern, errors, 3600)
+
+    async def accept(self):
+        """End the refusals, and return how many requests got each error."""
+        return (await self.cluster.stop_refusing_requests())["fired"].get("n2", {}).get("errors")
 
     async def disarm(self):
         call = await self.cluster.fetch_hit_call(0.0, disarm=True)
@@ -129,7 +137,30 @@ async def pass_unknown_bytes(pair):
         assert await pair.call("a", start + noise, noise) == noise
 
 
+async def refuse_and_keep_the_connection(pair):
+    await pair.connect("a")
+    assert await pair.call("a", POST, DONE) == DONE
+    await pair.refuse("429")
+    for _ in range(3):
+        await pair.caller.send("a", POST)
+        assert (await pair.caller.receive("a")).startswith(b"HTTP/1.1 429 Too Many Requests\r\n")
+    assert await pair.accept() == {"429": 3}
+    assert await pair.server.receive("a", 1, 0.05) == SILENCE
+    assert await pair.call("a", POST, DONE) == DONE
+    calls = (await pair.cluster.fetch_calls(0.0))["calls"][-2:]
+    assert [(one["outcome"], one["error"]) for one in calls] == [("error", "429"), ("ok", "")]
+
+
+async def refuse_nothing_under_tls(pair):
+    await pair.refuse()
+    await pair.connect("a")
+    assert await pair.call("a", b"\x16\x03\x01\x00\x01\x01") == ONE
+    summary = await pair.cluster.stop_refusing_requests()
+    assert (summary["fired"], summary["other_protocols"]) == ({}, {"n2": [PORT]})
+
+
 CASES = [
+    *(refuse_and_keep_the_connection, refuse_nothing_under_tls),
     *(lose_response, lose_grpc_response, reset, keep_the_caller_waiting_for_its_kill),
     *(deliver_late, miss_without_a_response, pass_unknown_bytes),
 ]

@@ -41,6 +41,12 @@ class SocketPeer:
             return type(error).__name__
         return bytes(received)
 
+    def keep_alive(self, name):
+        """Make the connection fail once two probes in a row, a second apart, get no answer."""
+        self._sockets[name].setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for option, value in ((socket.TCP_KEEPIDLE, 1), (socket.TCP_KEEPINTVL, 1), (socket.TCP_KEEPCNT, 2)):
+            self._sockets[name].setsockopt(socket.IPPROTO_TCP, option, value)
+
     def hang_up(self, name, is_abrupt=False):
         self._sockets[name].setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", is_abrupt, 0))
         self._sockets.pop(name).close()

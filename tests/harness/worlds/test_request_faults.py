@@ -14,7 +14,17 @@ from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Shape
 from splitbrain.harness.worlds.netns.cluster import Netns, _list_children
 from splitbrain.nemesis.request import RequestNemesis
-from tests.harness.worlds.request_cases import CASES, GET, ONE, RESET, SILENCE, Pair
+from tests.harness.worlds.request_cases import (
+    CASES,
+    DONE,
+    GET,
+    ONE,
+    POST,
+    RESET,
+    SILENCE,
+    Pair,
+    refuse_and_keep_the_connection,
+)
 from tests.harness.worlds.socket_peer import PORT
 from tests.support.privileges import require_real_processes
 
@@ -31,6 +41,68 @@ def run_on_pair(request, tmp_path_factory):
 @pytest.mark.parametrize("case", CASES)
 def test_both_ends(run_on_pair, case):
     run_on_pair(case)
+
+
+@pytest.mark.parametrize("is_abrupt", [False, True])
+def test_an_edited_connection_ends_as_usual(run_on_pair, is_abrupt):
+    async def check(pair):
+        for closer, peer in ((pair.caller, pair.server), (pair.server, pair.caller)):
+            await refuse_and_keep_the_connection(pair)
+            await closer.hang_up("a", is_abrupt)
+            assert await peer.receive("a") == (RESET if is_abrupt else b"")
+
+    run_on_pair(check)
+
+
+def test_an_edited_connection_gets_other_faults(run_on_pair):
+    async def check(pair):
+        await refuse_and_keep_the_connection(pair)
+        for link in (("n1", "n2"), ("n2", "n1")):
+            await pair.cluster.cut([link])
+            await pair.caller.send("a", POST)
+            await pair.cluster.cut([])
+            assert await pair.server.receive("a") == POST
+            await pair.server.send("a", DONE)
+            assert await pair.caller.receive("a") == DONE
+        await pair.cluster.arm_request_fault("lose-response", [pair.link], "*")
+        assert await pair.call("a", POST, DONE) == await pair.server.receive("a") == RESET
+        assert await pair.disarm() == ("POST /pay", "ok", "lose-response")
+
+    run_on_pair(check)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("lost", "size", "times"), [(0, 1 << 20, 20), (0.1, 50_000, 1)])
+def test_an_edited_connection_survives_a_slow_reader_and_lost_packets(run_on_pair, lost, size, times):
+    async def check(pair):
+        await refuse_and_keep_the_connection(pair)
+        await pair.cluster.shape(dict.fromkeys([("n1", "n2"), ("n2", "n1")], Shape(lost=lost)))
+        piece = Random(0).randbytes(size)
+        await pair.call("a", POST, b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % (size * times))
+        sending = asyncio.ensure_future(pair.server.send("a", piece, times))
+        await asyncio.sleep(1)
+        assert await pair.caller.receive("a", size * times) == piece
+        await sending
+        await pair.refuse("503")
+        for _ in range(20):
+            await pair.caller.send("a", POST)
+            assert (await pair.caller.receive("a")).startswith(b"HTTP/1.1 503")
+        assert await pair.accept() == {"503": 20}
+        await pair.cluster.shape({})
+
+    run_on_pair(check)
+
+
+@pytest.mark.nightly
+def test_an_edited_connection_answers_keepalives(run_on_pair):
+    async def check(pair):
+        for end in (pair.caller, pair.server):
+            await refuse_and_keep_the_connection(pair)
+            await end.keep_alive("a")
+            await asyncio.sleep(4)
+            assert await pair.call("a", POST, DONE) == DONE
+
+    run_on_pair(check)
 
 
 def test_watching_hides_no_other_fault(run_on_pair):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from splitbrain.harness.worlds.links.wire.ids import MESSAGE_IDS_MAX, FollowedIds, IdScanner
 from splitbrain.harness.worlds.links.wire.names import name_statement, name_statement_as_before
@@ -15,10 +15,13 @@ REMEMBERED_MAX = 2048
 BATCH_CALLS_MAX = 32
 _TRANSACTION_ENDS = frozenset({"COMMIT", "END", "ROLLBACK", "ABORT", "EXEC", "DISCARD"})
 
+Trait = Literal["closes", "keeps alive", "cluster", "sentinel"]
+"""What a response has shown about its server, and decides which errors that can send."""
+
 
 @dataclass(slots=True, eq=False)
 class WatchedCall:
-    """A call in progress. Up to `response_ids`, it has the fields of `harness.store.calls.Call`."""
+    """A call in progress. Apart from `number`, it has the fields of `harness.store.calls.Call`."""
 
     request: str
     caller: str = ""
@@ -32,6 +35,7 @@ class WatchedCall:
     response_ids: set[int] = field(default_factory=set)
     number: int = 0
     """Its position among all calls of the run."""
+    error: str = ""
 
     @property
     def has_response(self) -> bool:
@@ -72,6 +76,9 @@ class PendingCalls:
         """For each name of a statement, what 0.4.0 called the last such statement."""
         self.continued: list[WatchedCall] = []
         """The multiplexed calls whose request body the last packet carried."""
+        self.traits = set[Trait]()
+        self.queued_commands: dict[str, None] = {}
+        """The different commands that the caller has sent in an open transaction of Redis, from MULTI on."""
         self._pending = deque[_Batch](maxlen=REMEMBERED_MAX)
         self._deferred = deque[WatchedCall](maxlen=REMEMBERED_MAX)
         self._multiplexed: dict[WatchedCall, int] = {}

@@ -4,20 +4,30 @@ from __future__ import annotations
 
 import re
 
-from splitbrain.harness.worlds.links.wire.pending import PendingCalls, UnreadableConnection, add_ids
+from splitbrain.harness.worlds.links.wire.pending import (
+    REMEMBERED_MAX,
+    PendingCalls,
+    UnreadableConnection,
+    add_ids,
+)
 from splitbrain.harness.worlds.links.wire.stream import Parser, Stream
 
 START = re.compile(rb"\*\d+\r\n\$\d+\r\n")
+TRANSACTION_ENDS = ("EXEC", "DISCARD", "RESET")
 
 
 def parse_requests(stream: Stream, calls: PendingCalls) -> Parser[None]:
-    while (line := (yield from stream.read_line())).startswith(b"*"):
+    while (line := (yield from stream.read_first_line())).startswith(b"*"):
         command = yield from _read_string(stream)
         if not re.fullmatch(rb"[A-Za-z_.]{1,32}", command):
             return
         name, arguments = command.decode().upper(), int(line[1:]) - 1
         if name == "MULTI":
             calls.begin_transaction()
+        if name in TRANSACTION_ENDS:
+            calls.queued_commands.clear()
+        elif name == "MULTI" or 0 < len(calls.queued_commands) < REMEMBERED_MAX:
+            calls.queued_commands[name] = None
         calls.begin(name)
         if name == "CLIENT" and arguments:
             command, arguments = (yield from _read_string(stream)), arguments - 1
@@ -49,7 +59,9 @@ def parse_responses(stream: Stream, calls: PendingCalls) -> Parser[None]:
             yield from _read_results(stream, calls, int(line[1:]))
         else:
             is_in_transaction |= awaited == "MULTI"
-            if awaited in ("EXEC", "DISCARD", "RESET"):
+            if awaited in ("CLUSTER", "SENTINEL") and line[0] not in b"-!":
+                calls.traits.add("cluster" if awaited == "CLUSTER" else "sentinel")
+            if awaited in TRANSACTION_ENDS:
                 is_in_transaction = False
                 calls.answer_deferred(is_error=True)
             calls.answer(is_error=line[0] in b"-!" or awaited == "EXEC")

@@ -21,6 +21,15 @@ class Stream:
     def __init__(self, scanner: IdScanner) -> None:
         self.buffer = bytearray()
         self.scanner = scanner
+        self.is_between_messages = True
+
+    def read_first_line(self) -> Parser[bytes]:
+        """Like `read_line`, at the start of a message."""
+        self.is_between_messages = True
+        while not self.buffer:
+            yield
+        self.is_between_messages = False
+        return (yield from self.read_line())
 
     def read(self, size: int, kept: int = _STATEMENT_BYTES_MAX) -> Parser[bytes]:
         """Consume `size` bytes, and return the first `kept` of them."""
