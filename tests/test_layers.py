@@ -21,7 +21,8 @@ LAYERS = {
         night scripted
         index shrinking
         execution simulation
-        crash_images scenarios
+        crash_images
+        scenarios
         second_try.py
         options runner.py
         assembly.py results.py

@@ -15,7 +15,7 @@ import msgspec
 
 from splitbrain.harness import assembly, registry, store
 from splitbrain.harness.crash_images import image, quick, thorough
-from splitbrain.harness.crash_images.live_crashes import list_calls_around
+from splitbrain.harness.crash_images.aimed_crashes import build_aimed_run
 from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.second_crashes import list_second_points
@@ -121,14 +121,18 @@ class ThoroughJob(ImageJob, kw_only=True):
 
 
 class RealRestartJob(ImageJob, kw_only=True):
-    """Its update is the result of `thorough.check_real_restart`."""
+    """Its updates are the `Results` of a live run, and whether that has missed the place of `point`."""
 
     point: Point | None = None
 
     def check(self, send_update: Callable[[Any], None]) -> None:
         recording = self.read_recording()
-        calls = list_calls_around(recording, self.point) if self.point else []
-        send_update(thorough.check_real_restart(recording.record, self.directory, self.point, calls))
+        if self.point is None:
+            send_update(thorough.check_live_record(thorough.add_last_kill(recording.record), self.directory))
+            return
+        run, crashes = build_aimed_run(recording, self.point)
+        send_update(thorough.check_live_run(run, self.directory))
+        send_update(crashes.has_missed)
 
 
 def preload_modules(job: ImageJob) -> None:

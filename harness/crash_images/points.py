@@ -29,6 +29,7 @@ from splitbrain.harness.faults.kinds import KILL, POWER
 from splitbrain.harness.faults.kinds.images import DamagedFile, DiskChange, LostChange
 from splitbrain.harness.faults.operations import list_fault_operations
 from splitbrain.harness.faults.places import add_service, note_places
+from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.store.places import PLACES_MAX
 from splitbrain.harness.systems.options import map_services
@@ -46,6 +47,7 @@ _POINTS_MAX = 50_000
 _PAGE_BYTES, _REQUEST_BYTES = 4096, 1 << 17
 _STARTUP_NS = 1_500_000_000
 """A place that only comes so soon after a restart is taken for a part of the recovery."""
+_OUTAGE_NS_MIN = 3_000_000_000
 _POINTS_EXAMINED = 8
 """A place belongs to maintenance if so many of its points, or all, interrupt an operation."""
 _THEN = ", then "
@@ -151,6 +153,11 @@ class Points:
         self._restarts = [recording.zero_ns + stop.begun.time for stop in stops]
         syncs = _Syncs(recording, history)
         services = map_services(recording.record.nodes, recording.record.roles)
+        self._outage = _find_outage(history, recording.zero_ns) if any(services.values()) else None
+        self._fullest: dict[tuple[str, bool], Point] = {}
+        """Each place's last point in the outage, and its first one afterwards. The backlog peaks there."""
+        self._steady: set[str] = set()
+        """The places that occur before the outage."""
         for crash in recording.crashes:
             for node in recording.list_victims(crash):
                 for point in iter_points(node, recording.read_journal(node), crash == POWER.name):
@@ -187,6 +194,7 @@ class Points:
         if point.place not in self.counts and len(self.counts) >= PLACES_MAX:
             point = point._replace(place="other:changes")
         self.counts[point.place] += 1
+        self._note_backlog(point)
         sample = self._samples[point.place]
         if not sample or (len(sample) < POINTS_PER_PLACE and self._size < _POINTS_MAX):
             sample.append(point)
@@ -194,22 +202,47 @@ class Points:
         elif (position := self._random.randrange(self.counts[point.place])) < len(sample):
             sample[position] = point
 
+    def _note_backlog(self, point: Point) -> None:
+        if self._outage is None or point.time_ns < self._outage.start:
+            self._steady.add(point.place)
+            return
+        side = point.place, point.time_ns in self._outage
+        self._fullest[side] = min(self._fullest.get(side, point), point, key=self._measure_distance_to_heal)
+
+    def _measure_distance_to_heal(self, point: Point) -> int:
+        assert self._outage is not None
+        return abs(point.time_ns - self._outage.stop)
+
+    def _order_points(self, place: str) -> list[Point]:
+        sides = (self._fullest.get((place, is_during)) for is_during in (True, False))
+        fullest = sorted(filter(None, sides), key=self._measure_distance_to_heal)
+        sample = self._samples[place]
+        return [*fullest, *(one for one in self._random.sample(sample, len(sample)) if one not in fullest)]
+
     def list_in_turns(self, tries: Mapping[str, int]) -> list[Point]:
         """Return the points in rounds of one for each place. The least tried places go first in a round.
 
-        Among those, the places of maintenance go first, because other recordings lack them. Then each last
-        change gets a turn before any gets a second, because it shapes the state. A late sync and a torn write
-        skip that queue, since their damage seldom gives a sign.
+        Among those, the places of maintenance and of a backlog go first, because other recordings lack them.
+        Then each last change gets a turn before any gets a second, because it shapes the state. A late sync
+        and a torn write skip that queue, since their damage seldom gives a sign.
         """
         random, siblings, ranked = self._random, Counter[str](), []
         for place in sorted(self._samples, key=lambda one: (-tries.get(one, 0), random.random())):
             siblings[last_change := place.partition(_THEN)[0]] += 1
-            sample, is_usual = self._samples[place], place not in self._of_maintenance
+            sample = self._samples[place]
+            is_usual = place in self._steady and place not in self._of_maintenance
             is_power_cut = place.startswith("power:")
             order = 0 if _is_silent(sample[0]) else siblings[last_change]
             rank = tries.get(place, 0), is_usual, order, is_power_cut, random.random()
-            ranked += [((turn, rank), point) for turn, point in enumerate(random.sample(sample, len(sample)))]
+            ranked += [((turn, rank), point) for turn, point in enumerate(self._order_points(place))]
         return [point for _, point in sorted(ranked, key=lambda one: one[0])]
+
+
+def _find_outage(history: History, zero_ns: int) -> range | None:
+    """Return the times of the longest fault that took a node away, if it was long enough for a backlog."""
+    faults = (fault for fault in list_effective_faults(history) if fault.kind_definition.isolates_nodes)
+    spans = (range(zero_ns + fault.begin_ns, zero_ns + fault.end_ns) for fault in faults)
+    return max((span for span in spans if len(span) >= _OUTAGE_NS_MIN), key=len, default=None)
 
 
 def _is_silent(point: Point) -> bool:

@@ -51,7 +51,7 @@ from splitbrain.harness.worlds.disk.rebuild import RebuiltDisk
 from splitbrain.harness.worlds.netns.cluster import NetnsCluster
 
 _POLL_SECONDS = 0.05
-_SYNC_SECONDS = 0.02
+SYNC_SECONDS = 0.02
 """The longest time that a sync takes. If it took none, no response could overtake it."""
 
 
@@ -92,6 +92,8 @@ class Recording:
     life: Life | None = None
     """For a recovery, what it has from the header of its image."""
     continues_workload: bool = True
+    fileless: list[str] = field(default_factory=list)
+    """The protected replicas that have changed no file. An image has none of their state."""
 
     def list_victims(self, crash: str) -> list[str]:
         return [node for node in self.record.nodes if node not in self.protected.get(crash, ())]
@@ -167,7 +169,7 @@ class RunRecorder:
         cluster.first_wipe_ns = None
         self._adapter_state = find_changed_attributes(self._test.system, self._first_attributes)
         if POWER.name in list_promised_crashes(self._test):
-            await cluster.delay_syncs(_SYNC_SECONDS)
+            await cluster.delay_syncs(SYNC_SECONDS)
 
     def on_phase(self, phase: str, cluster: Cluster, now: Callable[[], int]) -> None:
         if phase == "main":
@@ -257,15 +259,17 @@ class RunRecorder:
                 f"What {', '.join(hosts)} had only in memory, because an image has only the files of a "
                 "service that its crash spares."
             )
-        # Files elsewhere would hold the rest of the recorded run, and so hide every loss.
-        for host in sorted(_list_checked_hosts(test).intersection(hosts)):
+        for host in hosts:
             times = [version.since_ns for version in recording.homes[host]]
             times += (record.time_ns for record in recording.read_journal(host))
             if max(times, default=0) < recording.zero_ns:
-                recording.doubt = (
-                    f"a check asks {host}, which must not be crashed and has written nothing to its "
-                    "directory `data`, so no image has its state; let it store its data there"
-                )
+                recording.fileless.append(host)
+        # Files elsewhere would hold the rest of the recorded run, and so hide every loss.
+        for host in sorted(_list_checked_hosts(test).intersection(recording.fileless)):
+            recording.doubt = (
+                f"a check asks {host}, which must not be crashed and has written nothing to its "
+                "directory `data`, so no image has its state; let it store its data there"
+            )
 
     def _note_mapped_files(self, recording: Recording) -> None:
         victims = map(self._journals.__getitem__, recording.list_victims(KILL.name))

@@ -9,8 +9,8 @@ Rules
    those checks only wait for a time bound. A search for several failures examines them together after its
    budget, so that it waits for their bounds only once.
 4. No check begins after the budget, except for a sign of an exit that has had none, and for the triage.
-   A hunt's cut-off ends those too. While a thrifty search waits for its last thorough checks, which can take
-   minutes, its quick checks go on with the untried places.
+   A hunt's cut-off ends those too, unless a failure awaits its live crash. While a thrifty search waits for
+   its last thorough checks, which can take minutes, its quick checks go on with the untried places.
 5. Quick checks get half of the pool's fixed slots. In a thrifty search, they get one once each place has had
    a quick check, in this run or an earlier one. Such a search also ends with its hunt's budget. The places
    of second crashes get their quick checks after the recording's own places, and before any repetition.
@@ -121,7 +121,7 @@ class ImageSearch:
             }
         with closing(JobGroup[ImageJob](pool)) as group:
             while not triage.is_full():
-                if cutoff.has_passed():
+                if cutoff.has_passed() and not self._may_finish_live_crashes():
                     abandoned = sum(check.role == "first" for check in self._checks.values())
                     self.tally.undecided += ["the hunt's budget ran out"] * max(1, abandoned)
                     self.waited_seconds = self._measure_wait(group.running.values())
@@ -149,6 +149,14 @@ class ImageSearch:
                     printed = time.monotonic()
                     triage.known.update(self._read_known())
                     print_line(self._describe_progress())
+
+    def _may_finish_live_crashes(self) -> bool:
+        """Return whether the search outlasts the cut-off, as a trial does that sees missing work."""
+        if not self.triage.awaits_live_crash():
+            return False
+        if cutoff.may_request_wait():
+            cutoff.request_wait("A crash image has failed, and a live crash has yet to confirm that.")
+        return cutoff.is_waiting()
 
     def _measure_wait(self, running: Collection[JobResult[ImageJob]]) -> float:
         """Return by how much the oldest check of a new image has outlasted the control."""
@@ -273,7 +281,7 @@ class ImageSearch:
         self._checks[directory := self._make_directory()] = check
         file = check.point.recording_file or self._file
         if check.role == "real restart":
-            aim = check.point if self.triage.list_protected(check.point) else None
+            aim = check.point if self.triage.needs_aimed_crash(check.point) else None
             return RealRestartJob(recording_file=file, directory=directory, point=aim)
         signs = filter(self._signs.is_unusual, self._signs.by_point.get(check.point, ()))
         if check.role == "first" and check.point.recording_file is None:
@@ -322,6 +330,10 @@ class ImageSearch:
                 self._quick[:0] = left
             elif left:
                 self._second.quick_batches.appendleft(left)
+        elif isinstance(job, RealRestartJob):
+            live = Observation(job.directory, *updates[:1])
+            live = live._replace(error=str(error), has_missed=any(updates[1:]))
+            self.triage.learn(self._checks.pop(job.directory), live)
         else:
             check, seen = self._checks.pop(job.directory), Observation(job.directory, *updates[:2])
             seen = seen._replace(
@@ -331,7 +343,7 @@ class ImageSearch:
                 self._second.add(updates[3])
             if check.role == "control":
                 self._control_seconds = seen.seconds
-            if check.role != "real restart" and not any(loss.is_posix_only for _, loss in seen.losses):
+            if not any(loss.is_posix_only for _, loss in seen.losses):
                 self._keep_logged_errors(check.point, seen)
             self.triage.learn(check, seen._replace(error=str(error)))
         for finding in self.triage.portability_findings[:1]:
@@ -341,7 +353,8 @@ class ImageSearch:
     def _remove_unneeded_directories(self, running: Iterable[ImageJob]) -> None:
         """Keep those of failures, and the recorded recoveries from which an image may still be built."""
         triage = self.triage
-        failures = *triage.list_unconfirmed(), *triage.confirmed, *triage.open, *triage.portability_findings
+        failures = [*triage.list_unconfirmed(), *triage.confirmed, *triage.open, *triage.portability_findings]
+        failures += triage.doubted
         needed = {failure.directory for failure in failures} | {job.recording_file.parent for job in running}
         points = [*self._second.waiting, *(batch[0] for batch in self._second.quick_batches)]
         points += {*chain.from_iterable(self._signs.suspects.values())} - self._started

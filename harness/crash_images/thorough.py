@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -29,12 +29,12 @@ from splitbrain.harness.crash_images.history import (
 )
 from splitbrain.harness.crash_images.image import Header, copy_tree
 from splitbrain.harness.crash_images.life import build_generator
-from splitbrain.harness.crash_images.live_crashes import build_live_record
-from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import NoImages, Recording, RunRecorder
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
+from splitbrain.harness.faults.plan import FaultPlan, PlannedFault, Trigger
+from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.judge.resumed import UNJUDGED
@@ -56,6 +56,7 @@ from splitbrain.harness.worlds.netns.cluster import NetnsCluster
 
 _START_SECONDS = 30.0
 """What the cluster gets before its time to recover begins, because many clusters start at once."""
+_DOWN_SECONDS = 1.0
 _STOP = CRASH_IMAGES.stop_operation_name
 
 _Transfer = Callable[[Path, Path], None]
@@ -216,15 +217,27 @@ def _check_run(run: Run, directory: Path, *, is_patient: bool) -> CheckedRun:
     return checked
 
 
-def check_real_restart(
-    record: store.TestRecord, directory: Path, point: Point | None = None, calls: Sequence[str] = ()
-) -> Results:
-    """Repeat a recorded run with a live kill in place of its images, or with live crashes like a point's."""
-    record = build_live_record(record, point, calls)
+def add_last_kill(record: store.TestRecord) -> store.TestRecord:
+    """Return the record of a run without images, which ends with a kill of all nodes that survive one."""
+    trigger = Trigger(start=record.time_limit, is_start_movable=True)
+    kill = PlannedFault(KILL.name, ("all",), trigger=trigger, duration=_DOWN_SECONDS, times=1)
+    nemesis = format_plan(FaultPlan((*record.plan.faults, kill)))
+    time_limit = record.time_limit + 2 * _DOWN_SECONDS
+    return msgspec.structs.replace(record, nemesis=nemesis, moment="", plan_file=None, time_limit=time_limit)
+
+
+def check_live_record(record: store.TestRecord, directory: Path) -> Results:
+    """Perform a record's run with the home directories that images have."""
     test = assembly.build_test(record)
     nemesis = replace(test.nemesis, capabilities=test.nemesis.capabilities | {FIXED_HOMES})
-    test = replace(test, nemesis=nemesis, choose_extra_reads=partial(list_reads_of_earlier_keys, test))
-    run = write_record(Run(record, test, assembly.create_configured_world(record)), directory)
+    run = Run(record, replace(test, nemesis=nemesis), assembly.create_configured_world(record))
+    return check_live_run(run, directory)
+
+
+def check_live_run(run: Run, directory: Path) -> Results:
+    """Perform a run with live crashes, and end it with the reads that an image gets."""
+    test = replace(run.test, choose_extra_reads=partial(list_reads_of_earlier_keys, run.test))
+    run = write_record(replace(run, test=test), directory)
     results = run_and_check(run, directory, _SharedMachine()).results
     hide_secrets_in_results(directory, results)
     return results

@@ -20,7 +20,8 @@ Rules
    and the earlier image must pass with random ones. Otherwise it is in doubt, unless a real restart fails.
 10. An image lacks the memory of a protected service. So a failure other than an exit counts only if live
    crashes at its place show it too, or if it is a loss that the same image lacks without the power cut.
-   Otherwise it is in doubt. The search goes on then, also after a failed control.
+   Otherwise it is in doubt, unless the service has no files, so that every image fails. The search goes on,
+   also after a failed control. The places of the largest losses get their live crashes first, side by side.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.judge.doubts import has_missed_time_bound
 from splitbrain.harness.judge.images import is_portability_required
+from splitbrain.harness.judge.losses import list_lost_writes
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, list_deciding_verdicts
@@ -57,7 +59,7 @@ _LOSSES = (LOST_WRITE, "missing-ids")
 _CONTROLS_MAX = 2
 _NEIGHBORS_MAX = 3
 _LIVE_PLACES_MAX = 4
-"""At how many places live crashes are tried for one symptom. They cannot be aimed at every place."""
+"""At how many places live crashes are tried for one symptom. Each repeats the recorded run."""
 _EARLIER_SHARES = (0.9, 0.6, 0.3)
 """The instants of the earlier images, between the first operation and a failure."""
 
@@ -85,6 +87,10 @@ class Failure:
     has_ordinary_pass: bool = False
     guesses: list[bool] = field(default_factory=list)
     """For each of `GUESSES` so far, whether the failure remained."""
+    doubt: str = ""
+    """Why the failure neither counts nor permits a pass."""
+    live_summary: str = ""
+    """The failure of the live crash that has confirmed it at its place."""
 
     @property
     def runs(self) -> int:
@@ -102,6 +108,10 @@ class Failure:
         """Return the image's keys without those of open failures."""
         open_keys = {standing.key for standing in self.results.standings if standing.status == "open"}
         return [key for key in list_keys(self.results) if key not in open_keys]
+
+    def count_lost_writes(self) -> int:
+        evidence = (one for verdict in list_deciding_verdicts(self.results) for one in verdict.evidence)
+        return sum(len(list_lost_writes(one)) for one in evidence)
 
     def is_among(self, names: Collection[str]) -> bool:
         return all(one in names for one in (self.symptom, self.sign) if one)
@@ -127,6 +137,8 @@ class Observation(NamedTuple):
     """Why it has no results."""
     losses: Sequence[NodeLoss] = ()
     seconds: float = 0.0
+    has_missed: bool = False
+    """Whether a live run never came to the place of its image."""
 
     @property
     def symptoms(self) -> list[str]:
@@ -195,6 +207,8 @@ class Triage:
         self.waiting: list[Failure] = []
         self.examined: list[Failure] = []
         self.confirmed: list[Failure] = []
+        self.doubted: list[Failure] = []
+        """The failures that their live crashes did not show."""
         self.open: list[Failure] = []
         """The first image of each open failure."""
         self.portability_findings: list[Failure] = []
@@ -208,6 +222,8 @@ class Triage:
         self._live_places: dict[str, set[str]] = {}
         self._background: set[str] = set()
         """The symptoms to look past, because any restart has them."""
+        self._forgotten: set[str] = set()
+        """Those among them that only images have. A live crash at a place can still show them."""
 
     def is_full(self) -> bool:
         # If no restart leaves a cluster that serves, the images can show nothing else.
@@ -228,25 +244,61 @@ class Triage:
         """Return the failures that would be new and red, if the end of a budget has left them unconfirmed."""
         if time.monotonic() <= self.deadline and self.is_full():
             return []
+        return self.select_new(self.list_unconfirmed())
+
+    def select_new(self, failures: Iterable[Failure]) -> list[Failure]:
+        """Return the failures that would be new and red if they were confirmed, the largest loss first."""
         names = self._list_names()
-        red = (failure for failure in self.list_unconfirmed() if not failure.results.is_open)
-        return [failure for failure in red if self.would_be_red(failure) and not failure.is_among(names)]
+        red = (one for one in failures if self.would_be_red(one) and not one.results.is_open)
+        new = (one for one in red if not (one.is_among(names) or self._is_inevitable(one)))
+        return sorted(new, key=Failure.count_lost_writes, reverse=True)
+
+    def _is_inevitable(self, failure: Failure) -> bool:
+        """Return whether any image would fail in this way, because it has nothing of a protected service."""
+        if not self._may_need_memory(failure):
+            return False
+        if self._recording.doubt and get_kind(failure.symptom) in _LOSSES:
+            return True
+        usual = list_keys(self._failed_control.results) if self._failed_control else self._forgotten
+        return failure.symptom in usual and {*self.list_protected(failure.point)} <= {
+            *self._recording.fileless
+        }
+
+    def awaits_live_crash(self) -> bool:
+        return any(map(self._may_need_memory, self.select_new(self.list_unconfirmed())))
+
+    def needs_aimed_crash(self, point: Point) -> bool:
+        """Return whether a real restart must hit the point's place. Otherwise any kill will do."""
+        may_lack_pages = self._recording.lacks_mapped_pages() and not point.is_power_cut
+        return bool(self.list_protected(point) or (may_lack_pages and point.place))
 
     # --- What to check next
 
     def examine_waiting(self) -> None:
         """Examine the waiting failures that differ. A duplicate waits until its original is decided."""
-        # An image with more symptoms shows more of its bug.
-        ranked = sorted(self.waiting, key=lambda one: (one.is_posix_only, -len(list_keys(one.results))))
+        ranked = sorted(self.waiting, key=self._rank)
         for failure in ranked if self._are_images_sound else ():
             self._name(failure)
             has_room = len(self.examined) + len(self.confirmed) < self._failures_max
             is_doubted = self._has_usual_doubt(failure)
             if is_doubted or self._note_if_known(failure):
                 self.waiting.remove(failure)
-            elif has_room and not failure.is_among(self._list_names(self.examined)):
+            elif has_room and not self._has_original(failure):
                 self.waiting.remove(failure)
                 self.examined.append(failure)
+
+    def _rank(self, failure: Failure) -> tuple[bool, int, int]:
+        """More symptoms show more of a bug. A protected service's buffer explains only a small loss."""
+        lost = failure.count_lost_writes() if self._may_need_memory(failure) else 0
+        return failure.is_posix_only, -len(list_keys(failure.results)), -lost
+
+    def _has_original(self, failure: Failure) -> bool:
+        """Return whether the examined failures decide this one too. A live crash tests only its own place."""
+        alike = [one for one in self.examined if one.symptom == failure.symptom]
+        if alike and all(map(self._may_need_memory, [failure, *alike])):
+            places = {one.point.place for one in alike}.union(self._live_places.get(failure.symptom, ()))
+            return failure.point.place in places or len(places) >= _LIVE_PLACES_MAX
+        return failure.is_among(self._list_names(self.examined))
 
     def _has_usual_doubt(self, failure: Failure) -> bool:
         """Return whether the failure would only end in the doubt that an earlier one has raised."""
@@ -333,11 +385,15 @@ class Triage:
 
     def _choose_symptom(self, failure: Failure, shared: Collection[str] = ()) -> str:
         """Return the most telling symptom that neither the control nor the neighbor shares, or ""."""
-        names, foreign = self._list_names(), self._background.union(shared)
+        names, foreign = self._list_names(), (self._background - self._forgotten).union(shared)
         own = (one for one in failure.list_red_keys() if one not in foreign)
         return min(
             own,
-            key=lambda one: (bool(failure.sign) and get_kind(one) == NOT_RECOVERED, one in names),
+            key=lambda one: (
+                one in self._forgotten,
+                bool(failure.sign) and get_kind(one) == NOT_RECOVERED,
+                one in names,
+            ),
             default="",
         )
 
@@ -380,6 +436,8 @@ class Triage:
             self._learn_control(check.point, seen)
         elif failure is None:
             self._learn_first(check.point, seen)
+        elif failure not in self.list_unconfirmed():  # its symptom was confirmed at another place meanwhile
+            return
         elif check.role == "ordinary":
             self._learn_ordinary(failure, check.point, seen)
         elif check.role == "reduction":
@@ -473,10 +531,11 @@ class Triage:
                 return
             if self._are_images_sound and self._may_need_unseen_pages(failure):
                 self.examined.remove(failure)
-                self._tally.doubts[failure.symptom] = (
+                self._doubt(
+                    failure,
                     f"the failure of a kill's image ({summary}) may depend on writes through mmap that the "
                     f"journal had not seen ({', '.join(self._recording.mapped_files)}); "
-                    "--nemesis=kill:all,crash-images:power does not need them"
+                    "--nemesis=kill:all,crash-images:power does not need them",
                 )
                 return
             states = "early states" if self._are_images_sound else "last state"
@@ -497,20 +556,34 @@ class Triage:
         failure.is_genuine = True
         if not self._are_images_sound:
             self._accept_failed_control(failure, [*ours, *seen.symptoms])
+        elif self.list_protected(failure.point):
+            failure.live_summary = seen.summary
+            # The live crash is the best repeat. A power cut still needs its reduction, and a sign its proof.
+            if not (failure.point.is_power_cut or failure.symptom in self._list_names()):
+                failure.repeats.results.append("failed")
+                self._confirm(failure)
+
+    def _doubt(self, failure: Failure, why: str) -> None:
+        failure.doubt = self._tally.doubts[failure.symptom] = why
+        self.doubted.append(failure)
 
     def _doubt_memory(self, failure: Failure, summary: str, live: Observation) -> None:
         result = "did not" if live.outcome in store.KEPT else f"had another result ({live.summary})"
+        if live.has_missed and live.outcome in store.KEPT:
+            result = "never came to its place"
         self._live_places.setdefault(failure.symptom, set()).add(failure.point.place)
         hosts = ", ".join(self.list_protected(failure.point))
-        self._tally.doubts[failure.symptom] = (
+        self._doubt(
+            failure,
             f"an image failed ({summary}), but live crashes {result}. The image may only lack what {hosts} "
-            "had in memory. If a service stores all that it acknowledges in `data`, let it be crashed too"
+            "had in memory. If a service stores all that it acknowledges in `data`, let it be crashed too",
         )
         if self._are_images_sound:
             self.examined.remove(failure)
         else:
             self._are_images_sound, self._failed_control = True, None
             self._background = {*list_keys(failure.results)}
+            self._forgotten = {*self._background}
 
     def _accept_failed_control(self, control: Failure, symptoms: Collection[str]) -> None:
         """Go on with the images, although any restart gives these symptoms."""
@@ -524,16 +597,24 @@ class Triage:
         has_old_symptom = bool(failure.sign) and failure.symptom in self._list_names()
         needs_all = has_old_symptom or failure.is_posix_only
         if failure.failures >= (REPEATS if needs_all else _count_needed_repeats(failure.results)):
-            self.examined.remove(failure)
             if self.would_be_red(failure):
-                self.confirmed.append(failure)
+                self._confirm(failure)
             else:
+                self.examined.remove(failure)
                 self.portability_findings.append(failure)
                 self.known_findings = {*self.known_findings, failure.symptom}
         else:
             title = format_title(failure.symptom)
             why = f"“{title}” may be due to load: it repeated in {failure.failures} of {REPEATS}"
             self._drop(failure, why)
+
+    def _confirm(self, failure: Failure) -> None:
+        """Count the failure, and stop examining the same one at other places."""
+        self.confirmed.append(failure)
+        self.examined.remove(failure)
+        if self.list_protected(failure.point):
+            names = failure.symptom, failure.sign
+            self.examined = [one for one in self.examined if not one.is_among(names)]
 
     def _drop(self, failure: Failure, why: str) -> None:
         self.examined.remove(failure)

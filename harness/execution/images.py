@@ -110,7 +110,9 @@ def check_images(
     results, wish = checked.results, checked.run.record.plan.images
     assert wish is not None
     read_known, on_further = supervisor.read_known_failures, supervisor.on_further_failure
-    waited_seconds = 0.0
+    statistics = ImageStatistics()
+    # A user's workload may keep state in its clients, which 0.4.0 permitted without a declaration.
+    may_retry = continues_workload and ":" in checked.run.record.workload
     try:
         if supervisor.list_standings:
             results.standings = supervisor.list_standings(checked.run.record, checked.history, results, None)
@@ -139,17 +141,24 @@ def check_images(
             failures, unconfirmed = search.triage.confirmed, list[Failure]()
             try:
                 search.run(pool, seconds, say, is_thrifty=is_thrifty)
-                unconfirmed, waited_seconds = search.triage.list_overdue(), search.waited_seconds
+                unconfirmed = search.triage.select_new(
+                    [*search.triage.doubted, *search.triage.list_overdue()]
+                )
             except (NoImages, OSError, KeyboardInterrupt) as error:
                 if not failures:
-                    _keep_unconfirmed_image(
-                        next(iter(search.triage.list_unconfirmed()), None), results, directory
-                    )
-                    raise
-                if isinstance(error, KeyboardInterrupt):
+                    suspects = [*search.triage.list_unconfirmed(), *search.triage.doubted]
+                    unconfirmed = search.triage.select_new(suspects)
+                    will_retry = isinstance(error, UnsoundImages) and may_retry
+                    if isinstance(error, KeyboardInterrupt) or will_retry or not unconfirmed:
+                        _keep_unconfirmed_image(next(iter(suspects), None), results, directory)
+                        raise
+                    for failure in unconfirmed:
+                        failure.doubt = failure.doubt or str(error)
+                elif isinstance(error, KeyboardInterrupt):
                     failures[0].results = _add_interrupt(failures[0].results)
                 else:
                     failures[0].results.untested.append(f"Further crash images: {error}.")
+            statistics = _count_checks(search, table.earlier, unconfirmed)
             if not (failures or unconfirmed) and results.outcome in store.KEPT:
                 failures += search.triage.open[: _FAILURES_MAX if on_further else 1]
             with defer_ctrl_c():
@@ -165,17 +174,16 @@ def check_images(
                     )
                 checked.results.untested += recording.notes
                 table.add(search)
-                checked = replace(checked, results=_add_summary(checked.results, search, table.earlier))
+                checked = replace(checked, results=_add_summary(checked.results, search, statistics))
     except (NoImages, OSError, journal.BrokenJournal) as error:
-        # A user's workload may keep state in its clients, which 0.4.0 permitted without a declaration.
-        if isinstance(error, UnsoundImages) and continues_workload and ":" in checked.run.record.workload:
+        if isinstance(error, UnsoundImages) and may_retry:
             say("trying again without operations after the crash")
             results.untested.append(
                 f"Operations after a crash image, because with them {error}. If the workload's clients keep "
                 "state, give it `continues_after_crash = False`."
             )
             return check_images(recorder, checked, directory, supervisor, continues_workload=False)
-        results = _add_obstacle(checked.results, error, waited_seconds, is_optional=wish.is_optional)
+        results = _add_obstacle(checked.results, error, statistics, is_optional=wish.is_optional)
         return replace(checked, results=results)
     except KeyboardInterrupt:
         return replace(checked, results=_add_interrupt(checked.results))
@@ -192,10 +200,12 @@ def _list_standings(recorded: CheckedRun, supervisor: TerminalSupervisor, failur
     return supervisor.list_standings(recorded.run.record, history, failure.results, origin)
 
 
-def _add_obstacle(results: Results, error: Exception, waited_seconds: float, *, is_optional: bool) -> Results:
+def _add_obstacle(
+    results: Results, error: Exception, statistics: ImageStatistics, *, is_optional: bool
+) -> Results:
     message = f"The crash images have no verdict: {error}."
     results.untested.append(message)
-    verdict = _make_verdict(message, ImageStatistics(obstacle=str(error), waited_seconds=waited_seconds))
+    verdict = _make_verdict(message, msgspec.structs.replace(statistics, obstacle=str(error)))
     if is_optional or results.outcome in store.FAILED:
         return amend_results(results, [verdict])
     problem = ProblemRecord(kind="harness", message=message, code="no-crash-images")
@@ -234,13 +244,28 @@ def _count_repeats(failure: Failure) -> ImageStatistics:
     )
 
 
-def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> Results:
+def _count_checks(search: ImageSearch, earlier: Tally, unconfirmed: list[Failure]) -> ImageStatistics:
+    tally, counts, confirmed = search.tally, search.points.counts, search.triage.confirmed
+    new = sum(not earlier.quick[one] for one in counts) + sum(not earlier.thorough[one] for one in counts)
+    return msgspec.structs.replace(
+        _count_repeats(confirmed[0]) if confirmed else ImageStatistics(),
+        quick=tally.quick.total(),
+        thorough=tally.outcomes.total(),
+        places=len(counts),
+        waited_seconds=search.waited_seconds,
+        novelty=new / 2 / len(counts),
+        doubt=_describe_unconfirmed(unconfirmed),
+        doubted=sorted({failure.symptom for failure in unconfirmed}),
+    )
+
+
+def _add_summary(results: Results, search: ImageSearch, statistics: ImageStatistics) -> Results:
     """Say what was checked and what was not. Raises NoImages if that is too little for a pass."""
     tally, counts = search.tally, search.points.counts
-    failure = next(iter(search.triage.confirmed), None)
-    if failure is None and tally.doubts:
+    has_failure = bool(search.triage.confirmed or statistics.doubted)
+    if not has_failure and tally.doubts:
         raise NoImages(next(iter(tally.doubts.values())))
-    if failure is None and len(tally.undecided) > tally.outcomes.total():
+    if not has_failure and len(tally.undecided) > tally.outcomes.total():
         raise NoImages(f"most checks had none, the first because {tally.undecided[0]}")
     checks = tally.quick + tally.thorough
     tried = counts.keys() & checks
@@ -250,15 +275,6 @@ def _add_summary(results: Results, search: ImageSearch, earlier: Tally) -> Resul
     )
     if again := sum(count for place, count in checks.items() if place.startswith(AGAIN)):
         summary += f" In {again:,} of those starts, a recovery had been crashed again."
-    new = sum(not earlier.quick[one] for one in counts) + sum(not earlier.thorough[one] for one in counts)
-    statistics = msgspec.structs.replace(
-        _count_repeats(failure) if failure else ImageStatistics(),
-        quick=tally.quick.total(),
-        thorough=tally.outcomes.total(),
-        places=len(counts),
-        waited_seconds=search.waited_seconds,
-        novelty=new / 2 / len(counts),
-    )
     results = amend_results(results, [_make_verdict(summary, statistics)])
     results.tested.append(summary)
     if results.outcome in store.FAILED:
@@ -318,11 +334,21 @@ def _keep_unconfirmed_image(failure: Failure | None, results: Results, directory
 
 
 def _add_unconfirmed(results: Results, failures: list[Failure], directory: Path) -> Results:
-    """Keep the first of the failed images that the search had no time for, and name them all."""
+    """Keep the first of the failed images that are in doubt, and name them all."""
     _keep_unconfirmed_image(failures[0], results, directory)
-    titles = "; ".join(dict.fromkeys(format_title(failure.symptom) for failure in failures))
-    message = f"A crash image failed, and there was no time to confirm it ({titles})."
-    return amend_results(results, problems=[ProblemRecord(kind="doubt", message=message, code=UNCONFIRMED)])
+    doubt = ProblemRecord(kind="doubt", message=_describe_unconfirmed(failures), code=UNCONFIRMED)
+    return amend_results(results, problems=[doubt], note=doubt.message)
+
+
+def _describe_unconfirmed(failures: list[Failure]) -> str:
+    """Return a sentence for the first failure with each key."""
+    sentences: dict[str, str] = {}
+    for failure in failures:
+        place = f"“{failure.point.place}”" if failure.point.place else "the run's last instant"
+        why = failure.doubt or "there was no time to confirm it"
+        title = format_title(failure.symptom)
+        sentences.setdefault(failure.symptom, f"The crash image at {place} is in doubt ({title}): {why}.")
+    return " ".join(sentences.values())
 
 
 def _copy_preparations(recorded: Path, run: Path) -> None:
@@ -401,6 +427,8 @@ def _move_run(failure: Failure, recorded: Path, directory: Path) -> History:
     results.summary = results.summary.replace(str(run), str(directory))
     for problem in results.problems:
         problem.message = problem.message.replace(str(run), str(directory))
+    if failure.live_summary:
+        results.tested.append(f"A live crash under the same faults failed too: {failure.live_summary}.")
     write_repeats(directory, history, failure.symptom, failure.runs, failure.failures)
     return history
 

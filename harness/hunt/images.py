@@ -3,7 +3,8 @@
 Rules
 -----
 1. Maintenance comes first, until each operation has been recorded. It begins once there is data, and with
-   the workloads that remove data, because those give it work.
+   the workloads that remove data, because those give it work. Only an application's first "backlog" precedes
+   it, because that trial is long (`harness.hunt.backlogs`).
 2. The subject "places" repeats the route to the most places that no recording has reached.
 3. The sizes are one node and the smallest cluster: an image of few nodes is cheap, and no peer repairs what a
    lone server loses.
@@ -22,6 +23,7 @@ from splitbrain.harness.faults.kinds import KILL, MAINTENANCE, PARTITION, get_fa
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
 from splitbrain.harness.faults.plan_text import parse_plan
+from splitbrain.harness.hunt.backlogs import list_outages, plan_outage
 from splitbrain.harness.hunt.draw import Settings, draw_in_space, fix_trial, follow_route
 from splitbrain.harness.hunt.experience import TrialStatistics, count_tries
 from splitbrain.harness.hunt.places import AIMED, PlaceSearch
@@ -39,7 +41,8 @@ BUDGET_SECONDS_MIN = 180.0
 _MAIN_SECONDS = 15.0
 _CHECK_SECONDS_MIN, _CHECK_SECONDS_MAX = 30, 60
 """A trial's checks get at most a tenth of the budget, within these bounds."""
-_SUBJECTS = {MAINTENANCE.name: 3, "failover": 2, AIMED: 3, "catch-up": 1, "quiet": 0.7}
+_BACKLOG = "backlog"
+_SUBJECTS = {_BACKLOG: 4, MAINTENANCE.name: 3, "failover": 2, AIMED: 3, "catch-up": 1, "quiet": 0.7}
 """Their weights. A quiet run is for a frequent bug that any restart shows, and that fails the other runs."""
 _CLIENTS_MIN = 3
 _OPERATIONS_MAX = 4
@@ -60,14 +63,20 @@ class ImageShare:
         self._applies = (
             "nemesis" not in space.given.given and get_world_traits(space.given.world).has_processes
         )
+        self._outages = list_outages(space) if self._applies else []
         self._followed: list[Route] = []
+        self._has_drawn = bool(self.list_trials())
+        self._backlog_turns = sum(_BACKLOG in entry.plan_names for entry in self.list_trials())
+        """The backlogs that were drawn. Near the end of the budget, there is no time to run them."""
         self.refusals: list[str] = []
         """Why the draws since the last recording trial have failed."""
 
     def explain_absence(self) -> dict[str, str]:
         """Return the entry for `HuntRecord.left_out`, if later trials can have no images."""
         space, given, results = self._space, self._space.given, self._list_results()
-        is_futile = len(results) >= _FUTILE_TRIALS and all(one.obstacle for one in results)
+        has_only_obstacles = all(one.obstacle and not one.thorough for one in results)
+        is_futile = len(results) >= _FUTILE_TRIALS and has_only_obstacles and not self._lacks_backlog()
+        obstacles = "; ".join(dict.fromkeys(one.obstacle for one in results))
         reasons = {
             "it needs --world=netns and access to /dev/fuse": DISK_JOURNAL not in space.capabilities,
             "`survives` does not cover a kill of any node": not space.may_kill_callers,
@@ -77,13 +86,29 @@ class ImageShare:
             f"it needs --budget={BUDGET_SECONDS_MIN / 60:g}min": self._record.budget_seconds
             < BUDGET_SECONDS_MIN,
             **dict.fromkeys(self.refusals[_REFUSALS_MAX:], True),
-            **({results[-1].obstacle: True} if is_futile else {}),
+            obstacles: is_futile,
         }
         why = next((why for why, holds in reasons.items() if holds), None)
         return {CRASH_IMAGES.name: why} if why and self._applies else {}
 
-    def may_record(self) -> bool:
-        running = [entry for entry in self._record.entries if entry.state == "running"]
+    def is_urgent(self) -> bool:
+        """Return whether the next recording is so long that it should begin before other trials."""
+        return bool(self._outages) and not self._backlog_turns
+
+    def has_untried_recording(self) -> bool:
+        """Return whether a recording may begin that is the first, or the first with a service's outage."""
+        return (self._lacks_backlog() or not self._has_drawn) and self.may_record()
+
+    def _lacks_backlog(self) -> bool:
+        """Return whether a service has had no outage. Its callers may write files only then."""
+        return self._backlog_turns < len({outage.nodes for outage in self._outages})
+
+    def may_record(self, *, has_files: bool | None = None) -> bool:
+        """Return whether a recording may begin. `has_files` says whether any trial has left a file."""
+        has_places = any(one.places for one in self._list_results())
+        if has_files is False and not (has_places or self._lacks_backlog()):
+            return False
+        running = [entry for entry in self._record.entries if entry.state == "running" and not entry.cell]
         recordings = sum(CRASH_IMAGES.name in entry.plan_names for entry in running)
         has_room = _TRIALS_PER_RECORDING * recordings <= len(running)
         return self._applies and has_room and not self.explain_absence()
@@ -97,6 +122,7 @@ class ImageShare:
         experience: TrialStatistics,
     ) -> Trial | None:
         """Draw the next recording, or return None if it cannot run."""
+        self._has_drawn = True
         random = Random(f"{seed}/images")
         routes = places.list_unrecorded_routes(space) if places else []
         route = next((route for route in routes if route not in self._followed and _can_record(route)), None)
@@ -110,6 +136,8 @@ class ImageShare:
                 space = follow_route(
                     fix_trial(space, route.workload, route.nodes, plan, route.seconds), route
                 )
+            elif subject == _BACKLOG:
+                space = self._fix_backlog(space, images, random)
             else:
                 space = self._fix_subject(space, subject, images, random)
             settings = "all" if random.random() < _ALL_SETTINGS_CHANCE else settings
@@ -129,11 +157,14 @@ class ImageShare:
         return replace(space, given=given, highest_speed=1, read_modes={})
 
     def _choose_subject(self, space: TrialSpace, *, has_route: bool) -> str:
+        if self.is_urgent():
+            return _BACKLOG
         operations = self._count_operations(space)
         if min(operations.values(), default=1) < 0.5 and not self.refusals:  # a miss gets a second chance
             return MAINTENANCE.name
         counts = Counter(entry.plan_names[-1] for entry in self.list_trials())
         is_possible = {MAINTENANCE.name: bool(operations) and not self.refusals, AIMED: has_route}
+        counts[_BACKLOG], is_possible[_BACKLOG] = self._backlog_turns, bool(self._outages)
         subjects = [name for name in _SUBJECTS if is_possible.get(name, True)]
         return min(subjects, key=lambda name: (counts[name] + 0.5) / _SUBJECTS[name])
 
@@ -146,6 +177,14 @@ class ImageShare:
             for name in counts:
                 counts[name] += min(tries.get(f"{MAINTENANCE.name}:{name}", 0), 1 if is_checked else 0.25)
         return counts
+
+    def _fix_backlog(self, space: TrialSpace, images: PlannedFault, random: Random) -> TrialSpace:
+        outage = self._outages[self._backlog_turns % len(self._outages)]
+        self._backlog_turns += 1
+        fault, seconds = plan_outage(outage, space, self._record.budget_seconds)
+        workload = self._choose_workload(space, _BACKLOG, random)
+        largest = max(space.nodes, key=lambda count: count or 0)
+        return fix_trial(space, workload, largest, FaultPlan((fault,), images=images), seconds)
 
     def _fix_subject(
         self, space: TrialSpace, subject: str, images: PlannedFault, random: Random
@@ -205,7 +244,7 @@ def _list_sizes(space: TrialSpace) -> list[int | None]:
 
 
 def _repeat(kind: str, word: str, start: float, every: float, duration: float) -> PlannedFault:
-    times = f"start={start:.3f} every={every:.3f} duration={duration:.3f}"
+    times = f"start=~{start:.3f} every={every:.3f} duration={duration:.3f}"
     return parse_plan(f"{kind}:{word}[{times} optional=true]").faults[0]
 
 

@@ -17,7 +17,7 @@ from splitbrain.harness.night.causes import put_cause_first
 from splitbrain.harness.run.checking import check_history_and_decide_outcome, decide_outcome
 from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.records import FailureRecord
-from splitbrain.harness.verdict import Verdict
+from splitbrain.harness.verdict import Evidence, Verdict
 from splitbrain.harness.worlds.disk.cuts import Loss
 from splitbrain.harness.worlds.disk.journal import Kind
 
@@ -198,3 +198,56 @@ def test_a_portability_finding_needs_a_pass_of_the_ordinary_image(
 )
 def test_beside_a_protected_service_only_an_exit_needs_no_live_crash(failing, restart, count):
     assert len(examine(failing, {}, first=[50], restart=restart, protected={"kill": ["stub"]})) == count
+
+
+def crash_live(losses, failing_place=None, control_loss=0, **fields):
+    """Return the triage of images with these losses by place, and the places of each round of live runs."""
+    record = SimpleNamespace(nodes=["n1"])
+    recording = Recording(Path(), record, 0, 100, protected={"kill": ["sink"]}, **fields)
+    triage, rounds = Triage(recording, Signs(), Tally(), failures_max=6), []
+
+    def learn(check, lost):
+        results = build_results("")
+        if lost:
+            evidence = Evidence(kind="lost", summary="lost", details={"affected": [*range(lost)]})
+            results.verdicts = [Verdict(checker="set", valid="invalid", summary="lost", evidence=[evidence])]
+            results.outcome = "invalid"
+        triage.learn(check, Observation(Path(), results))
+
+    learn(triage.choose_check(()), control_loss)
+    for place, lost in losses.items():
+        learn(Check("first", Point("n1", 50, place=place)), lost)
+    for _ in range(5):
+        triage.examine_waiting()
+        running = []
+        while check := triage.choose_check(running):
+            running.append(check)
+        rounds.append([check.point.place for check in running])
+        for check in running:
+            learn(check, int(check.point.place == failing_place))
+    assert not triage.list_unconfirmed()
+    return triage, [*filter(None, rounds)]
+
+
+def test_the_largest_losses_get_their_live_crashes_side_by_side():
+    triage, rounds = crash_live({"a": 1, "b": 2, "c": 3, "d": 4, "e": 190}, "e")
+    assert rounds == [["e", "d", "c", "b"]]
+    assert [failure.point.place for failure in triage.confirmed] == ["e"]
+    assert not triage.select_new(triage.doubted)
+
+
+def test_a_doubt_names_the_largest_loss():
+    triage, _ = crash_live({"a": 1, "b": 190}, control_loss=1)
+    assert not triage.confirmed
+    assert triage.select_new(triage.doubted)[0].point.place == "b"
+
+
+def test_a_doubted_control_hides_no_loss_at_a_place():
+    triage, _ = crash_live({"a": 1, "b": 190}, "b", control_loss=1)
+    assert [failure.point.place for failure in triage.confirmed] == ["b"]
+
+
+@pytest.mark.parametrize(("control_loss", "is_in_doubt"), [(9, False), (0, True)])
+def test_a_service_without_files_explains_only_what_the_control_shows_too(control_loss, is_in_doubt):
+    triage, _ = crash_live({"a": 5}, control_loss=control_loss, fileless=["sink"])
+    assert bool(triage.select_new(triage.doubted)) == is_in_doubt

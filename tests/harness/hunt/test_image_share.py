@@ -1,6 +1,7 @@
 """The share of a hunt that goes to crash images."""
 
 from dataclasses import replace
+from pathlib import Path
 from statistics import mode
 from unittest.mock import Mock
 
@@ -8,6 +9,7 @@ import pytest
 
 from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.hunt import images, session
+from splitbrain.harness.hunt.backlogs import list_outages, plan_outage
 from splitbrain.harness.hunt.experience import TrialStatistics, list_fault_labels
 from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.index.hunt import format_summary, summarize
@@ -133,3 +135,35 @@ def test_images_that_passed_are_not_an_untried_fault(space):
     record = session.create_hunt_record(space, 600, 1, None)
     record.entries.append(make_entry(ImageStatistics(quick=9, thorough=3)))
     assert summarize(record).untried_faults == []
+
+
+@pytest.fixture
+def forwarder(real_processes):
+    require_fuse()
+    file = Path(__file__).parents[1] / "crash_images/forwarder.toml"
+    return build_trial_space([f"--system={file}", "--world=netns"], is_local=False)
+
+
+def test_an_application_first_records_an_outage_that_its_dependency_survives(forwarder):
+    share = hunt(forwarder, None, 0)
+    assert share.has_untried_recording() and share.may_record(has_files=False)
+    trials = hunt(forwarder, lambda workload: ImageStatistics(places=5), 3).list_trials()
+    assert trials[0].nemesis.startswith("partition[target=receiver start=~2 duration=45],crash-images")
+    assert "--time-limit=62" in trials[0].options
+    assert trials[2].nemesis.startswith("pause[target=receiver ")
+    assert [outage.kind for outage in list_outages(forwarder)] == ["partition", "pause"]
+
+
+def test_the_outage_fits_the_budget_and_the_options(forwarder):
+    def plan(budget, **options):
+        space = replace(forwarder, given=replace(forwarder.given, **options))
+        fault, seconds = plan_outage(list_outages(forwarder)[0], space, budget)
+        return fault.duration, round(seconds)
+
+    assert [plan(budget) for budget in (180, 300, 36000)] == [(27, 38), (45, 62), (120, 162)]
+    assert plan(300, time_limit=10) == plan(300, fault_duration=6) == (6, 10)
+
+
+def test_checks_without_a_verdict_turn_no_images_off(forwarder):
+    share = hunt(forwarder, lambda workload: ImageStatistics(thorough=4, obstacle="it lacks memory"), 4)
+    assert (len(share.list_trials()), share.explain_absence()) == (4, {})

@@ -1,20 +1,22 @@
-"""The live faults that confirm a failure which an image alone cannot prove."""
+"""The live crashes of 0.5.0, at system calls. `harness.crash_images.aimed_crashes` has replaced them."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 
 from msgspec.structs import replace
 
 from splitbrain.harness import assembly
 from splitbrain.harness.crash_images.points import Point, clean_path
 from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.thorough import check_live_record
 from splitbrain.harness.faults.kinds import KILL, SYSCALL
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError, Place, PlannedFault, Trigger
 from splitbrain.harness.faults.plan_text import format_plan
-from splitbrain.harness.store import TestRecord
+from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.worlds.disk.journal import Kind
 from splitbrain.harness.worlds.file_calls import classify_file
 
@@ -59,6 +61,12 @@ def build_live_record(record: TestRecord, point: Point | None, calls: Sequence[s
             assembly.build_test(live)
             return live
     return _add_fault(record, crash)
+
+
+def check_real_restart(
+    record: TestRecord, directory: Path, point: Point | None = None, calls: Sequence[str] = ()
+) -> Results:
+    return check_live_record(build_live_record(record, point, calls), directory)
 
 
 def _add_fault(record: TestRecord, fault: PlannedFault) -> TestRecord:
