@@ -7,6 +7,8 @@ from splitbrain.harness.index.night_summary import format_night_summary
 from splitbrain.harness.index.nights import read_store
 from splitbrain.harness.index.remarks import list_remarks
 from splitbrain.harness.index.view import build_night_view
+from splitbrain.harness.systems.availability import AvailabilityPromise
+from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.verdict import FINDINGS, UNTESTED
 
 
@@ -24,3 +26,11 @@ def test_an_allowed_run_is_no_kept_promise_and_its_remarks_are_shown_once(nights
         assert text.count("Finding in 2 runs") == text.count("Not tested in 2 runs") == 1
     assert "A stop lost &lt;i&gt;1" in page and "A stop lost &lt;i&gt;2" in report.write(run).read_text()
     assert [remark.label for remark in list_remarks(run.parent, [run.name], [run.name])] == ["Finding"]
+
+
+def test_the_table_of_promises_has_that_of_availability(nights):
+    run = nights.run(("set", "none", ""), "1.0", 1)
+    roles = Roles(available=AvailabilityPromise(["cache"], 10))
+    store.write(run / "test.json", replace(store.read_test_record(run), roles=roles))
+    for file in (index.update(nights.root), nights.root / "summary.md"):
+        assert "Without cache, the rest serves within 10 s." in file.read_text()
