@@ -20,6 +20,7 @@ from splitbrain.checkers._invariant.stalls import STALL
 from splitbrain.checkers.service_account import DECLINE, DOUBTED, ERROR, UNSENT, Attempts
 from splitbrain.checkers.service_record import read_periods
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.kinds.traps import RequestRecord
 from splitbrain.harness.faults.timeline import Fault, list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.exercise import is_idle, list_victims
@@ -86,6 +87,8 @@ def _explain_miss(history: History) -> str:
     for fault in list_injected_faults(history):
         if is_idle(fault):
             return "it exchanged no packet with the other services"
+        if isinstance(fault.record, RequestRecord):
+            return fault.record.untested_reason
     return ""
 
 
@@ -152,8 +155,8 @@ def _measure_damage(key: str, failures: Sequence[Failure]) -> Damage:
 
 
 def _list_unsupervised(fault: Fault, project: SetupRecord) -> list[str]:
-    """Return the crashed nodes without a restart policy. After a graceful stop, the operator starts them."""
+    """Return the crashed nodes without a restart policy. An operator follows up a stop or a move."""
     kind = fault.kind_definition
-    if not kind.kills or kind.is_graceful:
+    if not kind.kills or kind.is_graceful or kind.changes_addresses:
         return []
     return sorted(node for node in fault.nodes & project.nodes.keys() if project.nodes[node].restart == "no")

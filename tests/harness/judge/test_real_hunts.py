@@ -1,12 +1,11 @@
 """A night on a real program whose bug looks like a doubt, and on its correct twin."""
 
 import json
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.support.commands import SPLITBRAIN
+from tests.support.commands import SPLITBRAIN, run
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(600), pytest.mark.usefixtures("real_processes")]
 
@@ -26,8 +25,7 @@ def run_night(directory, variant):
     program = Path(__file__).with_name("stuck_shop.py")
     (directory / "shop.toml").write_text(f'command = "python3 {program} {{data}} {variant}"{SYSTEM}')
     (directory / "night.toml").write_text(NIGHT)
-    command = [*SPLITBRAIN, "night", "night.toml", "--json"]
-    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    done = run([*SPLITBRAIN, "night", "night.toml", "--json"], directory)
     [hunt] = json.loads(done.stdout)["hunts"]
     return done, {cell["column"]: cell for cell in hunt["checklist"]["cells"]}
 
