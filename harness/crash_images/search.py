@@ -7,7 +7,7 @@ Rules
    an exit. Every third thorough check goes to the next place in turn, because a loss may give no sign.
 3. The other checks pause while failures are examined, because they saturate the machine. They go on while
    those checks only wait for a time bound. A search for several failures examines them together after its
-   budget, so that it waits for their bounds only once.
+   budget, so that it waits for their bounds only once. A live crash takes long, and begins at once.
 4. No check begins after the budget, except for a sign of an exit that has had none, and for the triage.
    A hunt's cut-off ends those too, unless a failure awaits its live crash. While a thrifty search waits for
    its last thorough checks, which can take minutes, its quick checks go on with the untried places.
@@ -127,7 +127,7 @@ class ImageSearch:
                     self.waited_seconds = self._measure_wait(group.running.values())
                     return
                 self._is_triage_waiting = self._are_only_bounds_awaited(group.running.values())
-                if self._is_paused() or time.monotonic() >= self._deadline:
+                if self._is_paused() or time.monotonic() >= self._deadline or triage.awaits_live_crash():
                     triage.examine_waiting()
                 self._stop_spare_quick_jobs([one.job for one in group.running.values()])
                 self._start_jobs(group, pool)

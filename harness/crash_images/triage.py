@@ -219,7 +219,6 @@ class Triage:
         self._recording, self._signs, self._tally, self._failures_max = recording, signs, tally, failures_max
         self._controls, self._are_images_sound = 0, False
         self._failed_control: Failure | None = None
-        self._live_places: dict[str, set[str]] = {}
         self._background: set[str] = set()
         """The symptoms to look past, because any restart has them."""
         self._forgotten: set[str] = set()
@@ -296,15 +295,13 @@ class Triage:
         """Return whether the examined failures decide this one too. A live crash tests only its own place."""
         alike = [one for one in self.examined if one.symptom == failure.symptom]
         if alike and all(map(self._may_need_memory, [failure, *alike])):
-            places = {one.point.place for one in alike}.union(self._live_places.get(failure.symptom, ()))
-            return failure.point.place in places or len(places) >= _LIVE_PLACES_MAX
+            return not _deserves_live_crash(failure, [*alike, *self.doubted])
         return failure.is_among(self._list_names(self.examined))
 
     def _has_usual_doubt(self, failure: Failure) -> bool:
         """Return whether the failure would only end in the doubt that an earlier one has raised."""
         if self._may_need_memory(failure):
-            tried = self._live_places.get(failure.symptom, ())
-            return failure.point.place in tried or len(tried) >= _LIVE_PLACES_MAX
+            return not _deserves_live_crash(failure, self.doubted)
         return failure.symptom in self._tally.doubts and self._may_need_unseen_pages(failure)
 
     def examine_failed_control(self) -> None:
@@ -571,7 +568,6 @@ class Triage:
         result = "did not" if live.outcome in store.KEPT else f"had another result ({live.summary})"
         if live.has_missed and live.outcome in store.KEPT:
             result = "never came to its place"
-        self._live_places.setdefault(failure.symptom, set()).add(failure.point.place)
         hosts = ", ".join(self.list_protected(failure.point))
         self._doubt(
             failure,
@@ -625,6 +621,15 @@ class Triage:
         for one in (failure, *alike):
             self._tally.outcomes[one.results.outcome] -= 1
             self._tally.undecided.insert(0, why)
+
+
+def _deserves_live_crash(failure: Failure, tried: Iterable[Failure]) -> bool:
+    """Return whether the failure has a new place within the limit, or a far larger loss than those tried."""
+    alike = [one for one in tried if one.symptom == failure.symptom and one.point.place]
+    places = {one.point.place for one in alike}
+    if failure.point.place not in places and len(places) < _LIVE_PLACES_MAX:
+        return True
+    return failure.count_lost_writes() > 2 * max(map(Failure.count_lost_writes, alike))
 
 
 def _is_loss_in_power_cut(failure: Failure) -> bool:

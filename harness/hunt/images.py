@@ -41,6 +41,8 @@ BUDGET_SECONDS_MIN = 180.0
 _MAIN_SECONDS = 15.0
 _CHECK_SECONDS_MIN, _CHECK_SECONDS_MAX = 30, 60
 """A trial's checks get at most a tenth of the budget, within these bounds."""
+_BACKLOG_CHECK_SECONDS = 90
+"""Such a recording is costly, and no other has its states."""
 _BACKLOG = "backlog"
 _SUBJECTS = {_BACKLOG: 4, MAINTENANCE.name: 3, "failover": 2, AIMED: 3, "catch-up": 1, "quiet": 0.7}
 """Their weights. A quiet run is for a frequent bug that any restart shows, and that fails the other runs."""
@@ -128,6 +130,8 @@ class ImageShare:
         route = next((route for route in routes if route not in self._followed and _can_record(route)), None)
         subject = self._choose_subject(space, has_route=route is not None)
         checks = min(max(self._record.budget_seconds // 10, _CHECK_SECONDS_MIN), _CHECK_SECONDS_MAX)
+        if subject == _BACKLOG:
+            checks = _BACKLOG_CHECK_SECONDS
         images = PlannedFault(CRASH_IMAGES.name, duration=checks, is_optional=True)
         try:
             if route and subject == AIMED:

@@ -200,6 +200,15 @@ def test_beside_a_protected_service_only_an_exit_needs_no_live_crash(failing, re
     assert len(examine(failing, {}, first=[50], restart=restart, protected={"kill": ["stub"]})) == count
 
 
+def observe_loss(count):
+    results = build_results("")
+    if count:
+        evidence = Evidence(kind="lost", summary="lost", details={"affected": [*range(count)]})
+        results.verdicts = [Verdict(checker="set", valid="invalid", summary="lost", evidence=[evidence])]
+        results.outcome = "invalid"
+    return Observation(Path(), results)
+
+
 def crash_live(losses, failing_place=None, control_loss=0, **fields):
     """Return the triage of images with these losses by place, and the places of each round of live runs."""
     record = SimpleNamespace(nodes=["n1"])
@@ -207,12 +216,7 @@ def crash_live(losses, failing_place=None, control_loss=0, **fields):
     triage, rounds = Triage(recording, Signs(), Tally(), failures_max=6), []
 
     def learn(check, lost):
-        results = build_results("")
-        if lost:
-            evidence = Evidence(kind="lost", summary="lost", details={"affected": [*range(lost)]})
-            results.verdicts = [Verdict(checker="set", valid="invalid", summary="lost", evidence=[evidence])]
-            results.outcome = "invalid"
-        triage.learn(check, Observation(Path(), results))
+        triage.learn(check, observe_loss(lost))
 
     learn(triage.choose_check(()), control_loss)
     for place, lost in losses.items():
@@ -234,6 +238,14 @@ def test_the_largest_losses_get_their_live_crashes_side_by_side():
     assert rounds == [["e", "d", "c", "b"]]
     assert [failure.point.place for failure in triage.confirmed] == ["e"]
     assert not triage.select_new(triage.doubted)
+
+
+@pytest.mark.parametrize(("lost", "count"), [(2, 0), (190, 1)])
+def test_small_losses_do_not_use_up_the_live_crashes_of_a_large_one(lost, count):
+    triage, _ = crash_live(dict.fromkeys("abcd", 1))
+    triage.learn(Check("first", Point("n1", 60, place="a")), observe_loss(lost))
+    triage.examine_waiting()
+    assert len(triage.examined) == count
 
 
 def test_a_doubt_names_the_largest_loss():
