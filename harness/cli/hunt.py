@@ -25,6 +25,7 @@ from splitbrain.harness.options import (
 from splitbrain.harness.options.numbers import parse_count
 from splitbrain.harness.store import EXIT_CODES, FAILED, StoreError
 from splitbrain.harness.store import night as record
+from splitbrain.harness.store.checklist import MODES
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.location import find_default_store
 from splitbrain.harness.store.night import NightRecordWriter
@@ -41,7 +42,8 @@ def add_hunt_command(commands: Any) -> None:
     hunt = commands.add_parser(
         "hunt",
         help="search for bugs with short trials that have random workloads, faults and settings",
-        description="Search for bugs in a system: run short trials with random workloads, faults and "
+        description="Search for bugs in a system: try each ordinary fault on each service, run short "
+        "trials with random workloads, faults and "
         "settings until the time budget is spent, and list each problem once.",
         epilog="A run option that you give applies to every trial. The hunt draws the workload, nodes, "
         "concurrency, rate, nemesis, interval, fault duration, moment, time limit and settings that you "
@@ -49,6 +51,11 @@ def add_hunt_command(commands: Any) -> None:
     )
     night.add_worker_pool_options(hunt, "as many as the load and the memory allow")
     hunt.add_argument("--trials", type=parse_count, metavar="N", help="stop after N trials, or at the budget")
+    hunt.add_argument(
+        "--checklist",
+        choices=MODES,
+        help="try each ordinary fault on each service first (the default without --nemesis), only, or not",
+    )
     hunt.add_argument(
         "--resume", action="store_true", help="resume the last hunt; with --budget, also a finished one"
     )
@@ -90,7 +97,7 @@ def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[NightRecordWr
     try:
         space = build_trial_space(plan.list_trial_arguments(run), is_local=options.on is None)
         planned = session.create_hunt_record(
-            space, budget, resolve.choose_seed(run), options.trials, fallback
+            space, budget, resolve.choose_seed(run), options.trials, fallback, options.checklist
         )
     except PlanError as error:  # it may be about a fault that only the simulator lacks
         raise PlanError(" ".join([str(error), *format_fallback_notices([fallback])])) from error
@@ -105,6 +112,8 @@ def _open_hunt_to_resume(root: Path, options: argparse.Namespace) -> tuple[Night
         replace(run, store=str(find_default_store()), budget=None), "hunt"
     ):
         raise PlanError(f"--resume: the hunt has its options already, so leave out {given[0]}")
+    if options.checklist:
+        raise PlanError("--resume: the hunt has its options already, so leave out --checklist")
     directory = next(filter(record.is_hunt, record.list_nights(root)), None)
     if directory is None:
         raise PlanError(f"--resume: there is no hunt in {root}")

@@ -1,7 +1,11 @@
 """`splitbrain hunt`: a night whose entries are drawn while it goes on.
 
 space       what the trials can draw from, given the system, the world and the user's options
-trials      what the hunt does next: the least tried of its goals
+checklist   when each ordinary fault is tried on each service, before and beside the search
+columns     those faults
+cells       their trials
+callers     which services may call which
+trials      what the search does next: the least tried of its goals
 draw        from a seed to a trial, whose faults `nemesis.sampler` draws
 experience  what earlier trials mean for a draw
 places      learns the places that trials reach, and chooses those at which the next trial aims

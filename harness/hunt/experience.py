@@ -72,7 +72,10 @@ class TrialStatistics:
     """
 
     def __init__(self, entries: Sequence[EntryRecord] = ()) -> None:
-        self.trial_count = len(entries)
+        with_cells = entries
+        # A cell shows what the system is like, but its one fault is no try of the search.
+        entries = [entry for entry in entries if entry.cell is None]
+        self.trial_count = len(with_cells)
         self.slowdowns = count_speed_factor_halvings(entries)
         """How often the highest speed is halved, because faster trials came to no verdict."""
         self.may_speed_up = not is_awaiting_first_result(entries)
@@ -96,12 +99,12 @@ class TrialStatistics:
         self._effective: Counter[str] = Counter()
         self._idle: Counter[str] = Counter()
         """The number of trials in which each kind of fault had no effect."""
-        files = {run.trial.has_files for entry in entries for run in entry.runs if run.trial} - {None}
+        files = {run.trial.has_files for entry in with_cells for run in entry.runs if run.trial} - {None}
         self.has_files = any(files) if files else None
         """Whether the nodes write to their data directories; None until a trial has shown it."""
         self.loads = {
             entry.workload: run.trial.load
-            for entry in entries
+            for entry in with_cells
             for run in entry.runs
             if run.trial and run.trial.load
         }
@@ -113,7 +116,7 @@ class TrialStatistics:
             for entry in entries
             for run in entry.trial_runs
         )
-        self.has_checked_trials = any(entry.trial_runs for entry in entries)
+        self.has_checked_trials = any(entry.trial_runs for entry in with_cells)
         known: set[str] = set()
         for entry in entries:
             plan = read_plan(entry)

@@ -32,7 +32,9 @@ def create_hunt_records(plan: Plan, seed: int) -> list[NightRecord]:
         try:
             space = build_trial_space(hunt.options, is_local=False)
             records.append(
-                session.create_hunt_record(space, hunt.budget_seconds, seed, hunt.trials_max, hunt.fallback)
+                session.create_hunt_record(
+                    space, hunt.budget_seconds, seed, hunt.trials_max, hunt.fallback, hunt.checklist
+                )
             )
         except (PlanError, WrongOption, UnknownName, SetupError) as error:
             raise PlanError(f"{plan.record.path}: [[hunts]] number {hunt.number}: {error}") from error

@@ -43,13 +43,14 @@ class StartFailureDetector:
         # A system rejects a setting by exiting. A start that is only slow may be due to a busy machine.
         is_slow = any(run.trial is not None and SLOW_START in run.trial.problems for run in ended.runs)
         is_rejected = is_systems_fault and not is_slow
-        if (is_rejected or ended.state == "skipped") and ended is entries[1]:
+        with_settings = find_trial_with_all_settings(self._record)
+        if (is_rejected or ended.state == "skipped") and ended is with_settings:
             self._suspects_settings = bool(
                 _get_arguments_for_option(ended, "setting") - _get_arguments_for_option(entries[0], "setting")
             )
-        if self._suspects_settings and entries[0].state != "running":
+        if with_settings and self._suspects_settings and entries[0].state != "running":
             what = f"{ended.system} starts, but not with the settings of its search space"
-            raise HuntAborted(_describe_start_failure(what, entries[1]))
+            raise HuntAborted(_describe_start_failure(what, with_settings))
         if why is not None and _get_arguments_for_option(ended, "speed") != _get_arguments_for_option(
             entries[0], "speed"
         ):
@@ -58,6 +59,11 @@ class StartFailureDetector:
         if self._in_a_row >= IN_A_ROW_MAX and not self._suspects_settings:
             what = "did not start" if is_systems_fault else "could not run"
             raise HuntAborted(_describe_start_failure(f"{IN_A_ROW_MAX} trials in a row {what}", ended))
+
+
+def find_trial_with_all_settings(record: NightRecord) -> EntryRecord | None:
+    """Return the search's first trial after the hunt's first one, if it has been drawn."""
+    return next((entry for entry in record.entries[1:] if entry.cell is None), None)
 
 
 def _get_start_failure_reason(entry: EntryRecord) -> str | None:

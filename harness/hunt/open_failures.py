@@ -53,6 +53,13 @@ class OpenFailureShare:
     def narrow(self, space: TrialSpace) -> TrialSpace:
         """Return the space without the workloads that fail without faults, unless a probe is due."""
         barred = [kept for kept in self._open if not all(kept.needs) and not self._may_probe(kept, 0.0)]
+        return self._drop_workloads(space, barred)
+
+    def drop_failing_workloads(self, space: TrialSpace) -> TrialSpace:
+        """Return the space without the workloads that fail without faults, if it has others."""
+        return self._drop_workloads(space, [kept for kept in self._open if not all(kept.needs)])
+
+    def _drop_workloads(self, space: TrialSpace, barred: list[KeptRecord]) -> TrialSpace:
         free = [name for name in space.workloads if not any(self._is_exposed(name, kept) for kept in barred)]
         return dataclasses.replace(space, workloads=free) if barred and free else space
 

@@ -102,6 +102,12 @@ class Aim:
     faults: Sequence[PlannedFault]
 
 
+def drop_places(entry: EntryRecord) -> None:
+    """Remove the places from a trial's record, which they would make large."""
+    for trial in (run.trial for run in entry.runs if run.trial):
+        trial.reached, trial.hit, trial.tried = [], [], []
+
+
 class PlaceSearch:
     """A hunt's view of the stored table. If the file is unusable, it warns once and learns in memory."""
 
@@ -128,7 +134,8 @@ class PlaceSearch:
     def learn(self, entry: EntryRecord) -> None:
         """Move the places of a trial that has ended from its record into the table."""
         trials = [run.trial for run in entry.runs if run.trial]
-        if self._kinds and trials and (trials[0].reached or AIMED in entry.plan_names):
+        has_places = trials and (trials[0].reached or AIMED in entry.plan_names)
+        if self._kinds and has_places and entry.cell is None:  # a cell is too slow and too light for a route
             if self._path is not None:
                 try:
                     with places.edit_table(self._path) as table:
@@ -141,8 +148,7 @@ class PlaceSearch:
                 self._add_trial(self.table, entry)
             assert self._record.hunt is not None
             self._record.hunt.places = self.summarize()
-        for trial in trials:
-            trial.reached, trial.hit, trial.tried = [], [], []
+        drop_places(entry)
 
     def draw_trial(
         self, space: TrialSpace, seed: int, settings: Settings, experience: TrialStatistics

@@ -13,20 +13,24 @@ from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.hunt import durability, trials
+from splitbrain.harness.hunt.checklist import Checklist, create_checklist_record, read_last_tried
 from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.obstacles import StartFailureDetector
-from splitbrain.harness.hunt.places import PlaceSearch
+from splitbrain.harness.hunt.places import PlaceSearch, drop_places
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
 from splitbrain.harness.index.failures import FailureGroup
 from splitbrain.harness.index.problems import list_problems
 from splitbrain.harness.keeping.sightings import publish_sightings
 from splitbrain.harness.night.creation import read_kept_failures
+from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.night.work import create_trial_pool
 from splitbrain.harness.options import stored
+from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.report.issue import write_issue
 from splitbrain.harness.report.issue_files import find_issue
+from splitbrain.harness.store.checklist import Mode
 from splitbrain.harness.store.fallback import format_fallback_notices
 from splitbrain.harness.store.night import OUT_OF_TIME, HuntRecord, NightRecord, NightRecordWriter, PlanRecord
 from splitbrain.harness.workers.local import LocalPool
@@ -37,7 +41,12 @@ _INDEX_SECONDS = 30.0
 
 
 def create_hunt_record(
-    space: TrialSpace, budget_seconds: float, seed: int, trials_max: int | None, fallback: str = ""
+    space: TrialSpace,
+    budget_seconds: float,
+    seed: int,
+    trials_max: int | None,
+    fallback: str = "",
+    checklist: Mode | None = None,
 ) -> NightRecord:
     """Return the record of a hunt that has not begun. Raises PlanError if no trial can be drawn."""
     trials.draw_trial(space, seed)
@@ -47,7 +56,13 @@ def create_hunt_record(
         budget_seconds=budget_seconds,
         versions=store.collect_versions(),
         entries=[],
-        hunt=HuntRecord(options=list(space.fixed), seed=seed, trials_max=trials_max, fallback=fallback),
+        hunt=HuntRecord(
+            options=list(space.fixed),
+            seed=seed,
+            trials_max=trials_max,
+            fallback=fallback,
+            checklist=create_checklist_record(space, checklist),
+        ),
         kept=read_kept_failures([space.given.system]),
     )
 
@@ -69,35 +84,53 @@ def run_hunt(
     hunt.events = dict(space.events)
     images = ImageShare(space, record)
     _record_choices(record, space, images)
+    checklist = Checklist(
+        space, record, read_last_tried(root, hunt) if hunt.checklist else {}, images.is_urgent
+    )
+    if hunt.checklist and not hunt.has_search and all(cell.reason for cell in hunt.checklist.cells):
+        raise PlanError(f"no cell of the checklist can be tested: {hunt.checklist.cells[0].reason}")
     with ExitStack() as stack:
         if isinstance(machines, LocalPool):
             machines = stack.enter_context(closing(create_trial_pool(space.workloads, machines.jobs)))
             stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
         places = PlaceSearch(space, record, root, print_line)
-        drawn, progress = (
-            trials.generate_trials(space, record, places, images),
-            _ProgressPrinter(record, print_line),
-        )
+        drawn = trials.generate_trials(space, record, places, images) if hunt.has_search else None
+        progress = _ProgressPrinter(record, print_line)
         scheduler = Scheduler(
-            writer, root, machines, drawn=drawn, on_change=progress.print_new_verdicts, began=began
+            writer,
+            root,
+            machines,
+            drawn=drawn,
+            agenda=checklist,
+            on_change=progress.print_new_verdicts,
+            began=began,
         )
         budget = result.format_duration(scheduler.compute_remaining_seconds())
         print_line(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
         for notice in format_fallback_notices([hunt.fallback]):
             print_line(notice)
-        if missing := [name for name in space.left_out if name in KINDS and not KINDS[name].safety_only]:
-            print_line(f"No trial can have {', '.join(missing)}. The result says why.")
+        if cells := sum(not cell.reason for cell in hunt.checklist.cells) if hunt.checklist else 0:
+            print_line(f"The checklist has {pluralize(cells, 'cell')}, each with one fault on one service.")
+        missing = [name for name in space.left_out if name in KINDS and not KINDS[name].safety_only]
+        if missing and hunt.has_search:
+            subject = "No trial of the search" if cells else "No trial"
+            print_line(f"{subject} can have {', '.join(missing)}. The result says why.")
         obstacles, indexed = StartFailureDetector(record), time.monotonic()
         stack.callback(_write_issues, record, root, print_line)
         for entry in stack.enter_context(closing(scheduler.run_entries())):
-            places.learn(entry)
+            if scheduler.has_ended_before(entry):
+                drop_places(entry)
+            else:
+                places.learn(entry)
+                checklist.learn(entry)
             for names, why in _record_choices(record, space, images).items():
                 print_line(f"Later trials leave out {names}: {why}")
             if scheduler.compute_remaining_seconds() > 0 and entry.reason_code != OUT_OF_TIME:
                 obstacles.record_trial_or_abort(entry)
             if scheduler.compute_remaining_seconds() <= 0:
                 continue  # the scheduler updates the index once, after the last trial
-            if entry.trial_runs[1:] or entry.failed_image or time.monotonic() - indexed > _INDEX_SECONDS:
+            has_news = entry.trial_runs[1:] or entry.unfinished_causes or entry.failed_image
+            if has_news or time.monotonic() - indexed > _INDEX_SECONDS:
                 index.update_or_print_error(root, sys.stdout)
                 indexed = time.monotonic()
 
@@ -138,6 +171,9 @@ def _record_choices(record: NightRecord, space: TrialSpace, images: ImageShare) 
     """Store what later trials can draw, and what is left out. Return what is newly futile, with reasons."""
     hunt = record.hunt
     assert hunt is not None
+    if not hunt.has_search:
+        hunt.features, hunt.events = {"workloads": [*space.workloads]}, {}
+        return {}
     experience = trials.collect_experience(record)
     futile = space.explain_futile_kinds(experience)
     if (seconds := space.estimate_failover_seconds(experience)) > space.fault_seconds:

@@ -26,6 +26,7 @@ from splitbrain.harness.faults.kinds import (
 )
 from splitbrain.harness.faults.survival import Survival
 from splitbrain.harness.hunt import speed
+from splitbrain.harness.hunt.callers import map_callers
 from splitbrain.harness.hunt.experience import FUTILE_TRIALS, TrialStatistics
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import (
@@ -133,6 +134,8 @@ class TrialSpace:
     """The exemptions that limit the age of a lost write, each with its workload."""
     available_workloads: Collection[str] = ()
     """The workloads that the user's system promises to serve while nodes are away."""
+    callers: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The services that others may call, each with those callers. The likeliest dependency comes first."""
 
     def estimate_failover_seconds(self, experience: TrialStatistics) -> float:
         """Return `fault_seconds`, or more if a system file's majority served nothing during such faults."""
@@ -356,6 +359,7 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
             for name in _list_unavailable_operations(system, sized.options)
         },
         services=map_services(test.nodes, test.options.roles),
+        callers=map_callers(largest, test),
         survival=survival,
         available_workloads=[name for name in promises if _needs_long_absences(system, test.options, name)],
         bounded_losses=[

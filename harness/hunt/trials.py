@@ -12,8 +12,8 @@ Rules
 2. A goal loses its turn if its trial cannot be drawn, does not fit the budget, or would repeat an open
    failure (`harness.hunt.open_failures`).
 3. A goal slows down while its trials only repeat known failures, or once its places have been tried.
-4. The first trial has no drawn setting, and the second has all. So a system that does not start and a
-   search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
+4. The first trial has no drawn setting, and the search's next one has all. So a system that does not start and
+   a search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from splitbrain.harness.hunt.draw import pool_faults as pool_faults
 from splitbrain.harness.hunt.durability import OLD_WRITES, draw_durability_trial, list_late_faults
 from splitbrain.harness.hunt.experience import TrialStatistics, count_tries
 from splitbrain.harness.hunt.images import ImageShare
+from splitbrain.harness.hunt.obstacles import find_trial_with_all_settings
 from splitbrain.harness.hunt.open_failures import OpenFailureShare
 from splitbrain.harness.hunt.places import AIMED, PlaceSearch
 from splitbrain.harness.hunt.requests import REQUESTS, draw_request_trial, has_fresh_requests
@@ -116,7 +117,7 @@ def generate_trials(
         usable = open_failures.narrow(space.narrow(experience))
         seed = Random(f"{hunt.seed}/trial/{hunt.drawn}").getrandbits(31)
         hunt.drawn += 1
-        settings: Settings = "none" if number == 0 else "all" if number == 1 else "some"
+        settings = _choose_settings(space, record)
         goals = _list_fault_goals(usable, experience, hunt.seed)
         if places and places.aims_at_requests and not experience.has_only_missed(REQUEST.name):
             is_fresh = has_fresh_requests(usable, places, record)
@@ -137,8 +138,15 @@ def generate_trials(
             offered_workloads.add(trial.entry.workload)
             if admitted := open_failures.admit(trial):
                 yield admitted
-        if not any(goal.name in count_tries(entry) for entry in record.entries[number:]):
+        if not any(goal.name in count_tries(entry) for entry in record.entries[number:] if not entry.cell):
             lost_turns.append((number, goal.name))
+
+
+def _choose_settings(space: TrialSpace, record: NightRecord) -> Settings:
+    if not record.entries:
+        return "none"
+    is_needless = record.entries[0].cell is not None and not space.settings
+    return "some" if is_needless or find_trial_with_all_settings(record) else "all"
 
 
 def _list_fault_goals(space: TrialSpace, experience: TrialStatistics, hunt_seed: int) -> list[Goal]:

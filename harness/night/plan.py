@@ -18,6 +18,7 @@
     [[hunts]]                        # a hunt for every combination; hunts come before the runs
     system = ["etcd", "nats"]
     budget = "30min"                 # for each hunt
+    checklist = "only"               # or "first", the default, or "off"
 
 Rules
 -----
@@ -66,6 +67,7 @@ from splitbrain.harness.options import (
 from splitbrain.harness.options.fault_plans import describe_with_plan_line, read_plan_text
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.simulation.topologies import DRAWABLE_FIELDS
+from splitbrain.harness.store.checklist import MODES, Mode
 from splitbrain.harness.store.night import EntryRecord, PlanRecord
 from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.terminal import make_printable
@@ -122,6 +124,7 @@ class PlannedHunt:
     """As the user gave it. If it is a file, `options` has its text."""
     fallback: str = ""
     """`HuntRecord.fallback`."""
+    checklist: Mode | None = None
 
 
 @dataclass(frozen=True)
@@ -354,9 +357,13 @@ def _list_hunts(tables: Any, override_arguments: Sequence[str], directory: Path)
     for number, table in enumerate(tables, 1):
         try:
             budget, trials = parse_duration(table.get("budget", HUNT_BUDGET)), _get_count(table, "trials")
-            for options in _expand_table(table, ["budget", "trials"], override_arguments, directory, "hunt"):
+            checklist = table.get("checklist")
+            if checklist not in (None, *MODES):
+                raise PlanError(f'checklist: must be "first", "only" or "off", not {checklist!r}')
+            own_keys = ["budget", "trials", "checklist"]
+            for options in _expand_table(table, own_keys, override_arguments, directory, "hunt"):
                 words, fallback = list_trial_arguments(options), check_hunt_fallback(options)
-                hunts.append(PlannedHunt(number, words, budget, trials, options.nemesis, fallback))
+                hunts.append(PlannedHunt(number, words, budget, trials, options.nemesis, fallback, checklist))
         except (PlanError, WrongOption, UnknownName) as error:
             raise PlanError(f"[[hunts]] number {number}: {error}") from error
     return hunts

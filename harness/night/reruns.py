@@ -8,7 +8,8 @@ Rules
    fit into that share and into the hunt's budget. One that is too long gives way to a shorter one.
 3. A cause leaves up to a third of the remaining share to later causes, and less as the hunt nears its end.
    Only its first rerun may use that reserve.
-4. If no script can express a trial, its seed is rerun until it fails, with all its faults.
+4. If no script can express a trial, its seed is rerun until it fails, with all its faults. So is that of a
+   cell with one fault.
 5. A rerun that has missed a fault is tried once more without waiting for it. What it waited for, such as a
    line in a log, may have come from the faults that were left out.
 6. A control repeats the trial without faults, because a mistake in the system's description looks like a bug.
@@ -85,12 +86,17 @@ class Confirmation:
     def _record(self) -> TestRecord:
         return self.runs.build_record(RunRequest())
 
+    def postpone(self, keys: Sequence[str]) -> None:
+        """Record that these failures have yet to be confirmed."""
+        trial = self._entry.trial_runs[0].trial
+        self._entry.fault_count = sum(trial.faults.values()) if trial else 0
+        self._entry.unfinished_causes = [*keys]
+
     def confirm(self, keys: Sequence[str]) -> None:
         """Confirm these failures, and write their counts into the reports. Raises the errors of a run."""
         entry = self._entry
         first = entry.trial_runs[0]
-        entry.fault_count = sum(first.trial.faults.values()) if first.trial else 0
-        entry.unfinished_causes = [*keys]
+        self.postpone(keys)
         steps = [self._run_control, self._narrow_all]
         if self.runs.seconds_left < _LATE_TRIALS * (first.seconds or 0.0):
             steps.reverse()
@@ -191,7 +197,9 @@ class Confirmation:
         return replace(identify_fault_set(rerun.scenario), size=len(rerun.faults))  # a long script has copies
 
     def _create_builder(self, cause: str) -> RerunBuilder | None:
-        """Return None if only the seed can repeat the trial."""
+        """Return None if only the seed can repeat the trial, or if it has no fault to spare."""
+        if self._entry.cell is not None and self._entry.fault_count <= 1:
+            return None
         first = self._entry.trial_runs[0]
         assert first.trial is not None
         failure = next((one for one in first.trial.failures if one.symptom == cause), None)

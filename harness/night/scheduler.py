@@ -16,6 +16,7 @@ Rules
 6. A hunt's entries are drawn one at a time, whenever no planned entry fits in the remaining time.
 7. If the pool gives up a worker that has stalled, its run is `unknown`, and the night goes on.
 8. A hunt's trials are cut off soon after its budget (`harness.workers.cutoff`). A night's runs are finished.
+9. A failed trial gives up its worker while cells or recordings are untried. Its reruns get another one later.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from multiprocessing import connection
 from pathlib import Path
-from typing import TextIO
+from typing import Protocol, TextIO
 
 from splitbrain.harness import index, store
 from splitbrain.harness.faults.kinds.images import DEFAULT_SECONDS
@@ -79,6 +80,16 @@ _SAVE_SPACING = 100
 """The time between two saves of a hunt's record, in units of the processor time that the last one took."""
 
 
+class Agenda(Protocol):
+    """The trials that a hunt has beside those that it draws. `seconds` is the longest main phase that fits."""
+
+    def choose_cell(self, seconds: float, *, has_search: bool) -> plan.Trial | None: ...
+
+    def has_room(self, seconds: float) -> bool: ...
+
+    def has_untried_work(self, seconds: float, *, has_search: bool) -> bool: ...
+
+
 class Scheduler:
     """The scheduler that runs a night's plan entries in worker processes.
 
@@ -94,6 +105,7 @@ class Scheduler:
         machines: WorkerPool,
         *,
         drawn: Iterator[plan.Trial] | None = None,
+        agenda: Agenda | None = None,
         on_change: Callable[[int], None] = lambda number: None,
         began: float | None = None,
     ) -> None:
@@ -102,7 +114,10 @@ class Scheduler:
         For a hunt, `drawn` supplies the random trials. `on_change` is called with an entry's index whenever
         that entry changes. `began` is when the command started, by `time.monotonic`.
         """
-        self._drawn = drawn
+        self._drawn, self._agenda = drawn, agenda
+        self._deferring: set[int] = set()
+        """The trials whose worker leaves the reruns for later, until those begin."""
+        self._confirming: set[int] = set()
         self._on_change = on_change
         self.record = writer.record
         if writer.is_resumed and self.record.hunt is None:
@@ -167,6 +182,10 @@ class Scheduler:
         """Return the running entries."""
         return [self.record.entries[number] for number in self._workers]
 
+    def has_ended_before(self, entry: EntryRecord) -> bool:
+        """Return whether an entry is yielded for the second time, after its deferred reruns."""
+        return any(self.record.entries[number] is entry for number in self._confirming)
+
     def _compute_spent_seconds(self) -> float:
         return self._spent_before + time.monotonic() - self._began
 
@@ -213,7 +232,13 @@ class Scheduler:
                     f"{self._root}: only {free >> 20} MB are free ({needed} MB needed), too few for "
                     "another run"
                 )
-            entry.state = "running"
+            state_before, entry.state = entry.state, "running"
+            if number in self._deferring:
+                self._deferring.remove(number)
+                self._confirming.add(number)
+            defers_reruns = number not in self._confirming and self._has_untried_work()
+            if defers_reruns and isinstance(self._machines, LocalPool):
+                self._deferring.add(number)
             self._save_after_entry_change(entry)
             output = self._writer.folder / "output" / f"{number}.txt"
             turns = None if isinstance(self._machines, LocalPool) else self._demands[number].image_turns
@@ -223,7 +248,9 @@ class Scheduler:
                 seconds=self.compute_remaining_seconds(),
                 overtime_seconds=self._overtime_seconds,
                 trial=self._build_trial_context(entry.workload),
-                options=self._demands[number].options,
+                # A cross-check may have changed the faults of a trial that has run.
+                options=None if number in self._confirming else self._demands[number].options,
+                defers_reruns=defers_reruns,
                 workers=workers,
                 # A night's other entries would take a saturated machine for a system's failure.
                 has_fixed_jobs=self.record.hunt is None or getattr(self._machines, "jobs", None) is not None,
@@ -235,11 +262,11 @@ class Scheduler:
                 with defer_ctrl_c():
                     self._workers[number] = self._machines.start_worker(job, output)
             except OSError as error:
-                entry.state = "planned"
+                entry.state = state_before
                 raise store.make_unwritable_error(output, error) from error
             except BaseException:
                 if number not in self._workers:
-                    entry.state = "planned"
+                    entry.state = state_before
                 raise
         return bool(self._workers)
 
@@ -263,6 +290,40 @@ class Scheduler:
             and demand.seconds <= self.compute_remaining_seconds()
         ]
 
+    def _find_further_work(self) -> list[int]:
+        """Return the index of a hunt's next cell, of a trial whose reruns are due, or of a drawn trial."""
+        if self._agenda is None:
+            return self._draw_and_append_trial()
+        seconds, has_search = self._compute_room_seconds(), self._drawn is not None
+        if cell := self._agenda.choose_cell(seconds, has_search=has_search):
+            demand = _EntryRequirements.from_entry(
+                cell.entry, cell.options, self._estimate_overhead_seconds()
+            )
+            return [self._append_trial(cell.entry, demand)]
+        if not self._agenda.has_room(seconds):
+            return []
+        found = self._list_due_reruns() or self._draw_and_append_trial()
+        return self._find_further_work() if has_search and not found else found
+
+    def _compute_room_seconds(self) -> float:
+        return self.compute_remaining_seconds() - self._estimate_overhead_seconds()
+
+    def _has_untried_work(self) -> bool:
+        return self._agenda is not None and self._agenda.has_untried_work(
+            self._compute_room_seconds(), has_search=self._drawn is not None
+        )
+
+    def _list_due_reruns(self) -> list[int]:
+        ended = sorted(self._deferring.difference(self._workers))
+        due = [number for number in ended if self.record.entries[number].unfinished_causes]
+        return due if due and self.compute_remaining_seconds() > 0 and not self._has_untried_work() else []
+
+    def _append_trial(self, entry: EntryRecord, demand: _EntryRequirements) -> int:
+        self._demands[number := len(self.record.entries)] = demand
+        entry.fallback = self.record.hunt.fallback if self.record.hunt else ""
+        self.record.entries.append(entry)
+        return number
+
     def _draw_and_append_trial(self) -> list[int]:
         """Draw random trials until one fits in the remaining time, and append that trial to the hunt's
         entries.
@@ -273,10 +334,7 @@ class Scheduler:
         for entry, options in itertools.islice(self._drawn or (), _DRAWS_MAX):
             demand = _EntryRequirements.from_entry(entry, options, self._estimate_overhead_seconds())
             if demand.seconds <= self.compute_remaining_seconds():
-                self._demands[number := len(self.record.entries)] = demand
-                entry.fallback = self.record.hunt.fallback if self.record.hunt else ""
-                self.record.entries.append(entry)
-                return [number]
+                return [self._append_trial(entry, demand)]
         self._drawn = None
         return []
 
@@ -293,7 +351,7 @@ class Scheduler:
     def _choose_next_entry(self) -> int | None:
         """Return the index of the plan entry to start next, or None if no entry can start now."""
         taken = {place for number in self._workers for place in self._demands[number].places}
-        in_time = self._list_entries_that_fit_budget() or self._draw_and_append_trial()
+        in_time = self._list_entries_that_fit_budget() or self._find_further_work()
         possible = [number for number in in_time if taken.isdisjoint(self._demands[number].places)]
         simulated = {get_world_traits(entry.world).is_simulated for entry in self.list_running_entries()}
 

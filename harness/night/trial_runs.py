@@ -4,7 +4,8 @@ Rules
 -----
 1. Only a run that shows something new gets a report, and only the first with a new cause keeps its nodes'
    disks. A run that passes keeps only its records, unless it is among the first with an error in a log.
-   A run that is ended while work is missing or a service is down keeps everything.
+   A run that is ended while work is missing or a service is down keeps everything. A cell always has a
+   report, and keeps its history and logs.
 2. A set-up that fails is tried again, because nodes that start together can race.
 3. A hunt stops second tries (`harness.second_try`) after `_VAIN_SHARINGS_MAX` that did not help.
 4. An open failure is never a new cause, explains no other key, and gets no long wait.
@@ -27,6 +28,7 @@ from splitbrain.harness.execution import (
 )
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.history import History
+from splitbrain.harness.judge.advisory import demote_failures
 from splitbrain.harness.night import causes, plan, trial
 from splitbrain.harness.night.context import TrialContext
 from splitbrain.harness.night.runs import EntryRuns, RunRequest
@@ -78,6 +80,13 @@ class TrialRuns(EntryRuns):
             first = self.perform(RunRequest())
         finally:
             self._add_further_images()
+        self.adopt_options(first)
+        return first
+
+    def adopt_options(self, first: RunRecord) -> None:
+        """Give later runs the load and the speed that the trial has had."""
+        if first.trial is not None and self.options.speed not in (None, 1):
+            self._needs_normal_speed = store.read_test_record(self.root / str(first.folder)).speed == 1
         if first.trial is not None and first.trial.load is not None:
             stored = store.read_test_record(self.root / str(first.folder))
             self.options = dataclasses.replace(
@@ -86,7 +95,6 @@ class TrialRuns(EntryRuns):
                 op_timeout=stored.operation_timeout,
                 time_limit=stored.time_limit,
             )
-        return first
 
     def perform(self, request: RunRequest) -> RunRecord:
         """Do the trial's next run, and repeat it if its set-up fails. Return the last attempt."""
@@ -174,8 +182,17 @@ class TrialRuns(EntryRuns):
         return self.context.vain_sharings < _VAIN_SHARINGS_MAX and super()._may_try_sharing()
 
     def _review(self, done: RunRecord, record: TestRecord, history: History, results: Results) -> bool:
-        """Add a run's failures to its results, and return whether it shows anything new to the hunt."""
         super()._review(done, record, history, results)
+        if self.entry.cell is not None and self.entry.is_advisory:
+            demote_failures(results, history, self.entry.cell.row)
+        return self._add_failures(done, record, history, results) or self._is_cell(done)
+
+    def _is_cell(self, run: RunRecord) -> bool:
+        """Return whether the checklist's table links to the run."""
+        return self.entry.cell is not None and run.role == "trial" and run.faults is None
+
+    def _add_failures(self, done: RunRecord, record: TestRecord, history: History, results: Results) -> bool:
+        """Add a run's failures to its results, and return whether it shows anything new to the hunt."""
         if results.outcome in store.KEPT and not self._count_earlier_findings(results):
             return False
         known = self.context = self.context.read_latest()
@@ -227,7 +244,10 @@ class TrialRuns(EntryRuns):
         if done.missing:
             return
         counts = self._count_earlier_findings(results)
-        if results.outcome in store.KEPT and all(count >= _RUNS_PER_LOG_FINDING for count in counts):
+        has_no_news = results.outcome in store.KEPT and all(
+            count >= _RUNS_PER_LOG_FINDING for count in counts
+        )
+        if has_no_news and not self._is_cell(done):
             trial.delete_run_files_except_records(directory)
         elif not ([done] == self.entry.trial_runs and self.list_new_causes(done)):
             trial.delete_node_data(directory)

@@ -77,6 +77,8 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     image_turns: transfer.SharedTable | None = None
     kept: Sequence[KeptRecord] = ()
     """The kept failures of the entry's system."""
+    defers_reruns: bool = False
+    """Whether untried work waits for the worker. A later job with the same entry then does the reruns."""
 
     def run(self, send_update: Callable[[EntryRecord], None]) -> None:
         with cutoff.cut_off_after(self.cutoff_seconds):
@@ -90,6 +92,10 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     @property
     def niceness(self) -> int:
         return _SIMULATED_NICENESS if get_world_traits(self.entry.world).is_simulated else 0
+
+    @property
+    def is_light(self) -> bool:
+        return self.entry.cell is not None and not get_world_traits(self.entry.world).is_simulated
 
     def is_process_reusable(self) -> bool:
         """Return False if a user's module may have kept state, or a checker that timed out still runs."""
@@ -180,17 +186,30 @@ class EntryRunner:
             reruns.repeat_seed(runs, first)
 
     def _run_trial(self, runs: TrialRuns) -> None:
+        confirmation = reruns.Confirmation(runs, partial(self._read_rerun_budget, runs))
+        if self.entry.unfinished_causes:
+            runs.adopt_options(self.entry.trial_runs[0])
+            confirmation.confirm(self.entry.unfinished_causes)
+            return
         first = runs.cross_check(runs.perform_first())
         if self.entry.failed_image:  # it has had its control and its reruns
             return
-        if (new := runs.list_new_causes(first)) and not runs.is_stopped:
-            reruns.Confirmation(runs, partial(self._read_rerun_budget, runs)).confirm(new)
+        if not (new := runs.list_new_causes(first)) or runs.is_stopped:
+            return
+        if self._job.defers_reruns and not self._job.is_remote:
+            confirmation.postpone(new)
+        else:
+            confirmation.confirm(new)
 
     def _read_rerun_budget(self, runs: TrialRuns) -> reruns.RerunBudget:
         known = runs.context.read_latest(before=self.entry.trial_runs[0].folder)
         share = reruns.BUDGET_SHARE * known.budget_seconds * self._job.workers - known.rerun_seconds
         if self._job.is_remote:  # another machine does not see what the other workers spend meanwhile
             share /= self._job.workers
+        if (
+            self._job.defers_reruns
+        ):  # on another machine, no later job has the run, so this one does the control
+            share = 0.0
         return reruns.RerunBudget(share, runs.seconds_left, known.budget_seconds)
 
 

@@ -421,6 +421,10 @@ class HuntRecord(msgspec.Struct, kw_only=True):
     checklist: ChecklistRecord | None = None
 
     @property
+    def has_search(self) -> bool:
+        return self.checklist is None or not self.checklist.is_alone
+
+    @property
     def redacted_options(self) -> list[str]:
         """The hunt's command-line options with secrets redacted, for display."""
         return list(map(redaction.redact_argument, self.options))

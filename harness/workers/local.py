@@ -18,7 +18,12 @@ from pathlib import Path
 from typing import IO, Any
 
 from splitbrain.harness.workers import capacity, child, processes
-from splitbrain.harness.workers.expectation import ORDINARY_SECONDS, SharedExpectation, create_memory
+from splitbrain.harness.workers.expectation import (
+    ORDINARY_SECONDS,
+    SharedExpectation,
+    create_memory,
+    describe_phase,
+)
 from splitbrain.harness.workers.fork_server import ForkedProcess, ForkServer
 from splitbrain.harness.workers.load import MEMORY_RESERVE_BYTES, LoadGate
 from splitbrain.harness.workers.pool import INTERRUPTED, Job
@@ -29,6 +34,8 @@ _OUTPUT_LINES = 3
 """How many of a dead worker's last lines of output are reported."""
 _REAP_SECONDS = 10.0
 """How long a killed worker is waited for. One that is stuck in the kernel may never exit."""
+_LIGHT_JOBS_PER_PLACE = 4
+_WAITING = frozenset(map(describe_phase, ("main", "recovery", "final")))
 
 
 class LocalPool:
@@ -72,12 +79,19 @@ class LocalPool:
         busy = [worker for worker in self._workers if worker.is_busy]
         setups = sum(worker.is_setting_up() for worker in busy)
         has_room = self._gate.has_spare_capacity() and self._gate.has_room_for_setup(setups)
-        wanted = len(busy) + has_room
+        wanted = len(busy) + (has_room or self._has_room_beside_light_jobs(busy))
         if self._cores and capacity.read_available_memory_bytes() >= MEMORY_RESERVE_BYTES:
             wanted = max(wanted, self._cores.count_fitting_jobs(len(busy)))
         if wanted > max(self.least, len(busy)):
             wanted = int(min(wanted, self._memory.count_fitting_jobs(len(busy))))
         return max(self.least, min(wanted, self.most))
+
+    def _has_room_beside_light_jobs(self, busy: list[LocalWorker]) -> bool:
+        """Return whether jobs that only wait hold the places that the pool has at any load."""
+        waiting = sum(worker.is_waiting() for worker in busy)
+        held = len(busy) - waiting + waiting // _LIGHT_JOBS_PER_PLACE
+        is_blocked = held < self.least <= len(busy)
+        return is_blocked and capacity.read_available_memory_bytes() >= MEMORY_RESERVE_BYTES
 
     def list_activities(self) -> list[str]:
         """Return where each running job is, such as "in the main phase"."""
@@ -133,7 +147,7 @@ class LocalWorker:
     ) -> None:
         self.process = process
         self.stdout = channel
-        self.is_busy = False
+        self.is_busy = self._is_light = False
         self._output = output
         self._jobs_left = jobs_left
         self._error: str | None = None
@@ -159,11 +173,16 @@ class LocalWorker:
         """Return whether the job's run is in its set-up, so that the load does not show its cost yet."""
         return self.expectation.read().is_setting_up
 
+    def is_waiting(self) -> bool:
+        """Return whether the job is a light one, and its run is between its set-up and its checks."""
+        return self._is_light and self.expectation.read().activity in _WAITING
+
     def start_job(self, job: Job[Any], main_module: dict[str, Any], output: Path | None = None) -> None:
         if output is not None:
             output.touch()
             self._output = output
         self.is_busy, self._has_finished_job = True, False
+        self._is_light = job.is_light
         self._jobs_left -= 1
         self._watchdog.cutoff = time.monotonic() + job.cutoff_seconds
         if job.niceness > max(0, os.getpriority(os.PRIO_PROCESS, 0)):  # only root may lower it

@@ -55,6 +55,11 @@ class Job(msgspec.Struct, Generic[Update]):
         return 0
 
     @property
+    def is_light(self) -> bool:
+        """Whether the job mostly waits after its set-up, so that several can share a busy core."""
+        return False
+
+    @property
     def cutoff_seconds(self) -> float:
         """The time from the job's start to its cut-off (`harness.workers.cutoff`)."""
         return math.inf
