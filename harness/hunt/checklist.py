@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import product
 from pathlib import Path
@@ -26,6 +26,7 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.hunt.cells import CellBuilder, Row
 from splitbrain.harness.hunt.columns import COLUMNS, CRASH, Column, compute_long_seconds
+from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.open_failures import OpenFailureShare
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.judge.cells import judge_cell
@@ -65,11 +66,11 @@ class Checklist:
         space: TrialSpace,
         record: NightRecord,
         last_tried: Mapping[Cell, float],
-        is_recording_due: Callable[[], bool] = lambda: False,
+        images: ImageShare,
     ) -> None:
         """Plan the cells into the record, if that has a checklist."""
         assert record.hunt is not None
-        self._record, self._hunt, self._is_recording_due = record, record.hunt, is_recording_due
+        self._record, self._hunt, self._images = record, record.hunt, images
         self._began = round(time.time(), 3)
         self._tasks: list[_Task] = []
         self._neighbors: defaultdict[Cell, int] = defaultdict(int)
@@ -147,13 +148,14 @@ class Checklist:
 
     def has_untried_work(self, seconds: float, *, has_search: bool) -> bool:
         """Return whether a cell or a recording waits for its first trial."""
-        return any(self._iter_untried(seconds)) or (has_search and self._is_recording_due())
+        return any(self._iter_untried(seconds)) or (has_search and self._images.has_untried_recording())
 
     def _is_search_due(self, running: Sequence[EntryRecord]) -> bool:
         entries = self._record.entries
         cells = sum(entry.cell is not None for entry in running)
         searches = len(running) - cells
-        if cells > searches and entries[-1].cell and self._is_recording_due():
+        is_urgent = self._images.is_urgent() and self._images.has_untried_recording()
+        if is_urgent and cells > searches and entries[-1].cell:
             return True
         if cells >= _CELLS_PER_SEARCH_TRIAL * (searches + 1):
             return True

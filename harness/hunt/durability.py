@@ -76,7 +76,13 @@ def _plan_late_faults(space: TrialSpace) -> Iterator[LateFault]:
             if is_exempt and victims and workload in space.workloads:
                 start = (exemption.window_seconds or 0.0) + _OLD_WRITES_SECONDS
                 duration = space.fault_seconds if exemption.after == "failover" else _CRASH_SECONDS
-                fault = PlannedFault(kind, victims, trigger=Trigger(start=start), duration=duration, times=1)
+                fault = PlannedFault(
+                    kind,
+                    victims,
+                    trigger=Trigger(start=start, is_start_movable=True),
+                    duration=duration,
+                    times=1,
+                )
                 yield LateFault(workload, fault, start + duration + _AFTER_FAULT_SECONDS)
 
 

@@ -84,9 +84,7 @@ def run_hunt(
     hunt.events = dict(space.events)
     images = ImageShare(space, record)
     _record_choices(record, space, images)
-    checklist = Checklist(
-        space, record, read_last_tried(root, hunt) if hunt.checklist else {}, images.is_urgent
-    )
+    checklist = Checklist(space, record, read_last_tried(root, hunt) if hunt.checklist else {}, images)
     if hunt.checklist and not hunt.has_search and all(cell.reason for cell in hunt.checklist.cells):
         raise PlanError(f"no cell of the checklist can be tested: {hunt.checklist.cells[0].reason}")
     with ExitStack() as stack:

@@ -12,8 +12,8 @@ Rules
 2. A goal loses its turn if its trial cannot be drawn, does not fit the budget, or would repeat an open
    failure (`harness.hunt.open_failures`).
 3. A goal slows down while its trials only repeat known failures, or once its places have been tried.
-4. The first trial has no drawn setting, and the search's next one has all. So a system that does not start and
-   a search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
+4. The first trial has no drawn setting, and the search's next one has all. So a system that does not start
+   and a search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
 """
 
 from __future__ import annotations
@@ -56,6 +56,7 @@ class Pace(NamedTuple):
     """How many goals with this pace can share a trial."""
 
 
+_URGENT = Pace(-1, 0)
 _REQUESTS = Pace(0, 1)
 _BASIC_FAULT = Pace(0.5, 10, faults_per_trial=2)
 _DURABILITY = Pace(0.75, 6)
@@ -124,8 +125,11 @@ def generate_trials(
             goals.append(Goal(REQUESTS, _REQUESTS, partial(draw_request_trial, places, record), is_fresh))
         if places and settings == "some":
             goals.append(Goal(AIMED, _PLACES, places.draw_trial, places.has_fresh_places()))
-        if images and settings == "some" and experience.has_files is not False and images.may_record():
-            goals.append(Goal(CRASH_IMAGES.name, _IMAGES, partial(images.draw_trial, places)))
+        if images and settings == "some" and images.may_record(has_files=experience.has_files):
+            # One that has lost its turn, as for lack of time, must leave room for other trials.
+            is_urgent = images.is_urgent() and (number, CRASH_IMAGES.name) not in lost_turns
+            pace = _URGENT if is_urgent else _IMAGES
+            goals.append(Goal(CRASH_IMAGES.name, pace, partial(images.draw_trial, places)))
         if late_faults := list_late_faults(usable):
             length = max(TIME_LIMIT_SECONDS, *(late.seconds for late in late_faults)) / TIME_LIMIT_SECONDS
             pace = _DURABILITY._replace(every=_DURABILITY.every * length)

@@ -24,7 +24,7 @@ from splitbrain.harness.store import KEPT, Outcome, ProblemRecord, Results
 from splitbrain.harness.store.anomalies import classify_anomalies
 from splitbrain.harness.verdict import TESTED, UNTESTED, UNTESTED_RECOVERY, Verdict
 
-_TOLERATING_RULES = ("restart-policy", "ignored-log")
+_TOLERATING_RULES = ("restart-policy", "ignored-log", restarts.EARLY_START)
 """The exemptions for what a healthy system does too. Such a problem leaves a run `valid`."""
 
 
@@ -53,6 +53,8 @@ def judge_run(
     problems = [replace(one, excuse=restarts.excuse_problem(one)) for one in problems]
     tolerated = [one for one in problems if _is_tolerated(one)]
     problems = [one for one in problems if not _is_tolerated(one)]
+    if verdicts:
+        verdicts = [*verdicts, *restarts.report_early_starts(tolerated)]
     verdicts = [cutoff.doubt_if_cut_off(verdict, problems, history) for verdict in verdicts]
     verdicts, problems = refusals.doubt_failures(history, verdicts, problems)
     if crash := resumed.find_image_crash(history):

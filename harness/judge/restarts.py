@@ -10,13 +10,18 @@ Rules
 3. Each exit is judged alone, so a later crash does not turn an excused exit into a failure.
 4. If a node exited repeatedly after the disturbance, it must then outlast `MARGIN` times the writes between
    its last two exits. Otherwise the run may have ended between two exits, and that is a doubt.
+5. A service that a fault restarts while a dependency is down may exit without such a policy, but not by a
+   fatal signal. That is a finding, if it comes back when it is started again (`harness.run.early_starts`).
 """
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
+
 from splitbrain.harness.store.exits import ExitRecord
 from splitbrain.harness.store.records import ProblemRecord
-from splitbrain.harness.verdict import Excuse
+from splitbrain.harness.verdict import FINDINGS, Excuse, Verdict
 
 STABLE_SECONDS = 5.0
 """A process that has run for so long has come back."""
@@ -24,6 +29,8 @@ MARGIN = 2
 """By what factor the time without exits must exceed the time with them."""
 MAY_GO_ON = "exits-may-go-on"
 """The name of the doubt of rule 4."""
+EARLY_START = "early-start"
+"""The name of the exemption of rule 5."""
 IGNORED = "ignored"
 """The code of a logged error that matches a pattern of `ignore`. The problem's detail is the pattern."""
 
@@ -36,8 +43,11 @@ def is_explained(exit_: ExitRecord) -> bool:
 
 def judge_exit(exit_: ExitRecord) -> Excuse | None:
     """Return why the exit does not make its run red, or None if it is a crash."""
-    if not (exit_.is_covered and exit_.is_orderly and exit_.has_come_back and is_explained(exit_)):
+    if not exit_.has_come_back:
         return None
+    if not (exit_.is_covered and exit_.is_orderly and is_explained(exit_)):
+        reason = f"It was started while {exit_.started_without} was down, and again afterwards."
+        return Excuse("exemption", EARLY_START, reason) if exit_.started_without else None
     if exit_.writes_after is not None and exit_.writes_after < MARGIN * exit_.writes_before:
         reason = (
             f"It exited repeatedly {exit_.disturbance}, and the run ended too soon to show that this stops: "
@@ -56,3 +66,21 @@ def excuse_problem(problem: ProblemRecord) -> Excuse | None:
     if not excuses or len(excuses) < len(problem.exits):
         return None
     return next((one for one in excuses if one.kind == "doubt"), excuses[0])
+
+
+def report_early_starts(tolerated: Sequence[ProblemRecord]) -> list[Verdict]:
+    """Return the verdict with the findings of rule 5, if there are any."""
+    findings = {}
+    for problem in tolerated:
+        if problem.excuse is not None and problem.excuse.rule == EARLY_START:
+            service, first = re.sub(r"-\d+$", "", problem.node or ""), problem.exits[0]
+            title = f"{service} exits if it starts without {first.started_without}"
+            cause = f": {problem.error.title}" if problem.error and problem.error.line else ""
+            findings[title] = f"{title} ({problem.status}{cause})."
+            if not first.is_covered:
+                findings[title] += (
+                    " No restart policy covers that, so splitbrain started it again after the heal."
+                )
+    summary = f"Findings, which do not fail the run: {'; '.join(findings)}."
+    verdict = Verdict(checker="starts", valid="valid", summary=summary, details={FINDINGS: findings})
+    return [verdict] if findings else []

@@ -81,7 +81,7 @@ _SAVE_SPACING = 100
 
 
 class Agenda(Protocol):
-    """The trials that a hunt has beside those that it draws. `seconds` is the longest main phase that fits."""
+    """The trials of a hunt beside those that it draws. `seconds` is the longest main phase that fits."""
 
     def choose_cell(self, seconds: float, *, has_search: bool) -> plan.Trial | None: ...
 

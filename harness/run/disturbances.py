@@ -53,6 +53,7 @@ class Disturbance(NamedTuple):
     links: frozenset[Link] = frozenset()
     isolates_own_nodes: bool = False
     is_crash: bool = False
+    keeps_down: bool = False
 
     def describe_for(self, node: str, dependencies: frozenset[str]) -> str | None:
         """Return a phrase such as "the kill of db", or None if the node's dependencies were not concerned."""
@@ -121,10 +122,33 @@ def find_last_disturbance(
     return max(begun, key=lambda one: (min(one.end, at), one.begin), default=None)
 
 
+def find_outage_at_start(
+    disturbances: Sequence[Disturbance], node: str, dependencies: frozenset[str], life: tuple[float, float]
+) -> Disturbance | None:
+    """Return the outage of dependencies during which another fault started the node's process.
+
+    `life` has the times at which the node's previous process and this one ended.
+    """
+    kills = [(kill, kill.nodes) for kill in disturbances if kill.keeps_down and kill.nodes]
+    ends = [kill.end for kill, nodes in kills if node in nodes and kill.begin <= life[0] <= kill.end]
+    if not ends:
+        return None
+    started = min(max(ends), life[1])
+    outages = (
+        kill._replace(nodes=nodes & dependencies)
+        for kill, nodes in kills
+        if node not in nodes and nodes & dependencies and kill.begin < started < kill.end
+    )
+    return max(outages, key=lambda outage: outage.end, default=None)
+
+
 def _to_disturbance(fault: Fault, begin: float, end: float) -> Disturbance:
     record = fault.record
     links = frozenset(record.cut or record.links or ())
     nodes = frozenset(filter(None, (*record.hit_nodes, *record.restarted, record.killed_leader)))
     # A fault on a request names one end of its link, and a hold may stop a node's heartbeats.
     isolates = fault.kind_definition.pauses or (isinstance(record, TrapRecord) and record.fired is not None)
-    return Disturbance(f"{fault.kind} fault", begin, end, nodes if nodes or links else None, links, isolates)
+    hit = nodes if nodes or links else None
+    return Disturbance(
+        f"{fault.kind} fault", begin, end, hit, links, isolates, keeps_down=fault.kind_definition.kills
+    )

@@ -107,7 +107,7 @@ class ExitWatch:
         timeline, now = self._tracker.timeline, self._driver.now() / 1e9
         if not self._cluster.is_process_running(node):
             self._seen_down[node] = now
-            return will_restart(self._cluster, node)
+            return will_restart(self._cluster, node) or bool(last.started_without)
         since = max(self._tracker.get_last_exit_time(node), self._seen_down.get(node, 0.0))
         if now - since >= _QUIET_SECONDS_MAX:
             return False

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -14,12 +15,13 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.judge.restarts import STABLE_SECONDS, is_explained, judge_exit
+from splitbrain.harness.judge.restarts import EARLY_START, STABLE_SECONDS, is_explained, judge_exit
 from splitbrain.harness.log_errors.causes import Cause, find_bugs, find_cause
 from splitbrain.harness.run.disturbances import (
     DependencyTimeline,
     Disturbance,
     find_last_disturbance,
+    find_outage_at_start,
     is_fatal_signal,
 )
 from splitbrain.harness.run.failed_stops import FailedStops
@@ -33,6 +35,9 @@ from splitbrain.harness.worlds import Cluster, Exit
 from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
 from splitbrain.harness.worlds.services import RestartPolicy, SupervisingCluster, Supervision
 
+_DEPENDENCY_START_SECONDS = 60.0
+"""For how long after its heal a dependency may still be too unready for its caller to start."""
+
 
 class _Crash(NamedTuple):
     exit: Exit
@@ -45,6 +50,8 @@ class _Crash(NamedTuple):
     """Whether the disturbance in `facts` is the crash of a dependency."""
     repeats: int = 0
     """How often the node had already exited by itself since the end of that disturbance."""
+    outage: Disturbance | None = None
+    """The outage behind `ExitRecord.started_without`."""
 
 
 class CrashTracker:
@@ -57,6 +64,8 @@ class CrashTracker:
         """The time in which the system has to recover. A run that ends early has no such limit."""
         self.restless: set[str] = set()
         """The nodes that were still exiting when the run gave up waiting for them."""
+        self.services: Mapping[str, str] = {}
+        """The `map_services` of the run."""
         self._secrets = secrets
         self._patterns = patterns or LogPatterns()
         self._scanner = LogScanner(self._patterns, secrets)
@@ -127,9 +136,17 @@ class CrashTracker:
         last = {one.exit.node: one for one in crashes if one.exit.node not in crashed}
         return {node: one.facts for node, one in last.items() if not one.follows_crash}
 
+    def find_missing_dependencies(self, cluster: Cluster, node: str) -> frozenset[str]:
+        """Return the nodes without which a fault made the node start, if that explains its last exit."""
+        if not self.services.get(node):
+            return frozenset()
+        outages = {crash.exit.node: crash.outage for crash in self._add_disturbances(cluster)}
+        outage = outages.get(node)
+        return outage.nodes if outage and outage.nodes else frozenset()
+
     def _add_disturbances(self, cluster: Cluster) -> list[_Crash]:
         """Return the unexpected exits, each with what had happened to the node's dependencies."""
-        if not any(one.facts.is_orderly for one in self._crashes):
+        if not any(one.facts.is_orderly or self.services.get(one.exit.node) for one in self._crashes):
             return [*self._crashes]
         disturbances, crashes = self.timeline.list_disturbances(), list[_Crash]()
         starting: dict[str, float] = {}
@@ -146,10 +163,36 @@ class CrashTracker:
                     crash = crash._replace(follows_crash=last.is_crash)
                 elif starting.get(node) == at:
                     crash = self._add_disturbance(crash, "while its dependencies were starting", 0.0, crashes)
+            if supervision is not None:
+                crash = self._add_outage_at_start(crash, supervision, disturbances, crashes)
             if judge_exit(crash.facts) is None:
                 disturbances.append(Disturbance("crash", at, at, frozenset({node}), is_crash=True))
             crashes.append(crash)
         return crashes
+
+    def _add_outage_at_start(
+        self, crash: _Crash, supervision: Supervision, disturbances: list[Disturbance], earlier: list[_Crash]
+    ) -> _Crash:
+        node, at, services = crash.exit.node, crash.facts.at, self.services
+        if crash.exit.returncode is None or is_fatal_signal(crash.exit.returncode):
+            return crash
+        others = supervision.dependencies & {
+            host for host in services if services[host] != services.get(node)
+        }
+        previous = [one for one in earlier if one.exit.node == node and one.facts.at == crash.since]
+        if previous:
+            outage, seconds = previous[-1].outage, _DEPENDENCY_START_SECONDS
+        else:
+            outage, seconds = (
+                find_outage_at_start(disturbances, node, others, (crash.since, at)),
+                STABLE_SECONDS,
+            )
+        if outage is None or at > min(
+            outage.end + seconds, self.timeline.find_first_success(node, outage.end)
+        ):
+            return crash
+        missing = " and ".join(sorted({services[host] for host in outage.nodes or ()}))
+        return crash._replace(facts=replace(crash.facts, started_without=missing), outage=outage)
 
     def _add_disturbance(self, crash: _Crash, phrase: str, end: float, earlier: list[_Crash]) -> _Crash:
         node, at = crash.exit.node, crash.facts.at
@@ -207,7 +250,7 @@ class CrashTracker:
             groups.setdefault(key, []).append(crash)
             if excuse is None:
                 crash_names |= {error.name, error.previous_name}  # only a crash's name has a handler's frame
-            elif excuse.kind == "exemption":
+            elif excuse.kind == "exemption" and excuse.rule != EARLY_START:
                 tolerated.setdefault(crash.exit.node, []).append(crash)
         for crashes in tolerated.values():
             _report_tolerated_exits(cluster, crashes, problems)

@@ -42,7 +42,7 @@ import asyncio
 import signal
 import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
@@ -59,6 +59,7 @@ from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.disk_limits import report_disk_limits
 from splitbrain.harness.run.driver import StoppedAtViolation
+from splitbrain.harness.run.early_starts import EarlyStarts
 from splitbrain.harness.run.exit_watch import ExitWatch
 from splitbrain.harness.run.exits import CrashTracker
 from splitbrain.harness.run.final_phase import HasLongFinalPhase
@@ -86,6 +87,7 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.declared import get_command_words, get_log_patterns, get_packages
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.finding_rules import FindingRules, get_finding_rules
+from splitbrain.harness.systems.options import map_services
 from splitbrain.harness.systems.readiness import is_running_or_restarting
 from splitbrain.harness.systems.waiting import note_waiting, show_waiting
 from splitbrain.harness.test import OnlineChecker, Test, get_traits
@@ -237,6 +239,7 @@ class _TestRunner:
         self.problems = Problems()
         self.collector = SecretCollector(test, directory)
         self.exits = CrashTracker(get_log_patterns(test.system), self.collector.secrets)
+        self.exits.services = map_services(test.nodes, test.options.roles)
         self.phase = ""
         self._setup_status: str | None = None
         self.errors: dict[str, str] = {}
@@ -310,8 +313,9 @@ class _TestRunner:
                 )
                 watch = ExitWatch(self.test, cluster, self.phases.driver, self.exits)
                 self.phases.after_recovery = watch.continue_workload
-                await self.phases.run(lambda: self._begin_history(cluster, speed, recorder))
-                await watch.finish()
+                with closing(EarlyStarts(self.phases.environment, self.exits)):
+                    await self.phases.run(lambda: self._begin_history(cluster, speed, recorder))
+                    await watch.finish()
                 self._measured_writes.report_missing_writes(self.test, self.problems)
             except StoppedAtViolation:
                 pass  # the violation is among the problems already

@@ -128,7 +128,7 @@ class PhaseRunner:
         self.driver = PhaseDriver(interpreter, recorder, problems, on_phase)
         self._restarts = ClientRestarts(test, cluster, self.driver)
         self._unfamiliar = lateness.UnfamiliarResponses()
-        environment = Environment(
+        self.environment = environment = Environment(
             cluster,
             test.system,
             test.options,
