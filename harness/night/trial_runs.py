@@ -233,6 +233,8 @@ class TrialRuns(EntryRuns):
     def _record_outcome(self, done: RunRecord, directory: Path, results: Results) -> None:
         done.trial = trial.collect_statistics(directory, results, self.context.events)
         done.trial.failures = results.failures
+        if self.entry.cell is not None:
+            done.trial.impact = trial.read_impact(directory, results)
         # A file describes each workload on its own, so a mistake in one must not hide a bug in another.
         if is_system_file(self.entry.system) and results.outcome in store.FAILED:
             done.trial.workload_symptoms = list_workload_symptoms(results)

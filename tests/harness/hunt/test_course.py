@@ -25,7 +25,7 @@ from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds.errors import SLOW_START
 from tests.support.night_command import last
 
-HUNT = ["hunt", "--system=memory", "--budget=1h", "--seed=3"]
+HUNT = ["hunt", "--system=memory", "--budget=1h", "--seed=3", "--checklist=off"]
 SAMPLE = Path(__file__).parents[1] / "store" / "releases" / "0.2.0" / "night.json"
 
 RUNS = itertools.count()
@@ -415,7 +415,8 @@ def test_the_stored_sample_opens_whole_and_is_extended(sample, tmp_path):
         run |= {"role": "trial", "faults": None, "trial": run["trial"] and run["trial"] | added}
     for entry in expected["entries"]:
         entry |= {"fault_count": 0, "unfinished_causes": [], "probes": [], "fallback": ""}
-    expected["hunt"] = {"places": None, "fallback": ""} | expected["hunt"]
+        entry |= {"cell": None, "is_advisory": False}
+    expected["hunt"] = {"places": None, "fallback": "", "checklist": None} | expected["hunt"]
     assert msgspec.to_builtins(store.read(sample, record.NightRecord)) == expected | {"kept": []}
     before = summarize(last(tmp_path))
     assert main(["hunt", "--resume", "--budget=1h", "--trials=1"]) == 1
