@@ -7,7 +7,7 @@ import pytest
 from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.store import calls, places
-from tests.support import visit_counter
+from tests.support import payment_retries, visit_counter
 from tests.support.commands import SPLITBRAIN, get_only_run, require_programs, run, run_test
 from tests.support.privileges import require_real_processes
 from tests.support.shop import copy_shop
@@ -87,3 +87,38 @@ def test_a_hunt_finds_the_shops_three_bugs_within_five_minutes(tmp_path):
     lines = run(hunt, copy_shop(tmp_path)).stdout.splitlines()
     failed = "".join(line for line in lines if "FAILED" in line or "Also seen as" in line)
     assert all(bug in failed for bug in ("Stale reads", "“charged”", "“shipped”")), failed
+
+
+def run_payments(directory, last_status):
+    (directory / "pay.toml").write_text(payment_retries.describe_system(last_status))
+    plan = "--nemesis=request:error:pay[start=1 duration=3]"
+    return get_only_run(run_test(directory, "--system=pay.toml", plan, "--time-limit=5"))
+
+
+def test_errors_exhaust_the_retries(tmp_path):
+    found = run_payments(tmp_path, 200)
+    assert found["outcome"] == "invalid", found
+    assert "pay answered requests with errors" in Path(found["path"], "issue.md").read_text()
+
+
+@pytest.mark.nightly
+def test_an_api_that_reports_its_exhausted_retries_passes(tmp_path):
+    assert run_payments(tmp_path, 502)["outcome"] == "valid"
+
+
+@pytest.mark.nightly
+def test_a_failure_under_errors_is_replayed_and_kept(tmp_path):
+    path = run_payments(tmp_path, 200)["path"]
+    done = run([*SPLITBRAIN, "keep", path, "--trust", "--reason=known"], tmp_path)
+    assert done.returncode == 0, done
+    [entry] = tmp_path.glob("kept-failures/*/failure.toml")
+    assert 'needs = ["request"]' in entry.read_text()
+
+
+@pytest.mark.nightly
+def test_one_fault_goes_through_the_errors_of_redis(tmp_path):
+    options = ["--system=app.toml", "--workload=counter", "--time-limit=16"]
+    found = get_only_run(run_test(tmp_path, *options, "--nemesis=request:error:redis[start=1 duration=14]"))
+    assert found["outcome"] == "valid", found
+    [fault] = list_effective_faults(History.read(Path(found["path"], "history.jsonl")))
+    assert " ".join(fault.record.sent_errors) == "LOADING BUSY MASTERDOWN MISCONF NOREPLICAS READONLY OOM"

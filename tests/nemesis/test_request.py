@@ -1,12 +1,17 @@
 """Mistakes in a `request` fault are refused before the run."""
 
+from random import Random
+from unittest.mock import Mock
+
 import pytest
 
+from splitbrain.harness.faults.kinds import RequestRecord
 from splitbrain.harness.faults.values import validate_fault_value
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.capabilities import CAPABILITIES
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import FaultTiming, NemesisError, build_package
+from splitbrain.nemesis.request import RequestNemesis, build_request_package
 
 
 @pytest.mark.parametrize(
@@ -18,6 +23,9 @@ from splitbrain.nemesis import FaultTiming, NemesisError, build_package
         ('request:kill-caller[at="request:* from client"]', CAPABILITIES, "cannot be killed"),
         ('kill[at="request:GET"]', CAPABILITIES, "use the kind request"),
         ("request[name=a],request:n1[during=a]", CAPABILITIES, "cannot overlap"),
+        ("request:503", CAPABILITIES, "as in request:error:503"),
+        ("request:error:500", CAPABILITIES, "there are 503, 429, unblocked"),
+        ("request:error", Sim.capabilities, "netns or docker"),
         ("request", Sim.capabilities, "netns or docker"),
     ],
 )
@@ -40,3 +48,41 @@ def test_an_application_is_offered_each_service_once_and_no_leader(plan):
 def test_a_script_with_an_unknown_action_is_refused():
     value = {"nodes": ["n1"], "action": "drop", "place": "GET"}
     assert "no action 'drop'" in validate_fault_value("start-request", value, ["n1"])
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"errors": ["500"]}, "no error '500'"),
+        ({"round_seconds": 0}, "round_seconds"),
+        ({"action": "reset", "errors": ["503"]}, "only the action error"),
+    ],
+)
+def test_a_script_with_wrong_errors_is_refused(fields, reason):
+    value = {"nodes": ["n1"], "action": "error", "place": "*"}
+    assert not validate_fault_value("start-request", value, ["n1"])
+    assert reason in validate_fault_value("start-request", value | fields, ["n1"])
+
+
+def test_a_plain_request_keeps_the_actions_of_its_seed(monkeypatch):
+    monkeypatch.setattr("splitbrain.nemesis.request.RequestNemesis", nemesis := Mock(wraps=RequestNemesis))
+    build_request_package(2, FaultTiming(60, nodes=("n1", "n2")), Random(1), frozenset())
+    released = Random(1).sample(["lose-response", "delay", "reset", "kill-caller"], 4)
+    assert nemesis.call_args.args[0] == released
+
+
+@pytest.mark.parametrize(
+    ("stop", "reason"),
+    [
+        (
+            {"other_protocols": {"db": [5432]}},
+            "db speaks TLS, or neither HTTP/1 nor Redis's protocol, on port 5432",
+        ),
+        ({"called": ["db"]}, "no request to db could get OOM"),
+        ({}, "no other service or client library called db"),
+    ],
+)
+def test_errors_that_missed_are_not_tested(stop, reason):
+    start = {"nodes": ["db"], "action": "error", "place": "*", "errors": ["OOM"]}
+    record = RequestRecord.decode({**start, "fired": {}, **stop})
+    assert RequestRecord.explain_misses([record]) == f"Error responses were not tested: {reason}."

@@ -8,11 +8,15 @@ from splitbrain.harness.store import calls
 from splitbrain.harness.store.errors import NewerFormat
 
 
-def test_the_sample_opens_whole_and_a_newer_format_is_refused(tmp_path):
-    sample, file = Path(__file__).with_name("calls-format-1.json").read_text().strip(), tmp_path / calls.FILE
+@pytest.mark.parametrize("version", [1, 3])
+def test_the_sample_opens_whole_and_a_newer_format_is_refused(tmp_path, version):
+    sample, file = (
+        Path(__file__).with_name(f"calls-format-{version}.json").read_text().strip(),
+        tmp_path / calls.FILE,
+    )
     file.write_text(sample)
     calls.write(tmp_path, calls.read(tmp_path))
     assert file.read_text() == sample
-    file.write_text('{"format": 3}')
+    file.write_text('{"format": 4}')
     with pytest.raises(NewerFormat):
         calls.read(tmp_path)

@@ -12,10 +12,10 @@ import requests
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-HTTP_PORT = 8080
+HTTP_PORT, CLUSTER_PORT = 8080, 7001
 _MIGRATING_CLUSTER = f"""\
 {"b" * 40} 127.0.0.1:1@2 master - 0 0 0 connected
-{"a" * 40} 127.0.0.1:6379@16379 myself,master - 0 0 1 connected 0-16383
+{"a" * 40} 127.0.0.1:{CLUSTER_PORT}@1{CLUSTER_PORT} myself,master - 0 0 1 connected 0-16383
 vars currentEpoch 1 lastVoteEpoch 0
 """
 
@@ -43,20 +43,25 @@ class Servers:
     def __init__(self):
         self._process, self._status = None, 204
 
-    def start_redis(self, directory, is_cluster=False):
+    def start_redis(self, directory, is_cluster):
+        """Start an empty Redis, and return its port. The watcher remembers the ports of clusters."""
         self.close()
+        self._port = CLUSTER_PORT if is_cluster else 6379
         self._directory = Path(directory)
         self._directory.mkdir()
         (self._directory / "nodes.conf").write_text(_MIGRATING_CLUSTER)
         options = (
             "--protected-mode no --enable-debug-command yes --loading-process-events-interval-bytes 1024"
         )
-        options += f" --rdbcompression no --cluster-enabled {'yes' if is_cluster else 'no'}"
+        options += (
+            f" --port {self._port} --rdbcompression no --cluster-enabled {'yes' if is_cluster else 'no'}"
+        )
         self._process = subprocess.Popen(
             ["redis-server", *options.split()], cwd=directory, stdout=subprocess.DEVNULL
         )
-        self._admin = _connect()
+        self._admin = _connect(port=self._port)
         _wait_until(lambda: _attempt(self._admin.set, "{k}1", 1) == "True")
+        return self._port
 
     def ask(self, *words):
         return self._admin.execute_command(*words)
@@ -83,7 +88,7 @@ class Servers:
         }[error]
         if error == "MISCONF":
             (self._directory / "dump.rdb").mkdir()
-        self._causing = redis.Connection("127.0.0.1")
+        self._causing = redis.Connection("127.0.0.1", self._port)
         self._causing.send_packed_command(self._causing.pack_commands([one.split() for one in commands]))
         probe = ("MGET", "{k}1", "{k}2") if error == "TRYAGAIN" else ("SET", "{k}1", 1)
         _wait_until(lambda: "Error" in _attempt(self.ask, *probe))
@@ -122,8 +127,8 @@ class Clients:
     def __init__(self, address):
         self._address = address
 
-    def connect(self, protocol=2, password=None):
-        self._redis = _connect(self._address, protocol=protocol, password=password)
+    def connect(self, port, protocol=2, password=None):
+        self._redis = _connect(self._address, port=port, protocol=protocol, password=password)
         self._redis.ping()
 
     def ask(self, *words):

@@ -7,7 +7,15 @@ import pytest
 
 from splitbrain.harness.worlds.links import call_log, call_watcher
 from splitbrain.harness.worlds.links.held_packets import ACK, FIN, RST, SEQUENCE_SPACE, SYN, TcpSegment
-from tests.harness.worlds.request_cases import GET, INCR, ONE, PREFACE, encode_frame, encode_grpc_request
+from tests.harness.worlds.request_cases import (
+    GET,
+    INCR,
+    ONE,
+    POST,
+    PREFACE,
+    encode_frame,
+    encode_grpc_request,
+)
 
 
 class Watcher(call_watcher.CallWatcher):
@@ -36,7 +44,9 @@ class Connection:
     def send(self, sender, data=b"", flags=ACK, unacknowledged=0):
         receiver = "db" if sender == "api" else "api"
         numbers = (one % SEQUENCE_SPACE for one in (self.sent[sender], self.sent[receiver] - unacknowledged))
-        tcp = struct.pack("!HHIIBB6x", self.ports[sender], self.ports[receiver], *numbers, 5 << 4, flags)
+        tcp = struct.pack(
+            "!HHIIBBH4x", self.ports[sender], self.ports[receiver], *numbers, 5 << 4, flags, 500
+        )
         ip = struct.pack("!B8xB2x4s4s", 0x45, 6, sender.encode(), receiver.encode())
         frame = bytes(24) + TcpSegment(ip, tcp, data).encode()
         self.sent[sender] += len(data)
@@ -197,3 +207,49 @@ def test_a_long_poll_with_an_id_outlasts_later_calls(watcher, monkeypatch):
         poll.send(sender, data)
         busy.send("api", INCR * 10)
     assert watcher.list_calls("response_ids") == [[123456789], [], []]
+
+
+def refuse(watcher):
+    order = {"links": [["api", "db"]], "pattern": "POST *", "errors": [], "round_seconds": 9}
+    watcher.handle_request({"step": "refuse", **order}, 0)
+
+
+def list_sent_segments(watcher, now=1.0):
+    return [TcpSegment.parse(frame[24:]) for frame in watcher.release_due_frames(now)]
+
+
+@pytest.mark.parametrize("flags", [SYN, ACK], ids=["new", "older than the watcher"])
+def test_an_error_is_repeated_until_the_caller_has_it(watcher, flags):
+    connection = Connection(watcher, flags=flags)
+    list_sent_segments(watcher)
+    refuse(watcher)
+    connection.send("api", POST)
+    [error] = [one for one in list_sent_segments(watcher) if one.payload]
+    assert error.payload.startswith(b"HTTP/1.1 503")
+    assert error.acknowledgement == connection.sent["api"]
+    assert list_sent_segments(watcher, 2) == [error]
+    connection.send("api", unacknowledged=-len(error.payload))
+    list_sent_segments(watcher)
+    assert list_sent_segments(watcher, 60) == []
+    assert watcher.list_calls("error") == ["503"]
+
+
+def test_bytes_that_were_lost_before_an_edit_are_not_acknowledged(watcher):
+    connection = Connection(watcher)
+    connection.send("db")
+    lost = connection.send("api", GET)
+    list_sent_segments(watcher)
+    refuse(watcher)
+    connection.send("api", INCR[:10])
+    assert {one.acknowledgement for one in list_sent_segments(watcher)} == {SEQUENCE_SPACE - 2}
+    watcher.inspect(lost, "api", "db", 1.0)
+    assert [(one.sequence, one.payload) for one in list_sent_segments(watcher)] == [(SEQUENCE_SPACE - 2, GET)]
+
+
+def test_a_body_that_looks_like_a_request_is_not_refused(watcher):
+    connection = Connection(watcher)
+    connection.send("api", b"PUT / HTTP/1.1\r\nContent-Length: 999\r\n\r\n")
+    list_sent_segments(watcher)
+    refuse(watcher)
+    frame = connection.send("api", POST)
+    assert [*watcher.release_due_frames(1.0)] == [frame]

@@ -30,8 +30,9 @@ class RealPair(Pair):
 
     async def restart_redis(self, error="", protocol=2):
         directory = f"{self.cluster.get_home_directory('n2')}/{next(self._numbers)}"
-        await self.servers.start_redis(directory, error in ("CLUSTERDOWN", "TRYAGAIN"))
-        await self.clients.connect(protocol)
+        await self.accept()
+        port = await self.servers.start_redis(directory, error in ("CLUSTERDOWN", "TRYAGAIN"))
+        await self.clients.connect(port, protocol)
         await self.clients.ask("CLUSTER", "MYID")
 
 
@@ -53,7 +54,9 @@ def run_on_servers(tmp_path_factory):
 def test_redis_py_sees_what_the_real_server_sends(run_on_servers, error, protocol):
     async def observe(pair, cause):
         await pair.restart_redis(error, protocol)
-        assert [await pair.clients.ask(*one) for one in (["MULTI"], WRITE)] == ["b'OK'", "False"]
+        await pair.clients.ask("MULTI")
+        # The watcher keeps no keys, so it cannot give TRYAGAIN to a transaction from before the fault.
+        await pair.clients.ask(*(READ if error == "TRYAGAIN" else WRITE))
         await cause(error)
         alone = [["EXEC"], WRITE, READ, ["PING"], ["PUBLISH", "news", "x"], ["EVAL", "return 1", 1, "{k}1"]]
         seen = [await pair.clients.ask(*words) for words in alone]
@@ -114,7 +117,7 @@ def test_a_password_prevents_only_the_unblocking(run_on_servers):
         await pair.restart_redis()
         await pair.servers.ask("CONFIG", "SET", "requirepass", "secret")
         await pair.refuse("UNBLOCKED")
-        await pair.clients.connect(2, "secret")
+        await pair.clients.connect(6379, 2, "secret")
         assert "UNBLOCKED" in await pair.clients.ask("BLPOP", "jobs", 0)
         assert await unblock_clients(pair.cluster, [("n2", 6379, "")]) == ["n2"]
         await pair.accept()

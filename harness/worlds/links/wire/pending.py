@@ -98,6 +98,7 @@ class PendingCalls:
         """Give up on the pending calls."""
         for calls in (self._pending, self._deferred, self._multiplexed, self._transaction):
             calls.clear()
+        self.queued_commands.clear()
 
     def begin(self, request: str, *, shares_response: bool = False) -> None:
         """Begin a call. With `shares_response`, the response to the previous call answers it too."""

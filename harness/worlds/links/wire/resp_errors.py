@@ -26,14 +26,15 @@ _TEXTS = {
     "BUSY": "Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
     "MASTERDOWN": "Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
     "CLUSTERDOWN": "The cluster is down",
-    "OOM": "command not allowed when used memory > 'maxmemory'.",
     "MISCONF": "Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. "
     "Commands that may modify the data set are disabled, because this instance is configured to report "
     "errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check the "
     "Redis logs for details about the RDB error.",
     "NOREPLICAS": "Not enough good replicas to write.",
     "READONLY": "You can't write against a read only replica.",
+    "OOM": "command not allowed when used memory > 'maxmemory'.",
 }
+"""The errors that most commands can get come first, because a command that passes may block for the rest."""
 _CLUSTER_ERRORS = ("TRYAGAIN", "CLUSTERDOWN")
 _REPLICA_ERRORS = ("READONLY",)
 """A cluster's replica redirects a write instead."""
