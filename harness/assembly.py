@@ -35,6 +35,7 @@ from splitbrain.harness.store import (
 from splitbrain.harness.store.spec import IDLE
 from splitbrain.harness.systems import declared
 from splitbrain.harness.systems.abilities import AddsRequiredSettings, StaysAvailable, SurvivesSomeFaults
+from splitbrain.harness.systems.addresses import check_plan_for_fixed_addresses
 from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.losable_nodes import find_unknown_entry_error
@@ -194,6 +195,8 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         if record.plan_file is None or from_record or not is_plan_file(record.plan_file):
             raise
         raise locate_mistake(record.plan_file, error) from None
+    if not from_record and (spared := check_plan_for_fixed_addresses(plan, system, options)):
+        package = replace(package, skipped={**package.skipped, **spared})
     test = Test(
         name=record.name,
         system=system,

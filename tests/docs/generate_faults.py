@@ -25,13 +25,16 @@ VARIANTS = ("network:held", "network:resets", "disk:stalled")
 def list_capabilities():
     compose = docker.Docker()
     compose.options["compose"] = "compose.yaml"
+    containers = docker.Docker()
+    containers.options["containers"] = "n1"
     features = docker._SupportedFeatures(*[None] * len(docker._SupportedFeatures._fields))
     with (
         patch.object(netns, "_detect_features", return_value=netns._SupportedFeatures(None)),
         patch.object(docker.Docker, "_detect_features", return_value=features),
         patch.object(docker.Docker, "_explain_missing_disk_faults", return_value=None),
     ):
-        worlds = {"`netns`": netns.Netns(), "`docker`": docker.Docker(), "Compose, `--containers`": compose}
+        worlds = {"`netns`": netns.Netns(), "`docker`": docker.Docker(), "Compose": compose}
+        worlds["`--containers`"] = containers
         worlds["`kubernetes`"] = Kubernetes()
         found = {name: one.capabilities | one.detect_extra_capabilities() for name, one in worlds.items()}
     hosts = ssh.CAPABILITIES | ssh._find_extra_capabilities([], own_clocks=False)

@@ -104,6 +104,19 @@ class VirtualMachines:
         """Run a shell command there, as root; what it prints."""
         return _call(self._machines[name].port, self.key, command)
 
+    def cut_power(self, name: str) -> None:
+        """Stop the machine's processor and reset its hardware, without a word to its kernel."""
+        machine = self._machines[name]
+        machine.ask("stop")
+        machine.ask("set-action", reboot="reset")
+        machine.ask("system_reset")
+
+    def boot(self, name: str) -> None:
+        """Boot the machine after `cut_power`, with the address that it had."""
+        self._machines[name].ask("cont")
+        self._machines[name].await_ssh(_BOOT_SECONDS)
+        self.on(name, _named(name, self.names.index(name) + 1))
+
     def _await_ssh(self, name: str) -> None:
         self._machines[name].await_ssh(_GO_ON_SECONDS)
 
