@@ -212,7 +212,7 @@ class CellBuilder:
 
     def _estimate_catch_up_seconds(self, duration: float) -> float:
         """Return how long workers may need for a fault's backlog. That must not count against `within`."""
-        if not get_profile(self._test.workload).drives_application:
+        if not (self._test.nodes[1:] and get_profile(self._test.workload).drives_application):
             return 0.0
         rate = self._choose_rate()
         share = min(rate / self.load.capacity, UTILIZATION) if rate and self.load else UTILIZATION

@@ -30,12 +30,15 @@ from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.open_failures import OpenFailureShare
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.judge.cells import judge_cell
+from splitbrain.harness.kept.needs import split_label
 from splitbrain.harness.night.plan import PlanError, Trial
 from splitbrain.harness.store import night
 from splitbrain.harness.store.checklist import Cell, ChecklistRecord, Mode, PlannedCell
 from splitbrain.harness.store.night import EntryRecord, HuntRecord, NightRecord
 
 _CELLS_PER_SEARCH_TRIAL = 3
+_RECORDING_TURNS = 6
+"""Within how many of its trials the search draws a recording that can run."""
 _EARLIER_NIGHTS_MAX = 30
 _OWN_FAULT_OPTIONS = ("nemesis", "moment", "interval")
 _SYSTEM_OPTIONS = ("--system=", "--world=", "--workload=", "--setting=", "--agent=", "--nodes=")
@@ -148,13 +151,19 @@ class Checklist:
 
     def has_untried_work(self, seconds: float, *, has_search: bool) -> bool:
         """Return whether a cell or a recording waits for its first trial."""
-        return any(self._iter_untried(seconds)) or (has_search and self._images.has_untried_recording())
+        return any(self._iter_untried(seconds)) or (has_search and self._is_recording_waiting())
+
+    def _is_recording_waiting(self) -> bool:
+        """Return False once the search has passed it over, as for lack of time or of files."""
+        latest = [entry for entry in self._record.entries if not entry.cell][-_RECORDING_TURNS:]
+        others = sum(night.read_plan(entry).images is None for entry in latest)
+        return others < _RECORDING_TURNS and self._images.has_untried_recording()
 
     def _is_search_due(self, running: Sequence[EntryRecord]) -> bool:
         entries = self._record.entries
         cells = sum(entry.cell is not None for entry in running)
         searches = len(running) - cells
-        is_urgent = self._images.is_urgent() and self._images.has_untried_recording()
+        is_urgent = self._images.is_urgent() and self._is_recording_waiting()
         if is_urgent and cells > searches and entries[-1].cell:
             return True
         if cells >= _CELLS_PER_SEARCH_TRIAL * (searches + 1):
@@ -195,10 +204,14 @@ class Checklist:
         """Return the cell's trial, or else record why it has none."""
         seed = Random(f"{self._hunt.seed}/{task.row.name}/{task.column.name}/{attempt}").getrandbits(31)
         try:
-            return self._builder.build_trial(task.row, task.column, seed)
+            trial = self._builder.build_trial(task.row, task.column, seed)
         except PlanError as error:
             task.planned.reason = str(error)
             return None
+        needs = (label for kept in self._record.kept for labels in kept.needs for label in labels)
+        if any(split_label(label)[0] == task.column.kind for label in needs):  # a kept failure names it too
+            trial.entry.is_advisory = False
+        return trial
 
     def _map_attempts(self) -> dict[Cell, list[EntryRecord]]:
         attempts: dict[Cell, list[EntryRecord]] = {}

@@ -74,7 +74,9 @@ def test_a_failure_shrinks_to_the_lost_response(tmp_path):
 
 @pytest.mark.nightly
 def test_a_hunt_names_the_command_within_a_minute(tmp_path):
-    done = run([*SPLITBRAIN, "hunt", "--system=app.toml", "--budget=1min", "--trials=1"], tmp_path)
+    done = run(
+        [*SPLITBRAIN, "hunt", "--system=app.toml", "--budget=1min", "--trials=1", "--checklist=off"], tmp_path
+    )
     assert done.returncode == 1, done
     assert LOST[1:] in done.stdout
     table = places.read_table(next(tmp_path.glob("store/places/*.json")))
@@ -83,7 +85,7 @@ def test_a_hunt_names_the_command_within_a_minute(tmp_path):
 
 @pytest.mark.nightly
 def test_a_hunt_finds_the_shops_three_bugs_within_five_minutes(tmp_path):
-    hunt = [*SPLITBRAIN, "hunt", "--system=local.toml", "--budget=5min", "--trials=4"]
+    hunt = [*SPLITBRAIN, "hunt", "--system=local.toml", "--budget=5min", "--trials=4", "--checklist=off"]
     lines = run(hunt, copy_shop(tmp_path)).stdout.splitlines()
     failed = "".join(line for line in lines if "FAILED" in line or "Also seen as" in line)
     assert all(bug in failed for bug in ("Stale reads", "“charged”", "“shipped”")), failed

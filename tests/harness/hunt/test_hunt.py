@@ -26,6 +26,7 @@ SMALL = [
     "--time-limit=4",
     "--budget=1h",
     "--seed=2",
+    "--checklist=off",
 ]
 
 
@@ -102,7 +103,12 @@ def test_a_hunt_on_etcd(tmp_path):
     """Debian's etcd has published bugs, so trials may fail. They must test something."""
     if (missing := resolve.choose_world(parse_options([]))) is not None:
         pytest.skip(missing)
-    assert main(["hunt", "--system=etcd", "--budget=1h", "--trials=8", "--seed=1"]) in (0, 1, 3, 4)
+    assert main(["hunt", "--system=etcd", "--budget=1h", "--trials=8", "--seed=1", "--checklist=off"]) in (
+        0,
+        1,
+        3,
+        4,
+    )
     summary = summarize(last(tmp_path))
     assert summary.conclusive_trial_count > summary.outcomes.total() / 2
     assert summary.faults.total() >= 20

@@ -265,7 +265,7 @@ def test_a_system_file_without_a_hunt_table_gets_faults_at_learned_places(tmp_pa
     Path("nginx.conf").write_text(NGINX)
     Path("dav.toml").write_text(SYSTEM)
     words = ["--system=dav.toml", "--world=netns", "--time-limit=5", "--rate=50", "--jobs=2", "--seed=1"]
-    assert main(["hunt", *words, "--trials=24"]) in (0, 1)
+    assert main(["hunt", *words, "--trials=24", "--checklist=off"]) in (0, 1)
     # nginx renames a file without syncing it, so a power cut really can leave it empty.
     failed = [one for one in last(tmp_path).entries if one.outcome in FAILED]
     assert all({"power", "crash-point"} & {*read_plan(one).kinds} for one in failed)

@@ -176,6 +176,18 @@ def test_a_sweep_and_a_hunt_use_both_workers_and_give_a_failure_one_name(
         assert (tmp_path / "store" / run.folder / "report.html").exists()
 
 
+@pytest.mark.nightly
+def test_the_cells_of_a_checklist_come_back_with_their_reports(cluster, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    options = [f"--on={cluster[0]}", "--world=sim", "--workload=set", "--budget=1h", "--seed=1"]
+    assert main(["hunt", "--checklist=only", "--trials=2", *options]) == 0
+    runs = {entry.cell.row: entry.trial_runs[0] for entry in last(tmp_path).entries}
+    assert [*runs] == ["leader", "follower"]
+    for run in runs.values():
+        assert run.trial.impact.has_returned and (tmp_path / "store" / run.folder / "report.html").exists()
+
+
 def test_a_cluster_that_is_not_there_is_one_clear_error(tmp_path, monkeypatch, capsys) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(dask, "_CONNECT_SECONDS", 0.5)

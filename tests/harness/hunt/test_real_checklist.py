@@ -1,0 +1,78 @@
+"""The checklist and its faults on real processes."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness import store
+from splitbrain.harness.cli import main
+from splitbrain.harness.history import History
+from splitbrain.harness.judge.advisory import demote_failures
+from splitbrain.harness.store import ProblemRecord
+from splitbrain.harness.store.coverage import collect_findings
+from tests.support.commands import SPLITBRAIN, run, run_test
+from tests.support.night_command import last
+
+pytestmark = pytest.mark.timeout(600)
+
+RELAY = f"--system={Path(__file__).with_name('relay.toml')}"
+EARLY_START = "kill:db[name=outage start=~1 duration=4],kill:api[during=outage start=0.5 duration=0.2]"
+
+
+def run_relay(directory, bug, nemesis):
+    options = [RELAY, f"--setting=BUG={bug}", f"--nemesis={nemesis}", "--time-limit=6", "--rate=20"]
+    [found] = run_test(directory, *options)["runs"]
+    return found
+
+
+def test_reruns_wait_for_the_untried_cells(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    system = ["--world=sim", "--workload=register", "--rate=20", "--bug=AppliesNondeterministically"]
+    assert main(["hunt", *system, "--time-limit=3", "--trials=2", "--jobs=1", "--budget=1h", "--seed=1"]) == 1
+    order = re.findall(r"\] (trial [^:]*):", capsys.readouterr().out)
+    assert order[:3] == ["trial 1", "trial 2", "trial 1, without faults"]
+    assert [(entry.state, entry.unfinished_causes) for entry in last(tmp_path).entries] == [("done", [])] * 2
+
+
+@pytest.mark.usefixtures("real_processes")
+def test_a_caller_that_exits_at_its_start_is_a_finding(tmp_path):
+    found = run_relay(tmp_path, "needs-db", EARLY_START)
+    assert found["outcome"] == "valid", found["summary"]
+    assert "ConnectionRefusedError" in found["findings"]["api exits if it starts without db"]
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("real_processes")
+def test_a_caller_that_then_stays_down_has_crashed(tmp_path):
+    assert run_relay(tmp_path, "never-starts-again", EARLY_START)["outcome"] == "crashed"
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("real_processes")
+def test_a_new_address_excuses_only_what_followed_it(tmp_path):
+    found = run_relay(tmp_path, "resolves-once", "readdress:db[start=~2 duration=1]")
+    assert found["outcome"] == "no liveness"
+    directory = tmp_path / found["path"]
+    history = History.read(directory / "history.jsonl")
+    results = store.read_results(directory)
+    results.problems.append(ProblemRecord(kind="crash", message="api ended", at=0.1, node="api"))
+    demote_failures(results, history, "db")
+    assert results.is_red
+    results.problems.pop()
+    demote_failures(results, history, "db")
+    assert results.outcome == "allowed"
+    assert "must_survive" in collect_findings(results.verdicts)["The system fails if db gets a new address"]
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("real_processes")
+@pytest.mark.parametrize(("bug", "code"), [("forgets", 1), ("none", 0)])
+def test_the_first_trial_of_a_short_night_kills_the_database(tmp_path, bug, code):
+    (tmp_path / "night.toml").write_text(f'[[hunts]]\nbudget = "2min"\ntrials = 1\nsetting = "BUG={bug}"')
+    done = run([*SPLITBRAIN, "night", "night.toml", "--json", RELAY], tmp_path)
+    assert done.returncode == code, done.stderr
+    cells = json.loads(done.stdout)["hunts"][0]["checklist"]["cells"]
+    assert [(cell["row"], cell["column"]) for cell in cells if cell["run"]] == [("db", "crash")]
