@@ -19,10 +19,10 @@ _SINGULAR_PREDICATES = {
 }
 _COUNTED_DAMAGE = {
     LOST_WRITE: ("acknowledged write", "lost"),
-    "missing-ids": ("acknowledged request", "missing from “{}”"),
-    "repeated-ids": ("request", "repeated in “{}”"),
-    "refused-ids": ("refused request", "listed in “{}”"),
-    "not-empty": ("request", "left in “{}”"),
+    "missing-ids": ("acknowledged request", "missing from check “{}”"),
+    "repeated-ids": ("request", "repeated in check “{}”"),
+    "refused-ids": ("refused request", "listed in check “{}”"),
+    "not-empty": ("request", "left in check “{}”"),
 }
 
 
@@ -40,7 +40,7 @@ def describe_service(impact: Impact) -> str:
         return f"{text}, back in {format_seconds(back_seconds)}"
     parts = [_describe_brief(during)] if during else []
     if after:
-        parts.append(f"{_describe_brief(after)} after the fault")
+        parts.append(f"{_count_requests(after)} after the fault")
     unharmed = "no outage on the other nodes" if impact.is_via_others else "no outage"
     return "; ".join(parts) or unharmed
 
@@ -69,6 +69,10 @@ def _describe_brief(disruption: Disruption) -> str:
     is_timed = disruption.requests > _FEW or disruption.symptom in ("hung", "slow")
     if is_timed and disruption.seconds is not None and not disruption.is_partial and disruption.requests > 1:
         return f"{_describe_requests(disruption)} for {format_seconds(disruption.seconds)}"
+    return _count_requests(disruption)
+
+
+def _count_requests(disruption: Disruption) -> str:
     predicates = _SINGULAR_PREDICATES if disruption.requests == 1 else _PREDICATES
     return f"{pluralize(disruption.requests, 'request')} {predicates[disruption.symptom]}"
 

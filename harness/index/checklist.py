@@ -14,6 +14,7 @@ from splitbrain.harness.index.hunt_doubts import explain_missing_verdict
 from splitbrain.harness.judge.cells import CellStatus, judge_cell
 from splitbrain.harness.report.formatting import Tone, pluralize
 from splitbrain.harness.store.checklist import Cell, PlannedCell
+from splitbrain.harness.store.failure_kinds import NOT_RECOVERED
 from splitbrain.harness.store.impact import Damage, Impact
 from splitbrain.harness.store.night import EntryRecord, NightRecord, RunRecord
 
@@ -27,7 +28,7 @@ _TONES: Mapping[Status, Tone] = {
     "no verdict": "doubt",
 }
 _MEANINGS: Mapping[Status, str] = {
-    "passed": "every promise held and the service returned, even if requests suffered meanwhile",
+    "passed": "promises held and service returned; an outage meanwhile is no failure",
     "finding": "it deserves a look, but does not fail the hunt",
     "failed": "a promise was broken, a service exited, or the system did not recover",
     "known": "you have accepted this failure, so it does not fail the hunt",
@@ -103,7 +104,7 @@ class ChecklistTable:
             impacts = (cell.impact for cell in self.cells if cell.column == column and cell.has_verdict)
             seconds = sorted(impact.fault_seconds for impact in impacts if impact and impact.fault_seconds)
             ends = dict.fromkeys(map(format_seconds, seconds[:1] + seconds[-1:]))
-            yield column, f"{meaning} ({' to '.join(ends)})" if ends else meaning
+            yield column, f"{meaning} (lasted {' to '.join(ends)})" if ends else meaning
 
     def explain_terms(self) -> Iterator[tuple[str, str]]:
         """Yield the meaning of each term that the cells use."""
@@ -116,11 +117,13 @@ class ChecklistTable:
         if any(disruption.symptom == "slow" for disruption in disruptions):
             yield "slow", "answered after over a second, and far later than before the fault"
         if any(impact.during and impact.during.seconds is None for impact in impacts):
-            yield "back in", "from the end of the fault until clients were served as before"
+            yield "back in N s", "from the end of the fault until clients were served as before"
+        if any(impact.during and impact.during.seconds for impact in impacts):
+            yield "for N s", "service then resumed, although the fault went on"
         if any(impact.is_via_others for impact in impacts):
-            yield "requests", "where several nodes serve clients, those to the nodes without the fault"
+            yield "requests", "if several nodes serve clients, those to nodes without the fault"
         if any(impact.unsupervised for impact in impacts):
-            yield _UNSUPERVISED, "only the test did; give the service `restart: unless-stopped`"
+            yield _UNSUPERVISED, "only the test did; add `restart: unless-stopped`"
 
 
 def build_checklist_table(record: NightRecord) -> ChecklistTable | None:
@@ -178,15 +181,13 @@ def _describe_run(run: RunRecord, judged: CellStatus) -> tuple[Status, str]:
         parts += [f"kept as {standing.name}" for standing in run.standings if run.is_open]
     else:
         status = "finding" if trial.findings else status
-        parts = [*trial.findings, describe_service(impact), *_list_side_effects(impact)]
+        damage = [describe_damage(found) for found in impact.damage if found.key != NOT_RECOVERED]
+        if not trial.findings:
+            damage = [f"{text}, which the promise allows" for text in damage]
+        parts = [*trial.findings, describe_service(impact), *damage[:_DAMAGE_MAX]]
+        if impact.restarted:
+            parts.append(f"{join_words(impact.restarted)} exited and restarted")
         parts += [f"the work for “{check}” was late" for check in trial.late_checks]
     if impact.unsupervised:
         parts.append(_UNSUPERVISED)
     return status, "; ".join(dict.fromkeys(parts))
-
-
-def _list_side_effects(impact: Impact) -> Iterator[str]:
-    for damage in impact.damage[:_DAMAGE_MAX]:
-        yield f"{describe_damage(damage)}, which the promise allows"
-    if impact.restarted:
-        yield f"{join_words(impact.restarted)} exited and restarted"

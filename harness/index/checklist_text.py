@@ -18,6 +18,7 @@ _GAP = "  "
 _SERVICE_WIDTH_MAX, _FAULT_WIDTH = 12, 24
 _TEXT_LINES_MAX = 6
 _LINKED = ("failed", "known", "finding", "no verdict")
+_ORDER = (*_LINKED, "passed", "not tested", "not tried")
 
 
 def format_checklist(table: ChecklistTable, root: Path, title: str = "Checklist") -> Iterator[str]:
@@ -37,6 +38,8 @@ def format_checklist(table: ChecklistTable, root: Path, title: str = "Checklist"
             yield service.pop()
         for cells in _group_alike(row.values()):
             faults = _wrap_names([cell.column for cell in cells])
+            if faults[2:] and cells[0].status == "not tried":
+                faults = ["all faults" if len(cells) == len(row) else f"the other {len(cells)} faults"]
             result = _wrap(_format_result(cells[0]), text_width, _GAP)
             yield from _join_columns([service, faults, result], widths)
             yield from (" " * widths[0] + _GAP * 2 + str(report) for report in _list_reports(cells, root))
@@ -54,7 +57,7 @@ def _format_result(cell: CellResult) -> str:
 
 def _group_alike(cells: Iterable[CellResult]) -> Iterable[list[CellResult]]:
     groups: dict[str, list[CellResult]] = {}
-    for cell in cells:
+    for cell in sorted(cells, key=lambda cell: _ORDER.index(cell.status)):
         groups.setdefault(_format_result(cell), []).append(cell)
     return groups.values()
 

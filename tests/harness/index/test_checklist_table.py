@@ -70,7 +70,7 @@ def test_a_failure_has_its_size():
     evidence = Evidence(kind="missing", summary="", details=details)
     verdict = Verdict(checker="invariant", valid="invalid", summary="", evidence=[evidence])
     [damage] = measure(down(0, 0), verdicts=[verdict]).damage
-    assert describe_damage(damage) == "work stopped, 2 acknowledged requests missing from “sent”"
+    assert describe_damage(damage) == "work stopped, 2 acknowledged requests missing from check “sent”"
 
 
 @pytest.mark.parametrize(
@@ -136,7 +136,9 @@ def test_the_page_and_the_summary_link_each_run_and_escape_names(tmp_path):
         assert f'<a href="{url}"' in page and "&lt;i&gt;|api" in page and "<loop>" not in page
         assert f"| db | ✅ [passed]({url}): no outage |" in summary and r"| \<i\>\|api |" in summary
         for text in (page, summary):
-            assert "it uses TLS" in text and "it is away (5 s)" in text and "Trials by fault" not in text
+            assert (
+                "it uses TLS" in text and "it is away (lasted 5 s)" in text and "Trials by fault" not in text
+            )
 
 
 def test_ten_services_fit_into_eighty_columns():

@@ -1,5 +1,6 @@
 """The application of the Compose tutorial, on stand-ins for its images."""
 
+import json
 import sys
 import sysconfig
 from contextlib import closing
@@ -133,3 +134,14 @@ def test_a_setup_reaches_a_spared_service_and_a_script_on_this_machine_is_the_lo
     log = Path(found["path"], "nodes/load.log").read_text()
     assert "key (hidden)\n" in log
     assert "s3cr3t" not in log
+
+
+@pytest.mark.timeout(900)
+def test_the_checklist_says_which_service_compose_would_not_restart(engine, shop):
+    replace_in(shop / "compose.yaml", "image: redis:7", "image: redis:7\n    restart: unless-stopped")
+    options = ["--system=shop.toml", "--setting=FIXED=1", "--checklist=only", "--trials=2", "--json"]
+    done = run(engine.inside([*SPLITBRAIN, "hunt", *options]), shop)
+    (shop / "output.txt").write_text(done.stderr)
+    cells = json.loads(done.stdout)["hunts"][0]["checklist"]["cells"]
+    named = {cell["row"]: "Compose would not restart it" in cell["text"] for cell in cells if cell["run"]}
+    assert named == {"db": True, "redis": False}, done.stderr
