@@ -107,7 +107,7 @@ def draw_request_plan(
             PlannedFault(
                 REQUEST.name,
                 variants=(action,),
-                trigger=Trigger(start=round(start, 3), at=at),
+                trigger=Trigger(start=round(start, 3), is_start_movable=True, at=at),
                 duration=round(every * duration / (duration + pause), 3),
                 every=round(every, 3),
                 times=times,
@@ -153,7 +153,9 @@ def build_retry_plan(seconds: float, timeout: float) -> FaultPlan:
                 PlannedFault(
                     REQUEST.name,
                     variants=(action,),
-                    trigger=Trigger(start=round(start, 3), at=Place("request", f"* from {CLIENT}")),
+                    trigger=Trigger(
+                        start=round(start, 3), is_start_movable=True, at=Place("request", f"* from {CLIENT}")
+                    ),
                     duration=duration,
                     every=round(every, 3),
                     times=times,

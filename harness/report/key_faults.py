@@ -64,7 +64,7 @@ def choose_key_faults(
         return KeyFaults([], "No fault is needed: a run without faults failed in the same way.")
     at_requests = [one for one in earlier if one.is_at_request]
     hits = [
-        min(at_requests, key=lambda one: abs(one.begin - get_fault_time(call)))
+        min(at_requests, key=lambda one: (not has_refused(one, call), abs(one.begin - get_fault_time(call))))
         for call in carrying
         if call.fault and at_requests
     ]
@@ -98,9 +98,14 @@ def choose_key_faults(
     return KeyFaults(chosen, f"Shown: {count}, namely {' and '.join(reasons)}.")
 
 
+def has_refused(span: FaultSpan, call: Call) -> bool:
+    """Return whether the call got its injected error from this fault, which may have hit many."""
+    return bool(call.error) and span.is_at_request and span.begin <= get_fault_time(call) <= span.end
+
+
 def get_fault_time(call: Call) -> float:
-    """Return when a call met its fault. The response to a long poll is lost long after the request."""
-    return call.ended or call.sent if call.fault == "lose-response" else call.sent
+    """Return when a call met its fault. The response to a long poll comes long after the request."""
+    return call.ended or call.sent if call.fault in ("lose-response", "error") else call.sent
 
 
 def _rank(spans: Sequence[FaultSpan], finding: Finding | None) -> list[FaultSpan]:

@@ -20,7 +20,7 @@ from splitbrain.harness.report.explanation import Explanation
 from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
 from splitbrain.harness.report.findings import Finding
 from splitbrain.harness.report.formatting import build_headline, format_seconds, pluralize
-from splitbrain.harness.report.key_faults import choose_key_faults, get_fault_time
+from splitbrain.harness.report.key_faults import choose_key_faults, get_fault_time, has_refused
 from splitbrain.harness.report.logs import Log
 from splitbrain.harness.report.outage_story import tell_outage
 from splitbrain.harness.report.returns import NodeReturns
@@ -260,7 +260,7 @@ def _place_at_call(span: FaultSpan, calls: Sequence[Call]) -> FaultSpan:
 def _describe_transaction(span: FaultSpan, calls: Sequence[Call]) -> str:
     """Say what preceded the end of a transaction that a fault hit. The record has no connections."""
     hit = next((call for call in calls if call.fault and get_fault_time(call) == span.begin), None)
-    if hit is None or not is_transaction_end(hit.request):
+    if hit is None or hit.error or not is_transaction_end(hit.request):
         return ""
     earlier = [
         call.request
@@ -288,7 +288,9 @@ def _list_steps(
     for rank, span in sorted(enumerate(spans), key=lambda pair: pair[1].begin):
         leaders = [node for node in roles.datacenters if roles.find_role(node, span.requested) == LEADER]
         note = roles.describe_succession(span, until)
-        if span.is_at_request and any(one.fault and get_fault_time(one) == span.begin for one in carrying):
+        if any(has_refused(span, one) for one in carrying):
+            note = "A refused call carried the failed request's ID."
+        elif span.is_at_request and any(one.fault and get_fault_time(one) == span.begin for one in carrying):
             note = "That call carried the failed request's ID."
         elif span.is_at_request:
             note = _describe_transaction(span, calls) or note

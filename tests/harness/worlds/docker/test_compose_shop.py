@@ -70,6 +70,15 @@ def test_the_tutorial_finds_unshipped_orders(engine, shop):
     assert read_requested_and_hit(found) == ({"api-1", "api-2"}, {("redis",)})
 
 
+def test_the_fixed_shop_survives_errors_and_its_database_is_not_tested(engine, shop):
+    run_shop(
+        engine, shop, "valid", "--nemesis=request:error:redis:db[start=2 duration=7]", "--setting=FIXED=1"
+    )
+    output = (shop / "output.txt").read_text()
+    assert "redis answered requests with errors" in output
+    assert "neither HTTP/1 nor Redis's protocol, on port 5432" in output
+
+
 def test_a_kept_failure_is_expected_in_a_moved_project(engine, shop, tmp_path_factory):
     found = run_shop(engine, shop, "invalid", "--nemesis=kill:redis")
     keep = [*SPLITBRAIN, "keep", found["path"], "--trust", "--reason=Redis saves nothing.", "--runs=2"]
