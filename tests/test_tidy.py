@@ -85,6 +85,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/scripted": ("harness", "nemesis", "workloads"),
     "harness/hunt": ("harness", "nemesis", "workloads"),
     "harness/shrinking": ("harness", "nemesis"),
+    "harness/crash_images/aimed_crashes.py": ("harness", "nemesis.tracks"),
     "harness/scenarios/recorded_faults.py": ("harness", "nemesis.tracks"),
     "harness/simulation/seeds.py": ("harness", "nemesis"),
     "harness/cli/simulation.py": OURS,

@@ -9,7 +9,7 @@ in-place   by truncating the file, and writing the rest again
 The receiver has these modes:
 
 durable    syncs each batch
-buffered   keeps its latest batch only in memory
+buffered   keeps its latest 150 records only in memory
 volatile   writes no file
 """
 
@@ -26,7 +26,7 @@ from urllib.request import urlopen
 
 DIRECTORY, PORT, MODE, *RECEIVERS = sys.argv[1:]
 SPOOL, LOCK = Path(DIRECTORY, "spool"), threading.Lock()
-BATCH = 200
+BATCH, BUFFERED = 200, 150
 
 
 def write_records(path, mode, records):
@@ -74,8 +74,9 @@ class Handler(BaseHTTPRequestHandler):
         records = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         with LOCK:
             if MODE == "buffered":
-                write_records(SPOOL, "a", BUFFER)
-                BUFFER[:] = records
+                BUFFER.extend(records)
+                write_records(SPOOL, "a", BUFFER[:-BUFFERED])
+                del BUFFER[:-BUFFERED]
             elif MODE != "volatile":
                 write_records(SPOOL, "a", records)
             RECORDS.extend(records)
