@@ -279,15 +279,16 @@ def test_a_full_disk_keeps_the_finished_trials(tmp_path, monkeypatch, capsys):
     assert [entry.outcome for entry in last(tmp_path).entries] == ["valid", "valid", None]
 
 
-def test_settings_that_the_system_rejects_stop_the_hunt(script, capsys):
-    script += [VALID, DEAD]
-    assert main(["hunt", "--world=sim", "--workload=set", "--trials=9"]) == 5
+@pytest.mark.parametrize(("checklist", "without_settings"), [("off", 1), ("first", 3)])
+def test_settings_that_the_system_rejects_stop_the_hunt(script, capsys, checklist, without_settings):
+    script += [*[VALID] * without_settings, DEAD]
+    assert main(["hunt", "--world=sim", "--workload=set", "--trials=9", f"--checklist={checklist}"]) == 5
     assert "starts, but not with the settings of its search space: n1 ended" in capsys.readouterr().err
 
 
 def test_one_slow_start_is_not_blamed_on_the_settings(script, tmp_path):
     script += [VALID, ("setup failed", "n1 took its time", SLOW_START)]
-    main(["hunt", "--world=sim", "--workload=set", "--trials=4"])
+    main(["hunt", "--world=sim", "--workload=set", "--trials=4", "--checklist=off"])
     assert [entry.outcome for entry in last(tmp_path).entries] == ["valid", "setup failed", "valid", "valid"]
 
 
@@ -310,12 +311,23 @@ def test_a_killed_worker_is_not_blamed_on_the_system(monkeypatch, capsys):
     assert "the first trial could not run: " in capsys.readouterr().err
 
 
+def test_a_resumed_checklist_goes_on_and_tries_a_doubt_again(script, tmp_path):
+    script += [DOUBT, "Ctrl-C"]
+    assert main([*HUNT, "--checklist=only"]) == 130
+    assert main(["hunt", "--resume", "--checklist=off"]) == 64
+    assert main(["hunt", "--resume"]) == 0
+    *cells, repeated = [entry.cell for entry in last(tmp_path).entries]
+    planned = [one.cell for one in last(tmp_path).hunt.checklist.cells if not one.reason]
+    assert sorted(cells, key=planned.index) == planned and repeated == cells[0]
+
+
 PLAN = """
 [[hunts]]
 system = "memory"
 workload = ["set", "register"]
 trials = 2
 budget = "5min"
+checklist = "off"
 """
 
 

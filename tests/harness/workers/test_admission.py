@@ -29,8 +29,11 @@ class BusyWorker:
     def is_available(self):
         return False
 
+    def is_waiting(self):
+        return self.is_light and not self.is_setting_up()
+
     def start_job(self, job, main_module):
-        pass
+        self.is_light = job.is_light
 
 
 @pytest.fixture
@@ -79,6 +82,13 @@ def machine(monkeypatch):
 def test_trials_are_admitted_until_the_processors_are_busy(machine, cost, least, most):
     machine.cost = cost
     assert least <= machine.fill() <= most
+
+
+@pytest.mark.parametrize(("jobs", "own_bytes", "count"), [(None, 1, 8), (None, 800 << 20, 3), (2, 1, 2)])
+def test_cells_share_the_cores_of_a_saturated_machine(machine, monkeypatch, jobs, own_bytes, count):
+    monkeypatch.setattr(Job, "is_light", True)
+    machine.cost, machine.setup_seconds, machine.own_bytes = 1.0, 1, own_bytes
+    assert machine.fill(jobs) == count
 
 
 def test_idle_setups_do_not_let_in_more_trials_than_the_processors_can_serve(machine):
