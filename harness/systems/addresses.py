@@ -37,7 +37,7 @@ def check_plan_for_fixed_addresses(plan: FaultPlan, system: System, options: Opt
 
     Raises NemesisError if it names a node that must keep its address, or if all nodes must.
     """
-    skipped = {}
+    skipped: dict[str, str] = {}
     for fault in plan.faults:
         if not get_fault_kind(fault.kind).changes_addresses:
             continue

@@ -61,7 +61,7 @@ KIND: FaultKind = FaultKind(
     drawn="on request",
     inject=_move_nodes,
     record_type=ReaddressRecord,
-    noun="address change",
+    noun="new address",
     colour="#2b7a78",
     stop_text="restart the moved nodes",
 )

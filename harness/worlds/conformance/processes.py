@@ -18,7 +18,11 @@ from splitbrain.harness.worlds import (
     SyscallFaultCluster,
     make_unsupported_error,
 )
-from splitbrain.harness.worlds.cluster import CallWatchingCluster, GoroutineHoldingCluster
+from splitbrain.harness.worlds.cluster import (
+    CallWatchingCluster,
+    ClusterWithChangingAddresses,
+    GoroutineHoldingCluster,
+)
 from splitbrain.harness.worlds.conformance import suite
 from splitbrain.harness.worlds.conformance.suite import (
     DAEMON_PORT,
@@ -245,9 +249,15 @@ async def a_cluster_rejects_unsupported_faults(probes: ProbeClient) -> None:
         "rename trap": lambda: _arm_syscall_fault(cluster, "rename"),
         "goroutine hold": lambda: _hold_goroutines(cluster),
         "request faults": lambda: _arm_request_fault(cluster),
+        "new address": lambda: _move_to_new_address(cluster),
     }
     # A world may stop nodes without declaring it. A journal is asked for before the cluster opens.
-    assert attempts.keys() == CAPABILITIES.keys() - {"stop", "disk journal"}
+    # A silent kill is a part of a power cut, and has no method of its own.
+    assert attempts.keys() == CAPABILITIES.keys() - {"stop", "disk journal", "silent kill"}
+    if "silent kill" in cluster.capabilities:
+        del attempts["power"]
+    if "new address" in cluster.capabilities:
+        assert isinstance(cluster, ClusterWithChangingAddresses)
     for capability in attempts.keys() - cluster.capabilities:
         await assert_raises((SetupError, InjectionError), attempts[capability]())
 
@@ -256,6 +266,12 @@ async def _arm_request_fault(cluster: Cluster) -> None:
     if not isinstance(cluster, CallWatchingCluster):
         raise make_unsupported_error(cluster, "request faults")
     await cluster.arm_request_fault("reset", [("n1", "n2")], "*")
+
+
+async def _move_to_new_address(cluster: Cluster) -> None:
+    if not isinstance(cluster, ClusterWithChangingAddresses):
+        raise make_unsupported_error(cluster, "new address")
+    await cluster.move_to_new_address("n1")
 
 
 async def _hold_goroutines(cluster: Cluster) -> None:
