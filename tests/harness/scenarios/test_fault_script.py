@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from splitbrain.harness.faults.plan import NemesisError
 from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.run.loop import run_synchronously
@@ -324,8 +325,15 @@ def test_the_sample_of_version_7_keeps_its_closed_network():
 
 def test_the_sample_of_version_8_has_an_optional_fault():
     scenario = read(SAMPLE.with_name("version-8.json"))
-    assert (scenario.version, scenario.optional) == (build().version, ["pause"])
+    assert (scenario.version, scenario.optional) == (8, ["pause"])
     assert len(scenario.build_test().nemesis.asked) == 1
+
+
+def test_the_sample_of_version_9_needs_a_world_with_new_addresses():
+    scenario = read(SAMPLE.with_name("version-9.json"))
+    assert (scenario.version, scenario.faults[0].f) == (build().version, "start-readdress")
+    with pytest.raises(NemesisError, match="cannot give a node a new address"):
+        scenario.build_test()
 
 
 # --- Long and overlapping faults

@@ -17,7 +17,7 @@ from splitbrain.harness.index.nights import read_store
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report.formatting import build_headline
 from splitbrain.harness.scenarios.replay import describe_replay_outcome, replay
-from splitbrain.harness.scenarios.scenario import VERSION, Scenario, read, simulate
+from splitbrain.harness.scenarios.scenario import Scenario, read, simulate
 from splitbrain.harness.scenarios.script import Invocation
 from splitbrain.harness.shrinking.repeat_records import identify_fault_set
 from splitbrain.harness.shrinking.shrink import shrink
@@ -134,10 +134,10 @@ def test_an_old_script_still_belongs_to_its_record():
     assert identify_fault_set(read(run / "script.json")).key == "683017dabaa37ab0"  # as 0.4.0 computes it
 
 
-def test_the_samples_of_the_current_formats():
+def test_the_samples_of_format_5_have_keys():
     run = RELEASES / "format-5"
     results, record, scenario = store.read_results(run), repeats.read(run), read(run / "scenario.json")
-    assert (results.format, record.format, scenario.version) == (4, formats.REPEATS, VERSION)
+    assert (results.format, record.format, scenario.version) == (4, formats.REPEATS, 8)
     assert signatures.list_keys(results) == [record.symptom] == [scenario.key] == ["ledger:double-charge"]
     assert (results.problems[0].excuse, signatures.list_allowed_keys(results)) == (DOUBT, ["lost-write"])
 
