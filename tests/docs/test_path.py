@@ -51,6 +51,7 @@ def run(commands, directory, exit_code=0):
 def test_the_path_stays_short():
     pages = [README, DOCS / "tutorials" / "first-run.md", OWN_PROGRAM, DOCS / "judgement.md", EVERY_NIGHT]
     words = [len(page.read_text().split()) for page in pages]
+    assert words[0] < 800 and words[3] < 1500
     assert sum(words[:3]) <= 3000
     assert sum(words) <= 6000
 
