@@ -137,9 +137,7 @@ def serve(control: socket.socket, switch: UserspaceSwitch | None = None) -> None
                 case "calls" if bridge is not None:
                     answer["told"] = bridge.ask_watcher(request)
                 case "unplug":
-                    for port in _find_bridge_ports(request["pid"]):
-                        with suppress(OSError):  # the container has just exited
-                            interfaces.set_down(port.name, True)
+                    _unplug_container(request["pid"])
                 case "expect" if bridge is not None:
                     bridge.prepare_for_node_restart(request["node"])
                 case "found" if bridge is not None:
@@ -206,6 +204,27 @@ def _find_bridge_ports(pid: int) -> list[BridgePort]:
 
 def _is_bridge_port(interface: str) -> bool:
     return os.path.exists(f"/sys/class/net/{interface}/brport")
+
+
+def _unplug_container(pid: int) -> None:
+    """Set the bridge ports of a process's container down. Nothing undoes that; they vanish at its exit."""
+    for port in _find_bridge_ports(pid):
+        with suppress(OSError):  # the container has just exited
+            if _has_peer_in(Path("/sys/class/net", port.name), Path(f"/proc/{pid}/root/sys/class/net")):
+                interfaces.set_down(port.name, True)
+
+
+def _has_peer_in(interface: Path, directory: Path) -> bool:
+    """Return whether an interface forms a veth pair with one in `directory`. Both paths are in sysfs.
+
+    Each namespace numbers its own interfaces, so a container's tunnel may have the number of the host's card.
+    """
+
+    def read_numbers(path: Path) -> tuple[int, int]:
+        return int((path / "ifindex").read_text()), int((path / "iflink").read_text())
+
+    own, peer = read_numbers(interface)
+    return own != peer and any(read_numbers(one.parent) == (peer, own) for one in directory.glob("*/iflink"))
 
 
 def _serve_then_reopen(control: socket.socket, run: str, switch: UserspaceSwitch) -> None:

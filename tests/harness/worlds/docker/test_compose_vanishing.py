@@ -8,6 +8,7 @@ import pytest
 
 from splitbrain.harness.systems.described.file import read_description
 from splitbrain.harness.systems.described.roles import assign_roles
+from splitbrain.harness.worlds.docker import hub
 from splitbrain.harness.worlds.docker.cluster import Docker
 from splitbrain.harness.worlds.real.disk_faults import PLUG_CAPABILITIES
 from tests.harness.worlds.docker.runs import run_on_engine
@@ -74,3 +75,16 @@ def test_an_address_in_the_compose_file_is_fixed():
     traffic = pushed_jobs.TRAFFIC.replace("broker", "n1").replace("worker", "n2")
     Path("s.toml").write_text(f'compose = "compose.yaml"\n{traffic}')
     assert assign_roles(read_description("s.toml"), NODES, "compose.yaml", None).fixed_addresses == ("n1",)
+
+
+@pytest.mark.parametrize(
+    ("on_host", "in_container", "is_peer"),
+    [((7, 2), (2, 7), True), ((2, 2), (2, 2), False), ((7, 6), (8, 7), False)],
+    ids=["its veth", "the host's card and a tunnel", "another container's veth and a nested one"],
+)
+def test_only_the_containers_own_interfaces_are_unplugged(tmp_path, on_host, in_container, is_peer):
+    for name, numbers in (("port", on_host), ("container/lo", (1, 1)), ("container/other", in_container)):
+        (tmp_path / name).mkdir(parents=True)
+        for file, number in zip(("ifindex", "iflink"), numbers, strict=True):
+            (tmp_path / name / file).write_text(f"{number}\n")
+    assert hub._has_peer_in(tmp_path / "port", tmp_path / "container") == is_peer
