@@ -140,6 +140,21 @@ def test_a_power_cut_without_files_takes_effect_if_it_forgot_connections():
     assert POWER.record_type.decode({**cut, "forgot_connections": True}).has_taken_effect
 
 
+def test_a_power_cut_of_a_killed_node_does_not_claim_its_connections(tmp_path):
+    async def main():
+        world = netns.Netns()
+        world.needed = PLUG_CAPABILITIES
+        cluster = await world.open(["n1"], tmp_path)
+        try:
+            await cluster.start("n1", ["sleep", "600"], {})
+            await cluster.kill("n1")
+            return await POWER.inject(SimpleNamespace(cluster=cluster), ["n1"])
+        finally:
+            await cluster.close()
+
+    assert "forgot_connections" not in asyncio.run(main())
+
+
 # Fixed addresses
 
 
@@ -166,6 +181,7 @@ def read_system(directory, line):
         ('service.worker.ready = { command = "ping {broker}" }', []),
         ('setup = { request = "POST /workers/{worker}" }', ["worker"]),
         ('load = "true {address}"', BROKERS),
+        ('client = "true"\noperations.push = { service = "worker", call = "push" }', ["worker"]),
     ],
 )
 def test_the_addresses_that_a_file_gives_to_others_are_spared(tmp_path, line, fixed):

@@ -28,11 +28,12 @@ async def _cut_power(context: FaultContext, nodes: Sequence[str]) -> dict[str, A
     fields: dict[str, Any] = {}
     if unwritten := [node for node in nodes if not await cluster.has_written_to_disk(node)]:
         fields["unwritten"] = unwritten
+    running = [*filter(cluster.is_process_running, nodes)]
     await act_on_each(nodes, cluster.power_off)
     if isinstance(cluster, ClusterWithSilentKills):
-        if why := next(filter(None, map(cluster.explain_kept_connections, nodes)), None):
+        if why := next(filter(None, map(cluster.explain_kept_connections, running)), None):
             fields["unverified"] = f"the peers may have seen the connections close, because {why}"
-        else:
+        elif running:  # a node that another fault has killed may have closed its connections
             fields["forgot_connections"] = True
         if "power" not in cluster.capabilities:
             fields["kept_disks"] = True

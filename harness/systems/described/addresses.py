@@ -6,6 +6,7 @@ Rules
    of other replicas. Its own is filled in anew at each start.
 2. `prepare`, `setup` and a load script run once, and may store any address that they get.
 3. Operations, checks and `ready` get the current addresses each time, and fix none.
+4. A client program may keep the address of any service to which a `call` goes.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from splitbrain.harness.systems.described.actions import Action
+from splitbrain.harness.systems.described.actions import Action, Call
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.templates import fill_placeholders, list_placeholders
 from splitbrain.harness.systems.options import Options
@@ -43,6 +44,10 @@ def explain_given_addresses(description: Description, options: Options) -> dict[
                 if given != host or not use.is_renewed:
                     why = f"{use.key} of {description.file} uses its address; use the host name {given} there"
                     reasons.setdefault(given, why)
+    for action in description.actions:
+        if isinstance(action, Call) and action.service is not None:
+            for host in options.list_replicas(action.service):
+                reasons.setdefault(host, "the client program gets its address")
     return reasons
 
 
