@@ -455,7 +455,8 @@ class Triage:
             failure.repeats.results.append(seen.judge(failure.symptom))
             if check.point != failure.point:
                 self._adopt_run(failure, check.point, seen)
-        if failure and failure.is_genuine and failure.repeats.attempts == REPEATS:
+        is_examined = failure in self.examined  # a live crash may just have confirmed it
+        if failure and is_examined and failure.is_genuine and failure.repeats.attempts == REPEATS:
             self._conclude(failure)
 
     def _learn_first(self, point: Point, seen: Observation) -> None:

@@ -263,3 +263,18 @@ def test_a_doubted_control_hides_no_loss_at_a_place():
 def test_a_service_without_files_explains_only_what_the_control_shows_too(control_loss, is_in_doubt):
     triage, _ = crash_live({"a": 5}, control_loss=control_loss, fileless=["sink"])
     assert bool(triage.select_new(triage.doubted)) == is_in_doubt
+
+
+def test_a_live_crash_confirms_an_exit_once_although_a_repeat_has_ended_meanwhile():
+    recording = Recording(Path(), SimpleNamespace(nodes=["n1"]), 0, 100, protected={"kill": ["sink"]})
+    triage, exited = Triage(recording, Signs(), Tally()), Observation(Path(), build_results("exit"))
+    triage.learn(triage.choose_check(()), observe_loss(0))
+    triage.learn(Check("first", Point("n1", 50, place="a")), exited)
+    triage.examine_waiting()
+    while (live := triage.choose_check(())).role == "earlier":
+        triage.learn(live, exited)
+    repeated = triage.choose_check([live])
+    assert (live.role, repeated.role) == ("real restart", "repeat")
+    triage.learn(repeated, exited)
+    triage.learn(live, exited)
+    assert triage.confirmed == [live.failure]
