@@ -8,7 +8,8 @@ Rules
 3. A promise, a fault on a service, or a cell must have passed once, if `REPEATS_MIN` trials have exercised
    it. An open failure is a known result, and serves as well. A trial that was cut off has exercised nothing.
    Where a failure would only be a finding, a doubt does not count either.
-4. No crash image may stay in doubt, and the budget must not have ended a long wait for the system.
+4. No crash image may stay in doubt, and the budget must not have ended a long wait for the system, unless
+   a failure of that trial would only be a finding.
 """
 
 from __future__ import annotations
@@ -109,7 +110,7 @@ def list_counted_trials(record: NightRecord) -> list[EntryRecord]:
 
 def list_waiting_runs(entry: EntryRecord) -> list[RunRecord]:
     """Return the runs that were ended while work or a service was missing, unless a later one finished."""
-    if entry.state == "running" or not entry.runs or entry.runs[-1].outcome is not None:
+    if entry.is_advisory or entry.state == "running" or not entry.runs or entry.runs[-1].outcome is not None:
         return []
     return [run for run in entry.runs if run.folder and run.missing]
 
@@ -158,7 +159,7 @@ def _list_subjects(entry: EntryRecord) -> Iterator[Subject]:
 
 
 def _find_hang_seconds(record: NightRecord) -> float:
-    cut_off = (entry for entry in record.entries if not entry.trial_runs)
+    cut_off = (entry for entry in record.entries if not (entry.trial_runs or entry.is_advisory))
     waits = [run.waited_seconds for entry in cut_off for run in entry.runs]
     trials = (run.trial for run in record.list_first_runs())
     waits += (trial.images.waited_seconds for trial in trials if trial and trial.images)

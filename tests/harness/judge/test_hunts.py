@@ -11,7 +11,7 @@ from splitbrain.harness.judge.exercise import find_exercise
 from splitbrain.harness.judge.hunts import judge_hunt
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.store.impact import Impact
-from splitbrain.harness.store.night import OUT_OF_TIME, ImageStatistics
+from splitbrain.harness.store.night import OUT_OF_TIME, ImageStatistics, RunRecord
 from splitbrain.harness.store.records import UNCONFIRMED
 from splitbrain.harness.verdict import Evidence, Verdict
 from tests.support.absences import build_history, lose
@@ -56,6 +56,16 @@ def test_advisory_and_cut_off_trials_raise_no_doubt_about_their_fault():
     advisory.is_advisory = True
     cut_off.runs, cut_off.state, cut_off.reason_code = [], "interrupted", OUT_OF_TIME
     assert judge_hunt(build_hunt(*PASSES, advisory, advisory, cut_off, cut_off)).outcome == "valid"
+
+
+@pytest.mark.parametrize(("is_advisory", "outcome"), [(True, "valid"), (False, "unknown")])
+@pytest.mark.parametrize("wait", [{"missing": "api is down."}, {"waited_seconds": 200}])
+def test_an_ended_wait_is_no_doubt_if_its_failure_would_be_a_finding(wait, is_advisory, outcome):
+    waiting = build_trial("unknown", "readdress db", cell=("db", "new address"))
+    waiting.state, waiting.reason_code, waiting.is_advisory = "interrupted", OUT_OF_TIME, is_advisory
+    waiting.runs = [RunRecord(folder=waiting.runs[0].folder, **wait)]
+    summary = summarize(build_hunt(*PASSES, waiting))
+    assert (summary.outcome, summary.checklist.cells[0].status) == (outcome, "no verdict")
 
 
 def test_the_majority_leaves_out_cells_that_missed_or_were_tried_again():
