@@ -160,7 +160,8 @@ class CellBuilder:
             raise PlanError(str(error)) from error
         entry = trial.entry
         if entry.state != "planned":
-            raise PlanError(entry.reason)
+            reason = entry.reason.removeprefix(f"fault 1 of the plan: {column.kind}: ")
+            raise PlanError(reason.removesuffix("; change the fault or the run"))  # the user wrote no plan
         entry.plan_names, entry.cell = [CHECKLIST], Cell(row.name, column.name)
         entry.is_advisory = get_fault_kind(column.kind).changes_addresses and not any(
             is_fault_named(test.system, test.options, column.kind, node) for node in row.nodes or test.nodes

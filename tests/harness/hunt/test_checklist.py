@@ -115,6 +115,11 @@ def test_no_cell_has_a_fault_that_its_victims_do_not_survive():
     assert hunt.reasons["worker", "crash"] == "`survives` does not cover kill"
 
 
+def test_a_fault_that_the_world_lacks_gets_no_advice_on_a_plan():
+    reason = Hunt("--system=proconsul", "--world=sim", "--workload=set").reasons["leader", "new address"]
+    assert reason.startswith("the world cannot") and "change the fault" not in reason
+
+
 def test_only_a_new_address_that_the_file_does_not_name_is_advisory():
     assert {cell[1] for cell, entry in Hunt().start_all().items() if entry.is_advisory} == {"new address"}
     named = Hunt(text=APPLICATION + '[hunt]\nmust_survive = ["readdress"]').start_all()
