@@ -18,12 +18,13 @@ from typing import NamedTuple
 from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import KILL, REQUEST, get_fault_kind
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault, Trigger
-from splitbrain.harness.hunt.columns import LONG_OUTAGE, LONG_SECONDS_MIN, Column
+from splitbrain.harness.hunt.columns import CRASH, LONG_OUTAGE, LONG_SECONDS_MIN, Column
 from splitbrain.harness.hunt.draw import force_plan, has_unsupported_power_cuts
 from splitbrain.harness.hunt.space import TrialSpace, fill_in_options
 from splitbrain.harness.night.plan import PlanError, Trial, build_trial
 from splitbrain.harness.options import WrongOption, resolve
 from splitbrain.harness.run.capacity import UTILIZATION
+from splitbrain.harness.run.starvation import compute_conclusive_seconds
 from splitbrain.harness.store.checklist import Cell
 from splitbrain.harness.store.night import MeasuredLoad
 from splitbrain.harness.systems.addresses import explain_fixed_addresses, is_fault_named
@@ -202,6 +203,9 @@ class CellBuilder:
         if column.outlasts_failover:
             detection = self._test.workload.long_fault_seconds(self._test.system, self._test.options)
             duration = max(duration, math.ceil(_FAILOVERS * max(self._space.fault_seconds, detection or 0)))
+        if column is CRASH and (promise := self._test.options.roles.available) and promise.without:
+            conclusive = math.ceil(compute_conclusive_seconds(promise.within_seconds))
+            duration = max(duration, min(conclusive, self._long_seconds))
         duration = given.fault_duration or duration
         if not given.time_limit:
             after = max(_AFTER_SECONDS, self._estimate_catch_up_seconds(duration))
