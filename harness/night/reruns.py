@@ -86,18 +86,16 @@ class Confirmation:
     def _record(self) -> TestRecord:
         return self.runs.build_record(RunRequest())
 
-    def postpone(self, keys: Sequence[str]) -> None:
-        """Record that these failures have yet to be confirmed."""
-        trial = self._entry.trial_runs[0].trial
-        self._entry.fault_count = sum(trial.faults.values()) if trial else 0
-        self._entry.unfinished_causes = [*keys]
+    def confirm(self, keys: Sequence[str], *, defers_reruns: bool = False) -> None:
+        """Confirm these failures, and write their counts into the reports. Raises the errors of a run.
 
-    def confirm(self, keys: Sequence[str]) -> None:
-        """Confirm these failures, and write their counts into the reports. Raises the errors of a run."""
+        With `defers_reruns`, only the control runs, and the entry's `unfinished_causes` are left for later.
+        """
         entry = self._entry
         first = entry.trial_runs[0]
-        self.postpone(keys)
-        steps = [self._run_control, self._narrow_all]
+        entry.fault_count = sum(first.trial.faults.values()) if first.trial else 0
+        entry.unfinished_causes = [*keys]
+        steps = [self._run_control] if defers_reruns else [self._run_control, self._narrow_all]
         if self.runs.seconds_left < _LATE_TRIALS * (first.seconds or 0.0):
             steps.reverse()
         try:
@@ -116,7 +114,8 @@ class Confirmation:
     def _run_control(self) -> None:
         entry = self._entry
         seconds = min(run.seconds or 0.0 for run in entry.trial_runs)
-        if not night.read_plan(entry).is_empty and seconds < self.runs.seconds_left:
+        has_run = any(run.role == "control" for run in entry.runs)
+        if not (has_run or night.read_plan(entry).is_empty) and seconds < self.runs.seconds_left:
             control = self.runs.perform(RunRequest("control"))
             entry.unfinished_causes = [
                 key for key in entry.unfinished_causes if judge_run(control, key) != "failed"

@@ -16,7 +16,7 @@ Rules
 6. A hunt's entries are drawn one at a time, whenever no planned entry fits in the remaining time.
 7. If the pool gives up a worker that has stalled, its run is `unknown`, and the night goes on.
 8. A hunt's trials are cut off soon after its budget (`harness.workers.cutoff`). A night's runs are finished.
-9. A failed trial gives up its worker while cells or recordings are untried. Its reruns get another one later.
+9. While cells or recordings are untried, a failed trial runs only its control. Its reruns get a worker later.
 """
 
 from __future__ import annotations

@@ -78,7 +78,7 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     kept: Sequence[KeptRecord] = ()
     """The kept failures of the entry's system."""
     defers_reruns: bool = False
-    """Whether untried work waits for the worker. A later job with the same entry then does the reruns."""
+    """Whether untried work waits for the worker. The reruns are then left to a later job, if it is local."""
 
     def run(self, send_update: Callable[[EntryRecord], None]) -> None:
         with cutoff.cut_off_after(self.cutoff_seconds):
@@ -194,22 +194,14 @@ class EntryRunner:
         first = runs.cross_check(runs.perform_first())
         if self.entry.failed_image:  # it has had its control and its reruns
             return
-        if not (new := runs.list_new_causes(first)) or runs.is_stopped:
-            return
-        if self._job.defers_reruns and not self._job.is_remote:
-            confirmation.postpone(new)
-        else:
-            confirmation.confirm(new)
+        if (new := runs.list_new_causes(first)) and not runs.is_stopped:
+            confirmation.confirm(new, defers_reruns=self._job.defers_reruns)
 
     def _read_rerun_budget(self, runs: TrialRuns) -> reruns.RerunBudget:
         known = runs.context.read_latest(before=self.entry.trial_runs[0].folder)
         share = reruns.BUDGET_SHARE * known.budget_seconds * self._job.workers - known.rerun_seconds
         if self._job.is_remote:  # another machine does not see what the other workers spend meanwhile
             share /= self._job.workers
-        if (
-            self._job.defers_reruns
-        ):  # on another machine, no later job has the run, so this one does the control
-            share = 0.0
         return reruns.RerunBudget(share, runs.seconds_left, known.budget_seconds)
 
 

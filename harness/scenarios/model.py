@@ -51,8 +51,9 @@ VERSION = 9
 `assertions`, `names` and `placement`, version 5 `startup`, and version 6 `script.background`. Version 7
 added `egress` in `placement`, the `key` of faults and steps, `wait` and `overlaps`. It also covers what 0.3.0
 wrote as version 6: `request` and `terminate` faults, and `names` without `placement`. Version 8 added
-`optional`, `key`, `origin`, `own_kinds`, and a key in `script.symptom`. Version 9 added the fault `readdress`,
-the action `error` of `request`, and `kept_disks` in power cuts. The defaults give an older file its meaning."""
+`optional`, `key`, `origin`, `own_kinds`, and a key in `script.symptom`. Version 9 added the fault
+`readdress`, the action `error` of `request`, and `kept_disks` in power cuts. The defaults give an older file
+its meaning."""
 _FIRST_VERSION_WITH_OPTIONAL = 8
 
 MILLISECOND_NS = 1_000_000

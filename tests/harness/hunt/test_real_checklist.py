@@ -1,7 +1,6 @@
 """The checklist and its faults on real processes."""
 
 import json
-import re
 from pathlib import Path
 
 import pytest
@@ -27,14 +26,20 @@ def run_relay(directory, bug, nemesis):
     return found
 
 
-def test_reruns_wait_for_the_untried_cells(tmp_path, monkeypatch, capsys):
+def test_reruns_wait_for_the_untried_cells_but_a_control_does_not(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("signal.signal", lambda *_: None)
-    system = ["--world=sim", "--workload=register", "--rate=20", "--bug=AppliesNondeterministically"]
-    assert main(["hunt", *system, "--time-limit=3", "--trials=2", "--jobs=1", "--budget=1h", "--seed=1"]) == 1
-    order = re.findall(r"\] (trial [^:]*):", capsys.readouterr().out)
-    assert order[:3] == ["trial 1", "trial 2", "trial 1, without faults"]
-    assert [(entry.state, entry.unfinished_causes) for entry in last(tmp_path).entries] == [("done", [])] * 2
+    system = ["--world=sim", "--workload=register", "--rate=5", "--bug=WaitsForEveryVoter"]
+    code = main(["hunt", *system, "--trials=2", "--jobs=1", "--budget=1h", "--seed=1"])
+    assert code == store.EXIT_CODES["no liveness"]
+    leader, follower = last(tmp_path).entries
+    assert [(entry.state, entry.unfinished_causes) for entry in (leader, follower)] == [("done", [])] * 2
+    assert [run.role for run in leader.runs] == ["trial", "control", "trial"]
+    control, next_cell, rerun = (
+        (tmp_path / "store" / run.folder / "test.json").stat().st_mtime_ns
+        for run in (leader.runs[1], follower.runs[0], leader.runs[2])
+    )
+    assert control < next_cell < rerun
 
 
 @pytest.mark.usefixtures("real_processes")
