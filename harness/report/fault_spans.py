@@ -66,6 +66,8 @@ class FaultSpan:
     replaced: float = 0.0
     """For a partition that was not healed, when the next one took its place. That one began at `end`, but may
     have waited for a leader."""
+    has_time_in_text: bool = False
+    """Whether `text` says when the fault fired."""
 
     @property
     def observed_until(self) -> float:
@@ -159,7 +161,8 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator) -> 
     ):
         end_ns = start.completed.time
     text = kind.describe(record, describe_fault_effect(nodes, record))
-    if isinstance(record, TrapRecord) and (firings := record.list_firings()):
+    firings = record.list_firings() if isinstance(record, TrapRecord) else []
+    if firings:
         after, node, _ = firings[0]
         text += f", fired at {format_seconds(begin + after)}" + f" on {node}" * (len(hit) > 1)
     return FaultSpan(
@@ -172,6 +175,7 @@ def _build_span(fault: Fault, nodes: Sequence[str], narrator: FaultNarrator) -> 
         nodes=frozenset(filter(None, (*hit, *ends, record.killed_leader))),
         victim=victims[0] if len(victims) == 1 else None,
         text=text,
+        has_time_in_text=bool(firings),
         sentence=narrator.narrate(fault, victims),
         is_action=kind.operator_action,
         was_aimed_at_leader=record.target in _LEADER_TARGETS and record.note is None,

@@ -128,6 +128,8 @@ def name_fault(span: FaultSpan) -> str:
     subject = f"{join_nodes(nodes)} {'was' if len(nodes) == 1 else 'were'}" if nodes else ""
     if not nodes or span.is_action or not (kind.kills or kind.pauses):
         event = f"the {span.text}"
+        if span.has_time_in_text:
+            return event
     elif kind.changes_addresses:
         event = f"{subject} moved to a new address"
     elif kind.loses_unsynced:

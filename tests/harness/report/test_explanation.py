@@ -12,8 +12,11 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.replicas import Replicas
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import report
+from splitbrain.harness.history import History
 from splitbrain.harness.report import explanation, formatting, run_files, run_logs
 from splitbrain.harness.report.explanation import build_explanations, explain_run, list_findings
+from splitbrain.harness.report.fault_spans import list_fault_spans
+from splitbrain.harness.report.outages import name_fault
 from splitbrain.harness.report.shades import LabelledFault, lay_out_fault_bands
 from splitbrain.harness.store import ProblemRecord, protocol_trace
 from splitbrain.harness.store.anomalies import relabel_stale_compare_and_set
@@ -194,6 +197,8 @@ def test_a_fault_at_a_system_call_begins_when_it_fires(story: Story) -> None:
         "from 4.500 s to 6.000 s, which began 500 ms "
         "before the event at 5.000 s."
     )
+    (span,) = list_fault_spans(History(story.run.ops()), ["n1", "n2", "n3"])
+    assert name_fault(span).endswith("on n2, fired at 4.500 s")
 
 
 @pytest.mark.parametrize(
