@@ -14,8 +14,8 @@ from splitbrain.harness.cli.night import _explain_untested_night
 from splitbrain.harness.crash_images import search
 from splitbrain.harness.crash_images.triage import Triage
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.index import hunt
 from splitbrain.harness.index.hunt import format_summary, summarize
+from splitbrain.harness.judge import hunts
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.runs import _find_repeating_error
@@ -30,6 +30,7 @@ from splitbrain.harness.store import night
 from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.verdict import OUTAGE_PROVEN_AT, Evidence, Verdict
 from splitbrain.harness.workers import cutoff
+from tests.support.hunt_records import build_trial
 from tests.support.privileges import require_fuse
 
 MEMORY = ["--system=memory", "--world=memory", "--time-limit=0.5", "--rate=200", "--seed=1"]
@@ -52,8 +53,8 @@ def cut_off_in(monkeypatch, phase):
     monkeypatch.setattr(PhaseRecorder, "on_phase", on_phase)
 
 
-def run_trial(root, words, overtime=math.inf, **fields):
-    """Return the summary of a hunt with one trial, and that trial."""
+def run_trial(root, words, overtime=math.inf, passes=0, **fields):
+    """Return the summary of a hunt with one trial beside so many passes, and that trial."""
     entry, options = plan.build_trial(parse_run_options(words, "hunt"), "register", 1)
     entry.state, context = "running", TrialContext(known_causes=[], events={})
     EntryJob(
@@ -71,7 +72,7 @@ def run_trial(root, words, overtime=math.inf, **fields):
         plan=night.PlanRecord(path=None, text=""),
         budget_seconds=1,
         versions={},
-        entries=[entry],
+        entries=[entry, *(build_trial("valid") for _ in range(passes))],
         hunt=night.HuntRecord(options=[], seed=1),
     )
     return summarize(record), entry
@@ -145,8 +146,7 @@ def test_a_late_trial_finishes_its_wait_up_to_the_limit(tmp_path, monkeypatch, l
 
     monkeypatch.setattr(RecoveryPhase, "_has_recovered", recover_after_the_budget)
     monkeypatch.setattr(last_wait, "_PROMPT_SECONDS", -100)
-    summary, entry = run_trial(tmp_path, [*MEMORY, "--nemesis=none"], wait_seconds=limit)
-    summary.outcomes["valid"] = 9
+    summary, entry = run_trial(tmp_path, [*MEMORY, "--nemesis=none"], passes=9, wait_seconds=limit)
     assert (entry.outcome, summary.outcome) == (outcome, outcome or "unknown")
     text = "\n".join(format_summary(summary, tmp_path))
     assert ("had not recovered" in text and "--limit=wait=" in text) == (outcome is None)
@@ -172,12 +172,11 @@ def test_an_image_that_fails_too_late_is_kept_and_prevents_a_pass(tmp_path, monk
 
     monkeypatch.setattr(Triage, "learn", learn_until_failure)
     words = [f"--system={tmp_path}/server.toml", "--world=netns", "--time-limit=2", "--setting=MODE=in-place"]
-    summary, entry = run_trial(tmp_path, [*words, "--nemesis=crash-images:kill[duration=300]"])
+    summary, entry = run_trial(tmp_path, [*words, "--nemesis=crash-images:kill[duration=300]"], passes=9)
     image = tmp_path / entry.runs[0].folder / "unconfirmed.image"
     assert entry.outcome == "unknown" and image.exists()
     assert f"splitbrain replay --trust {image}" in "\n".join(format_summary(summary, tmp_path))
-    summary.outcomes["valid"] = 9
-    assert (summary.outcome, replace(summary, unconfirmed=()).outcome) == ("unknown", "valid")
+    assert (summary.outcome, replace(summary.judgement, unconfirmed=()).outcome) == ("unknown", "valid")
 
 
 @pytest.mark.parametrize(("least", "outcome"), [(0, "unknown"), (1000, "valid")])
@@ -188,9 +187,8 @@ def test_quick_trials_do_not_outvote_one_that_has_hung_for_long(tmp_path, monkey
         return False
 
     monkeypatch.setattr(RecoveryPhase, "_has_recovered", never_recover)
-    monkeypatch.setattr(hunt, "_HANG_SECONDS_MIN", least)
-    summary, entry = run_trial(tmp_path, [*MEMORY, "--nemesis=none"])
-    summary.outcomes["valid"] = 9
+    monkeypatch.setattr(hunts, "_HANG_SECONDS_MIN", least)
+    summary, entry = run_trial(tmp_path, [*MEMORY, "--nemesis=none"], passes=9)
     assert (entry.reason_code, summary.outcome) == (night.OUT_OF_TIME, outcome)
     assert ("may hang" in summary.headline) == (outcome == "unknown")
 
