@@ -2,8 +2,8 @@
 
 Rules
 -----
-1. Time stands still while any fault is active, because a stalled disk or a cut link keeps writes from
-   becoming safe. On that clock, each fault is an instant. A clock that was set back delays timers for longer.
+1. Time stands still while a fault is active, because a stalled disk or a cut link keeps writes from
+   becoming safe. On that clock, each fault is an instant. A skew counts only for as long as it delays timers.
 2. A write's *age* counts back from the last acknowledgement before the next fault, and its *delay* from the
    first one after the previous fault. So neither depends on idle time, or on how long a restart takes.
 3. A side gets a bound only if writes well beyond the lost ones have survived. Otherwise only the length of
@@ -107,12 +107,11 @@ def locate_loss(history: History, writes: LostWrites, roles: Roles) -> Loss:
     faults = sorted(
         list_labelled_faults(history, roles), key=lambda pair: get_earliest_effect_seconds(pair[0])
     )
-    real, calm, instants = [0.0], [0.0], list[float]()
-    for fault, _ in faults:
-        begin = max(real[-1], get_earliest_effect_seconds(fault))
-        instants.append(calm[-1] + (begin - real[-1]))
-        real += [begin, max(begin, _get_end_seconds(fault))]
-        calm += [instants[-1], instants[-1]]
+    real, calm = [0.0], [0.0]
+    for since, until in sorted(stall for fault, _ in faults for stall in _list_stalls(fault)):
+        begin = max(real[-1], since)
+        calm += [calm[-1] + (begin - real[-1])] * 2
+        real += [begin, max(begin, until)]
     rest = int(history.time[-1]) / 1e9
     real.append(real[-1] + rest)
     calm.append(calm[-1] + rest)
@@ -121,6 +120,7 @@ def locate_loss(history: History, writes: LostWrites, roles: Roles) -> Loss:
         return [*np.interp(np.array(times_ns) / 1e9, real, calm).tolist()]
 
     acknowledged = [0.0, *convert(list_acknowledgement_times(history)), calm[-1]]
+    instants = np.interp([get_earliest_effect_seconds(fault) for fault, _ in faults], real, calm).tolist()
     located = []
     for at, (_, labels) in zip(instants, faults, strict=True):
         position = min(bisect_right(acknowledged, at), len(acknowledged) - 1)
@@ -138,14 +138,17 @@ def _iter_downtimes(faults: Sequence[Fault], lost_ns: Sequence[int]) -> Iterator
             yield _Downtime(position, (end_ns - died_ns) / 1e9, [(at - died_ns) / 1e9 for at in lost])
 
 
-def _get_end_seconds(fault: Fault) -> float:
-    if isinstance(fault.record, ClockRecord) and fault.record.constant:
-        return fault.begin_ns / 1e9
-    if fault.stop is None or fault.stop.completed is None:
-        return fault.end_ns / 1e9
-    record = fault.stop.record
-    set_back = (record.set_back or {}).values() if isinstance(record, ClockRecord) else ()
-    return fault.stop.completed.time / 1e9 + max(set_back, default=0.0)
+def _list_stalls(fault: Fault) -> list[tuple[float, float]]:
+    """Return the real times between which a fault may keep writes from becoming safe."""
+    begin, record, stop = get_earliest_effect_seconds(fault), fault.record, fault.stop
+    end = (stop.completed.time if stop and stop.completed else fault.end_ns) / 1e9
+    if not isinstance(record, ClockRecord):
+        return [(begin, end)]
+    if record.constant:
+        return [(begin, fault.begin_ns / 1e9)]
+    lags = [skew.compute_lag_seconds(end - begin) for skew in (record.clocks or {}).values()]
+    set_back = (stop.record.set_back or {}).values() if stop and isinstance(stop.record, ClockRecord) else ()
+    return [(begin, min(end, begin + max(lags, default=math.inf))), (end, end + max(set_back, default=0.0))]
 
 
 def compute_limit_seconds(bound: float) -> float:

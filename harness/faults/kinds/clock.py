@@ -24,6 +24,12 @@ class RecordedSkew(msgspec.Struct, frozen=True):
     period: float = 0.0
     rate: float = 1.0
 
+    def compute_lag_seconds(self, seconds: float) -> float:
+        """Return by how much a skew of this length can delay a timer. A strobe can do so at any time."""
+        if self.strobe:
+            return seconds
+        return max(0.0, -self.offset) + max(0.0, -self.drift, 1 - self.rate) * seconds
+
     def describe(self) -> str:
         """Return a text such as "+3 s, 0.9 times as fast" or "drifts by +0.05 s a second"."""
         texts = (

@@ -67,8 +67,9 @@ def lose(since, until, *other_faults):
     """Return the loss of a run with eight writes a second, and a kill from 10 s to 11 s."""
     writes = [step / 8 for step in range(160) if not 80 <= step <= 88]
     calls = [(at, 0, "add", at, at) for at in writes]
-    for kind, begin, end in [("kill", 10, 11), *other_faults]:
-        calls.append((begin, NEMESIS, f"start-{kind}", None, {"nodes": ["n1"], "condition": "stalled"}))
+    for kind, begin, end, *skew in [("kill", 10, 11), *other_faults]:
+        effect = {"clocks": {"n1": skew[0]}} if skew else {"nodes": ["n1"], "condition": "stalled"}
+        calls.append((begin, NEMESIS, f"start-{kind}", None, effect))
         calls.append((end, NEMESIS, f"stop-{kind}", None, {"nodes": ["n1"]}))
     lost = [round(at * 1e9) for at in writes if since <= at <= until]
     survived = [round(at * 1e9) for at in writes if not since <= at <= until]
@@ -89,6 +90,9 @@ def observe(loss, doubt=""):
         ((9, 14), "new"),
         ((3, 10, ("disk", 3.5, 12)), "open"),
         ((0, 10, ("disk", 3.5, 12)), "new"),
+        ((3, 10, ("clock", 3.5, 12, {"offset": -60.0})), "open"),
+        ((3, 10, ("clock", 3.5, 12, {"offset": -1.0})), "new"),
+        ((3, 10, ("clock", 3.5, 12, {"drift": 0.1})), "new"),
     ],
 )
 def test_a_far_older_or_later_loss_is_new_unless_a_stall_explains_it(lost, standing):
