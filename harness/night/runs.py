@@ -57,8 +57,6 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.workers import cutoff
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
-_CROSS_CHECK_SHARE = 0.5
-"""How much of a cross-check's main phase must fit into the budget. A hidden failure is worse than a delay."""
 _REPEATS_MIN = 3
 _ERROR_LENGTH_MAX = 200
 
@@ -145,15 +143,18 @@ class EntryRuns:
         return self.entry.runs[-1] if red else run
 
     def _perform_cross_check(self, record: TestRecord) -> JudgedRun:
-        needed = _CROSS_CHECK_SHARE * record.time_limit / record.speed
         if self.is_stopped and not cutoff.has_passed():
             raise NoRerun("stopped by Ctrl-C")
-        if cutoff.has_passed() or (self.seconds_left < needed and not self.is_simulated):
+        if cutoff.has_passed() or not self._has_time_for_cross_check(record):
             raise NoRerun("the budget ran out")
         done = self.perform(RunRequest("cross-check", record))
         if done.outcome is None:
             raise NoRerun("the budget ran out" if cutoff.has_passed() else "it was interrupted")
         return self._judged[done.folder]
+
+    def _has_time_for_cross_check(self, record: TestRecord) -> bool:
+        """Return True: a night's plan repeats, so it would skip the same cross-check every time."""
+        return True
 
     def _run_once(self, record: TestRecord, request: RunRequest) -> RunRecord:
         entry, began = self.entry, time.monotonic()

@@ -57,6 +57,8 @@ STARTS_MAX = 3
 
 _RUNS_PER_LOG_FINDING = 3
 """How many passing runs keep their files for one error in the logs."""
+_CROSS_CHECK_SHARE = 0.5
+"""How much of a cross-check's main phase must fit into the budget. A hidden failure is worse than a delay."""
 _VAIN_SHARINGS_MAX = 2
 
 
@@ -177,6 +179,9 @@ class TrialRuns(EntryRuns):
 
     def _list_own_symptoms(self) -> set[str]:
         return {key for run in self.entry.runs if run.trial for key in {*run.trial.symptoms} - run.open_keys}
+
+    def _has_time_for_cross_check(self, record: TestRecord) -> bool:
+        return self.is_simulated or self.seconds_left >= _CROSS_CHECK_SHARE * record.time_limit / record.speed
 
     def _may_try_sharing(self) -> bool:
         return self.context.vain_sharings < _VAIN_SHARINGS_MAX and super()._may_try_sharing()

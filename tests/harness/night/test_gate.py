@@ -12,6 +12,7 @@ from splitbrain.harness.night.context import TrialContext
 from splitbrain.harness.night.cross_check import JudgedRun, NoRerun, cross_check
 from splitbrain.harness.night.fault_removal import remove_faults
 from splitbrain.harness.night.gate import Gate
+from splitbrain.harness.night.runs import EntryRuns
 from splitbrain.harness.night.work import EntryJob, EntryRunner
 from splitbrain.harness.options import parse_run_options, resolve
 from splitbrain.harness.store import ProblemRecord, Results
@@ -161,6 +162,19 @@ def test_a_damaged_entry_is_one_error_before_any_run(command, tmp_path, monkeypa
     assert main([command, "--system=memory", "--world=memory", "--workload=set", "--nemesis=none"]) != 0
     [line] = capsys.readouterr().err.splitlines()
     assert "failure.toml:1" in line and not (tmp_path / "store").exists()
+
+
+def test_a_night_performs_a_cross_check_after_its_budget(tmp_path):
+    options = parse_run_options(["--system=memory", "--world=memory", "--time-limit=0.5", "--rate=200"])
+    runs = EntryRuns(
+        entry=plan.build_entry(options, "set", 1),
+        root=tmp_path,
+        options=options,
+        seconds=0,
+        send_update=lambda entry: None,
+    )
+    runs._perform_cross_check(resolve.build_test_record(options, "set", "none"))
+    assert [(run.role, bool(run.outcome)) for run in runs.entry.runs] == [("cross-check", True)]
 
 
 @pytest.mark.nightly
