@@ -164,6 +164,7 @@ def assert_contains(found, stored):
         ("format-5/night.json", lambda path: night.read(path.parent)),
         ("format-5/test.json", lambda path: run_directory.read_test_record(path.parent)),
         ("format-5/runs.jsonl", lambda path: next(iter(digests.read(path.parent).values()))),
+        ("format-6/night.json", lambda path: night.read(path.parent)),
         ("format-6/runs/wan-gossip/test.json", lambda path: run_directory.read_test_record(path.parent)),
     ],
 )
