@@ -33,6 +33,7 @@ SYMPTOMS = {
     "drops-updates.fault.eventual-register.loses-long.none.kill": "a read has a wrong value",
     # Exactly 100 rows remain, as on a page.
     "drops-writes.early.orders.unless-failover.none.forced-stop": "an acknowledged write is missing",
+    "drops-updates.late.eventual-register.unless-crash.unfamiliar.power": "a read has a wrong value",
     "unreadable.fault.register.none.none.kill": "a value is unreadable",
     "fails-all.late.counter.none.none.missed": "most of the last writes were rejected",
     "fails-most.fault.set.none.unfamiliar.kill": "most of the last writes were rejected",

@@ -76,6 +76,8 @@ def weaken_history(
     weakening.drop_reads_before(reads_since_ns)
     if not is_counter:
         weakening.restore_survivors()
+    if reads == "eventual":
+        weakening.restore_overwritten()
     weakened = weakening.build_history()
     return hide_unacknowledged_writes(weakened) if reads == "lagging" and not is_counter else weakened
 
@@ -193,6 +195,17 @@ class _Weakening:
         for row in _list_rows(self._is_exposed):
             settled_ns = self._losses[self._exposed_to[row]].settled_ns + self._lag_ns
             if any(sources[token] == 1 and last_seen.get(token, -1) > settled_ns for token in stored[row]):
+                self._outcome[row] = OK
+
+    def restore_overwritten(self) -> None:
+        """Acknowledge again each exposed write to a register that also has a lasting write.
+
+        The register must have a value anyway, and a write that timed out would be allowed to win.
+        """
+        writes = [row for row, invoke in enumerate(self._invokes) if invoke.f == "write"]
+        filled = {self._invokes[row].key for row in writes if self._outcome[row] == OK}
+        for row in writes:
+            if self._is_exposed[row] and self._invokes[row].key in filled:
                 self._outcome[row] = OK
 
     def build_history(self) -> History:
