@@ -100,6 +100,5 @@ def test_a_crash_image_is_open_only_if_the_entry_needs_its_crash(tmp_path, need,
     write_system_file(tmp_path, "power")
     write_entry(tmp_path, [need])
     expect(code, tmp_path, "test", *OPTIONS[:-1], f"--nemesis={KILL},crash-images[duration=20]")
-    [directory] = store.list_runs(tmp_path / "store")
-    assert [standing.status for standing in store.read_results(directory).standings] == [status]
-    assert (directory / "crash.image").exists()
+    [image] = tmp_path.glob("store/*/2*/crash.image")  # an open failure also has its cross-check's run
+    assert [standing.status for standing in store.read_results(image.parent).standings] == [status]

@@ -11,7 +11,7 @@ from tests.support.privileges import require_fuse
 pytestmark = [pytest.mark.nightly, pytest.mark.usefixtures("real_processes")]
 
 REDIS = """
-command = "redis-server --protected-mode no --dir {data} --appendonly yes --appendfsync everysec"
+command = "sh {here}/repair.sh {data} redis-server --protected-mode no --dir {data} --appendonly yes --appendfsync everysec"
 nodes = 1
 port = 6379
 rate = 15
@@ -24,6 +24,8 @@ order = { command = "redis-cli -e sadd orders {id}" }
 within = "1s"
 stored = { command = "redis-cli -e smembers orders", exactly_once = "order" }
 """
+REPAIR = 'echo y | redis-check-aof --fix "$1"/appendonlydir/*.manifest >/dev/null; shift; exec "$@"'
+"""Redis does not start if a power cut has left zeros in its log (docs/found/redis-log-zeros.md)."""
 POWER_CUTS = "power[start=4 duration=0.5 times=1],power[start=8 duration=0.5 times=1]"
 NIGHT = f'budget = "5min"\n[[runs]]\nsystem = "redis.toml"\nnemesis = "{POWER_CUTS}"\ntime-limit = 11\n'
 
@@ -35,9 +37,10 @@ def test_redis_may_lose_its_last_second_but_no_more(tmp_path):
         assert done.returncode == code
         return done.stdout
 
-    require_programs("redis-server", "redis-cli")
+    require_programs("redis-server", "redis-cli", "redis-check-aof")
     require_fuse()
     (tmp_path / "redis.toml").write_text(REDIS)
+    (tmp_path / "repair.sh").write_text(REPAIR)
     (tmp_path / "night.toml").write_text(NIGHT)
     test = [*SPLITBRAIN, "test", "--system=redis.toml", f"--nemesis={POWER_CUTS}", "--time-limit=11"]
     assert any("missing IDs" in run(test, tmp_path).stdout for _ in range(5))  # a power cut may spare all
