@@ -11,7 +11,8 @@ from tests.support.privileges import require_fuse
 pytestmark = [pytest.mark.nightly, pytest.mark.usefixtures("real_processes")]
 
 REDIS = """
-command = "sh {here}/repair.sh {data} redis-server --protected-mode no --dir {data} --appendonly yes --appendfsync everysec"
+command = '''sh {here}/repair.sh {data}
+  redis-server --protected-mode no --dir {data} --appendonly yes --appendfsync everysec'''
 nodes = 1
 port = 6379
 rate = 15
