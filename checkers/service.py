@@ -46,6 +46,7 @@ from splitbrain.checkers.service_record import (
     PeriodRecord,
     RecoveryStatus,
     record_period,
+    select_requests,
 )
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
@@ -53,6 +54,8 @@ from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
 from splitbrain.harness.verdict import MISSED_DEADLINE, OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
 _EVIDENCE_MAX = 5
+_LOAD_ANSWERS_MIN = 10
+"""So many answers after an outage show that the load went on, and not just a final read's retries."""
 
 
 @dataclass(slots=True)
@@ -182,6 +185,9 @@ class ServiceOverTime:
         for stretch in stretches:
             judgement = stretch.judge()
             if not (judgement or stretch.is_outage or stretch.is_significant):
+                # A longer period might have shown that these errors are more than chance.
+                is_new = stretch.is_intermittent and not stretch.standard.is_proven
+                recovery.is_pending |= is_new and stretch.may_go_on and not self._is_last(recovery)
                 continue
             recovery.is_pending |= stretch.may_go_on
             if recovery.served_ns is not None:
@@ -201,7 +207,11 @@ class ServiceOverTime:
                 recovery.failures.append(evidence)
             else:
                 recovery.add_doubt(evidence, stretch.standard.explain_doubt())
-        under_load = [one for one in stretches if not self._is_in_final_operations(recovery, one)]
+        under_load = [
+            one
+            for one in stretches
+            if one.later_answers >= _LOAD_ANSWERS_MIN or not self._is_in_final_operations(recovery, one)
+        ]
         self._judge_relapses(recovery, requirement, subject, Relapses.find(during, under_load))
 
     def _judge_relapses(
@@ -334,10 +344,12 @@ def _describe_unseen(history: History, recoveries: Sequence[_Recovery]) -> list[
     if not unseen:
         return []
     longest = max(unseen, key=lambda one: one.period.seconds)
+    why = f"it may take {longest.deadline_seconds:g} s"
+    if longest.period.seconds > longest.deadline_seconds:
+        why = "its errors were too few or too recent to judge"
     sentence = (
         f"The recovery from {_name_cause(longest.period)} was not seen: the system did not serve as "
-        f"before when the next fault came {longest.period.seconds:.1f} s after the heal, and it may take "
-        f"{longest.deadline_seconds:g} s."
+        f"before when the next fault came {longest.period.seconds:.1f} s after the heal, and {why}."
     )
     if len(unseen) > 1:
         sentence += f" In all, {len(unseen):,} recoveries were not seen."
@@ -357,10 +369,10 @@ def _record_periods(history: History, recoveries: Sequence[_Recovery]) -> list[P
     periods = [period for period in account.periods if period.kind != "change"]
     by_period = {id(one.period): one for one in recoveries}
     first_failed = next((one.period for one in recoveries if one.has_failed), None)
-    records = []
+    records, requests = [], select_requests(history)
     for position, period in enumerate(periods):
         if position < PERIODS_MAX or period is first_failed or period is periods[-1]:
-            records.append(record := record_period(account, period))
+            records.append(record := record_period(requests, period))
             if recovery := by_period.get(id(period)):
                 record.recovery = recovery.status
                 record.recovered = recovery.seconds

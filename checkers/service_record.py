@@ -7,7 +7,9 @@ from typing import Literal
 
 import msgspec
 
-from splitbrain.checkers.service_account import Period, PeriodKind, Service, ServiceAccount
+from splitbrain.checkers._invariant.run import STOP_LOAD
+from splitbrain.checkers.service_account import Attempts, Period, PeriodKind, Service, get_service_account
+from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Verdict
 
 SERVICE = "service"
@@ -41,8 +43,16 @@ class PeriodRecord(msgspec.Struct, kw_only=True, omit_defaults=True):
     """How long that was allowed to take."""
 
 
-def record_period(account: ServiceAccount, period: Period) -> PeriodRecord:
-    attempts = account.select(period)
+def select_requests(history: History) -> Attempts:
+    """Return the attempts without an application's checks, which may go straight to its database."""
+    attempts = get_service_account(history).attempts
+    if "submit" not in history.fs and "probe" not in history.fs:
+        return attempts
+    return attempts.of_operations({*attempts.operations} - {"check", STOP_LOAD})
+
+
+def record_period(requests: Attempts, period: Period) -> PeriodRecord:
+    attempts = requests.between(period.begin_ns, period.end_ns)
     by_operation, by_node = (
         {name: groups[name].measure(period.begin_ns, period.end_ns) for name in [*groups][:_GROUPS_MAX]}
         for groups in (attempts.group_by_operation(), attempts.group_by_node())

@@ -21,6 +21,7 @@ SYMPTOMS = {
     "third-fails.steady-errors.single.once.kill.5s.counter.error": AFTER_FAULT,
     "third-fails.cold-cache.database.last.terminate.default.invariant.error": AFTER_FAULT,
     "fifth-fails.backlog.five.once.terminate.5s.set.error": AFTER_FAULT,
+    "fifth-fails.backoff.five.last.terminate.10s.set.timeout": AFTER_FAULT,
 }
 """Together they have every quirk and layout."""
 

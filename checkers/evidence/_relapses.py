@@ -18,9 +18,9 @@ from typing import Literal
 from splitbrain.checkers.evidence._shortfalls import Stretch
 from splitbrain.checkers.service_account import ERROR, Attempts
 
-_OUTAGES_MIN = 3
+OUTAGES_MIN = 3
 _SUSPICIOUS_OUTAGES_MIN = 2
-_GAP_FACTOR = 1.5
+GAP_FACTOR = 1.5
 """A series has ended after a calm of so many times its longest gap."""
 
 
@@ -48,13 +48,13 @@ class Relapses:
             return None
         heal_ns, bound_ns, limit_ns = self.outages[0].bounds
         gaps_ns = [new.since_ns - int(old.attempts.began_ns[-1]) for old, new in pairwise(self.outages)]
-        if self._count_after(heal_ns + max(bound_ns, limit_ns)) >= _OUTAGES_MIN:
+        if self._count_after(heal_ns + max(bound_ns, limit_ns)) >= OUTAGES_MIN:
             return "failed" if baseline_ns > min(gaps_ns) else "doubtful"
         down_ns = sum(int(one.attempts.began_ns[-1]) - one.since_ns for one in self.outages)
-        is_series = len(self.outages) >= _OUTAGES_MIN or down_ns > bound_ns
+        is_series = len(self.outages) >= OUTAGES_MIN or down_ns > bound_ns
         is_late = self._count_after(heal_ns + bound_ns) >= _SUSPICIOUS_OUTAGES_MIN
         calm_ns = int(self.attempts.began_ns[-1]) - self.outages[-1].until_ns
-        return "unresolved" if is_series and is_late and calm_ns < _GAP_FACTOR * max(gaps_ns) else None
+        return "unresolved" if is_series and is_late and calm_ns < GAP_FACTOR * max(gaps_ns) else None
 
     def _count_after(self, due_ns: int) -> int:
         """Return how many outages had errors after a time, or 0 if they are one incident, or tolerable."""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
+from splitbrain.checkers.evidence._relapse_watch import RelapseWatch
 from splitbrain.checkers.evidence._subjects import Subject, Subjects
 from splitbrain.checkers.evidence.requirement import DRAWS_MAX, Progress
 from splitbrain.harness.history import Op
@@ -42,14 +43,19 @@ class ShortfallWatch:
         self._usual_answers = _count_usual_answers(progress.baseline)
         self.served_ns = 0
         """The time of the last error that chance does not explain."""
+        self._relapses = RelapseWatch()
+        for completions in progress.earlier_recoveries:
+            for completion in completions:
+                for subject, is_answer in self._read(completion):
+                    self._watch_totals(subject, completion, is_answer=is_answer)
+            self._relapses.begin_recovery()
         for completion in progress.latest:
             self.record(completion)
 
     def record(self, completion: Op) -> None:
         self._count += 1
-        for subject in self._subjects.list_subjects(completion):
-            if (is_answer := self._subjects.read_answer(subject, completion)) is None:
-                continue
+        for subject, is_answer in self._read(completion):
+            self._watch_totals(subject, completion, is_answer=is_answer)
             if is_answer and self._first_answer_ns is None:
                 self._first_answer_ns = completion.time
             was_answered = self._was_answered.get((subject, completion.node), False)
@@ -58,21 +64,32 @@ class ShortfallWatch:
                 self._add(one, completion, is_answer=is_answer, was_answered=was_answered)
 
     def is_complete(self) -> bool:
-        return not self._list_awaited()
+        return not (self._list_awaited() or self._relapses.is_waiting())
 
     def has_shortfall(self) -> bool:
         return any(tally.shortfall.debt for tally in self._list_awaited())
 
     def is_undecided(self, bound_ns: int, deadline_ns: int) -> bool:
         """Return whether errors have returned, and too few came after the deadline to judge them."""
-        decided = []
+        if self._relapses.has_series(bound_ns, deadline_ns):
+            return False
+        decided = [False] if self._relapses.is_waiting() else []
         for tally in self._list_awaited():
-            relapses_min = 1 if tally.shortfall.is_suspicious else recovery.ATTEMPTS_MIN
-            if tally.shortfall.debt and tally.shortfall.relapses >= relapses_min:
+            if tally.shortfall.debt and tally.shortfall.relapses:
                 due_ns = max(deadline_ns, tally.errors_ns[0] + bound_ns)
                 late = sum(at_ns > due_ns for at_ns in tally.errors_ns[-_LATE_ERRORS:])
                 decided.append(late == _LATE_ERRORS and tally.shortfall.is_significant)
         return bool(decided) and not any(decided)
+
+    def _read(self, completion: Op) -> Iterator[tuple[Subject, bool]]:
+        """Yield the subjects for which the completion counts, and whether it is an answer."""
+        for subject in self._subjects.list_subjects(completion):
+            if (is_answer := self._subjects.read_answer(subject, completion)) is not None:
+                yield subject, is_answer
+
+    def _watch_totals(self, subject: Subject, completion: Op, *, is_answer: bool) -> None:
+        for total in self._subjects.list_totals(subject, str(completion.node)):
+            self._relapses.record(total, completion.time, is_answer=is_answer)
 
     def _list_awaited(self) -> list[_Tally]:
         return [tally for tally in self._tallies.values() if self._count < tally.awaited_until]
@@ -96,13 +113,17 @@ class ShortfallWatch:
         if tally.answers or completion.f in self._progress.functions:
             if shortfall.is_suspicious:
                 tally.awaited_until = self._count + _FAILING_DRAWS_MAX
-            elif not subject.node and self._needs_more_answers(subject, tally, completion.time):
+            elif not (subject.kind and subject.node) and self._needs_more_answers(
+                subject, tally, completion.time
+            ):
                 tally.awaited_until = self._count + DRAWS_MAX
 
     def _needs_more_answers(self, subject: Subject, tally: _Tally, now_ns: int) -> bool:
         is_in_debt = tally.shortfall.debt > 0
         has_relapsed = is_in_debt and tally.shortfall.relapses > 0
         has_few_answers = tally.answers < recovery.ANSWERS_AFTER_FAULTS
+        if subject.node:  # the other nodes' answers say nothing about this one
+            return tally.shortfall.relapses > 0 and has_few_answers
         if subject.kind:
             is_watched = is_in_debt or subject in self._required
             return (is_watched and tally.answers < recovery.ATTEMPTS_MIN) or (

@@ -16,7 +16,7 @@ from splitbrain.harness.judge import recovery
 DOWN_CODES = (ErrorCode.TIMEOUT, ErrorCode.NO_CONNECTION)
 """The errors that need no statistics, because a healthy node does not cause them."""
 
-_SILENCE_SECONDS_MIN = 1.0
+SILENCE_SECONDS_MIN = 1.0
 _PARTS = 4
 """Lasting errors occur in each of this many parts of a stretch. Two stalls of the machine do not."""
 
@@ -82,7 +82,7 @@ class Stretch:
         """Return whether the errors are too many for chance, and nothing was answered for a while."""
         if not self.is_significant:
             return False
-        return self.attempts.measure(self.since_ns, self.until_ns).outage >= _SILENCE_SECONDS_MIN
+        return self.attempts.measure(self.since_ns, self.until_ns).outage >= SILENCE_SECONDS_MIN
 
     def judge(self) -> Literal["failed", "doubtful"] | None:
         """Return whether the errors outlasted the deadline, and began with the faults. None clears them."""

@@ -136,6 +136,8 @@ class Progress:
     """Reads the whole history so far, which is slow."""
     has_had_faults: bool = False
     """Whether the recovery should look for errors that are too rare for its first few operations."""
+    earlier_recoveries: Sequence[Sequence[Op]] = ()
+    """The last completions before `latest`, in one list for each period without a fault."""
 
 
 class Collector(Protocol):

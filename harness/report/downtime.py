@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.service_account import DECLINE, Attempts, Service
-from splitbrain.checkers.service_record import PeriodRecord, read_periods
+from splitbrain.checkers.service_record import PeriodRecord, read_periods, select_requests
 from splitbrain.harness.faults.kinds.narration import quote
 from splitbrain.harness.history import History
 from splitbrain.harness.report import outages
@@ -30,7 +30,7 @@ class _Downtime(NamedTuple):
 
 def describe_downtime(history: History, rows: Sequence[FaultRow]) -> str:
     """Return a sentence on the longest outage, and one that counts the others, or ""."""
-    requests = outages.select_requests(history)
+    requests = select_requests(history)
     served = requests.take(requests.result <= DECLINE).group_by_operation().keys()
     requests = requests.of_operations(served) if served else requests
     found = []

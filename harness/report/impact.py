@@ -18,13 +18,13 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._invariant.stalls import STALL
 from splitbrain.checkers.service_account import DECLINE, DOUBTED, ERROR, UNSENT, Attempts
-from splitbrain.checkers.service_record import read_periods
+from splitbrain.checkers.service_record import read_periods, select_requests
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds.traps import RequestRecord
 from splitbrain.harness.faults.timeline import Fault, list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.exercise import is_idle, list_victims
-from splitbrain.harness.report.outages import ATTEMPTS_MIN, select_requests
+from splitbrain.harness.report.outages import ATTEMPTS_MIN
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.failure_kinds import NOT_RECOVERED
 from splitbrain.harness.store.failures import Failure, list_all_failures

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 
 from splitbrain.checkers._invariant.stalls import STALL, Stall
 from splitbrain.checkers.service_account import Period, get_service_account
+from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.kinds.narration import quote
 from splitbrain.harness.history import History
@@ -23,6 +24,8 @@ from splitbrain.harness.store import Results
 from splitbrain.harness.verdict import Evidence
 
 _NODES_MAX = 3
+_CLEAN_ANSWERS_MIN = 20
+"""So many answers with hardly an error show that lasting errors began later."""
 _SELF_REPAIR_NS = 100_000_000
 """An outage that ends at least so long before its period has not lasted to the next change of the faults."""
 _ROUNDING_NS = 1_000_000
@@ -107,7 +110,8 @@ def _tell_missing_service(
             first += f" No fault was active from {period.begin_ns / 1e9:.1f} s to {outage.until:.1f} s."
         error = outage.describe_error()
     elif errors := _count_errors(history, period, nodes):
-        since = period.faults[0].begin_ns / 1e9 if period.faults else period.begin_ns / 1e9
+        onset = _find_onset_of_errors(history, period, nodes)
+        since = onset.faults[0].begin_ns / 1e9 if onset.faults else onset.begin_ns / 1e9
         first = (
             f"{outages.describe_onset(outages.find_nearest_fault(earlier, since, since), since)}, {errors}"
         )
@@ -122,9 +126,24 @@ def _tell_missing_service(
     return OutageStory(since, math.nextafter(end, 0), [*filter(None, sentences)])
 
 
+def _find_onset_of_errors(history: History, period: Period, nodes: Sequence[str]) -> Period:
+    """Return the first of the consecutive recoveries, up to `period`, whose errors lasted to their end."""
+    requests = select_requests(history).on_nodes(nodes) if nodes else select_requests(history)
+    baseline, *later = get_service_account(history).periods
+    before, onset = requests.measure(0, baseline.end_ns), period
+    for one in reversed(later) if period.kind == "recovery" else ():
+        if one.kind == "recovery" and one.begin_ns < period.begin_ns:
+            second_half = requests.measure((one.begin_ns + one.end_ns) // 2, one.end_ns)
+            if second_half.answers and outages.has_more_errors(second_half, before):
+                onset = one
+            elif second_half.answers >= _CLEAN_ANSWERS_MIN:
+                break
+    return onset
+
+
 def _count_errors(history: History, period: Period, nodes: Sequence[str]) -> str:
     """Compare the errors of a period that had some service with those before the faults, or return ""."""
-    requests = outages.select_requests(history)
+    requests = select_requests(history)
     requests = requests.on_nodes(nodes) if nodes else requests
     before = requests.measure(0, get_service_account(history).periods[0].end_ns)
     during = requests.measure(period.begin_ns, period.end_ns)
@@ -141,7 +160,7 @@ def _describe_ending(
     history: History, period: Period, nodes: Sequence[str], spans: Sequence[FaultSpan]
 ) -> str:
     """Say when every operation that failed in the period was answered again, and after what."""
-    requests, end = outages.select_requests(history).on_nodes(nodes), period.end_ns / 1e9
+    requests, end = select_requests(history).on_nodes(nodes), period.end_ns / 1e9
     returns = [
         later.returned
         for attempts in requests.group_by_operation().values()

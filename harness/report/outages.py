@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
 
-from splitbrain.checkers._invariant.run import STOP_LOAD
-from splitbrain.checkers.service_account import DECLINE, ERROR, Attempts, Period, Service, get_service_account
+from splitbrain.checkers.service_account import DECLINE, ERROR, Attempts, Period, Service
+from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.kinds.narration import join_words, quote
 from splitbrain.harness.history import History
@@ -47,14 +48,6 @@ class Outage:
         return f"The last error was {quote(self.last_error)}." if self.last_error else ""
 
 
-def select_requests(history: History) -> Attempts:
-    """Return the attempts without an application's checks, which may go straight to its database."""
-    attempts = get_service_account(history).attempts
-    if "submit" not in history.fs and "probe" not in history.fs:
-        return attempts
-    return attempts.of_operations({*attempts.operations} - {"check", STOP_LOAD})
-
-
 def find_lasting_outage(
     history: History, begin_ns: int, end_ns: int, nodes: Sequence[str] = ()
 ) -> Outage | None:
@@ -71,14 +64,15 @@ def find_lasting_outage(
 
     by_node = requests.group_by_node()
     silent = [node for node, attempts in by_node.items() if find(attempts)]
-    if outage := find(requests.on_nodes(silent) if silent else requests):
-        if len(outage.nodes) == len(asked):
-            return outage
-        return replace(outage, subject=f"request via {join_nodes(outage.nodes)}")
+    total = find(requests.on_nodes(silent) if silent else requests)
+    # At the end, a run sends only the operation that fails, which then looks like an outage of all.
+    latest = total.since - _RELAPSE_NS_MIN / 1e9 if total else math.inf
     for name, attempts in requests.group_by_operation().items():
-        if (attempts.result <= DECLINE).any() and (outage := find(attempts)):
+        if (attempts.result <= DECLINE).any() and (outage := find(attempts)) and outage.since < latest:
             return replace(outage, subject=quote(name))
-    return None
+    if total and len(total.nodes) < len(asked):
+        return replace(total, subject=f"request via {join_nodes(total.nodes)}")
+    return total
 
 
 def _find_unanswered_tail(history: History, attempts: Attempts, begin_ns: int, end_ns: int) -> Outage | None:

@@ -10,11 +10,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.service_account import NEVER_NS, SUCCESS, Attempts
+from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.history import History
 from splitbrain.harness.report.fault_spans import FaultSpan
 from splitbrain.harness.report.formatting import format_seconds
-from splitbrain.harness.report.outages import select_requests
 
 _NODES_MAX = 3
 _REQUESTS_MIN = 5

@@ -11,6 +11,7 @@ from splitbrain.checkers._invariant.evidence import describe_violation
 from splitbrain.checkers._invariant.run import Run
 from splitbrain.checkers._invariant.violations import list_unfinished_work
 from splitbrain.checkers.service_account import get_service_account
+from splitbrain.checkers.service_record import select_requests
 from splitbrain.harness.history import History
 from splitbrain.harness.report import outages
 from splitbrain.harness.report.fault_spans import FaultSpan, list_fault_spans
@@ -46,7 +47,7 @@ def _describe_service(history: History, spans: Sequence[FaultSpan]) -> Iterator[
         onset = outages.describe_onset(fault, outage.since)
         yield f"{onset}, {outage.describe()}. {outage.describe_error()}".rstrip()
         return
-    requests = outages.select_requests(history)
+    requests = select_requests(history)
     healed = requests.between(last.begin_ns)
     if not len(healed) or not spans:
         return

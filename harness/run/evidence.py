@@ -16,6 +16,7 @@ from splitbrain.checkers.evidence.requirement import (
     Progress,
     Requirement,
 )
+from splitbrain.checkers.service_account import NEVER_NS, Period
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds import FaultRecord
@@ -69,11 +70,13 @@ def may_be_unserved(completions: Sequence[Op]) -> bool:
     return bool(declined - {classify_operation(op) for op in completions if op.type == "ok"})
 
 
-def _list_completions_since(driver: PhaseDriver, heal_ns: int, concurrency: int) -> list[Op]:
+def _list_completions_since(
+    driver: PhaseDriver, heal_ns: int, concurrency: int, end_ns: int = NEVER_NS
+) -> list[Op]:
     """Return the completions after a heal. A thread's first error is left out: it may have begun before."""
     completions, threads = [], set()
     for op in driver.latest:
-        if op.time > heal_ns:
+        if heal_ns < op.time <= end_ns:
             thread = int(op.process) % concurrency
             if op.type == "ok" or thread in threads:
                 completions.append(op)
@@ -101,12 +104,18 @@ class EvidenceCollection:
         *,
         is_last_recovery: bool,
         fault_free_since_ns: int | None = None,
+        periods: Sequence[Period] = (),
     ) -> None:
         requirements = list_requirements(test) if is_last_recovery and test.script is None else ()
         functions = {f for f, count in driver.recorder.counts.items() if count["ok"]}
         nodes = {test.get_node_of_thread(thread) for thread in range(test.concurrency)}
         since_ns = driver.now() if fault_free_since_ns is None else fault_free_since_ns
         latest = _list_completions_since(driver, since_ns, test.concurrency)
+        earlier = [
+            _list_completions_since(driver, one.begin_ns, test.concurrency, one.end_ns)
+            for one in periods
+            if one.kind == "recovery" and driver.latest and driver.latest[0].time < one.end_ns < since_ns
+        ]
 
         def read_run() -> ObservedRun:
             bound_seconds = test.system.get_max_recovery_seconds(test.options)
@@ -115,7 +124,7 @@ class EvidenceCollection:
         # A crash image has its own moment of the workload.
         has_had_faults = since_ns > 0 and test.resumption is None
         progress = Progress(
-            nodes, functions, driver.baseline, driver.earliest, latest, read_run, has_had_faults
+            nodes, functions, driver.baseline, driver.earliest, latest, read_run, has_had_faults, earlier
         )
         collectors = (requirement.create_collector(progress) for requirement in requirements)
         self._collectors = [collector for collector in collectors if collector is not None]

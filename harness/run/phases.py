@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from typing import Any, Protocol, runtime_checkable
 
+from splitbrain.checkers.service_account import list_periods
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.timeline import COLLECT_ASSERTIONS, is_fault_start
 from splitbrain.harness.generator import Generator, Operation
@@ -449,8 +450,9 @@ class PhaseRunner:
         if self.problems.is_fatal():
             return None
         since_ns = self.injector.find_fault_free_time_ns()
+        periods = list_periods(self.injector.build_history())
         phase = RecoveryPhase(
-            test, self.cluster, self.driver, self.left_out, self.crowding, since_ns, self._restarts
+            test, self.cluster, self.driver, self.left_out, self.crowding, since_ns, self._restarts, periods
         )
         healed_ns = self.driver.now() if since_ns is None else since_ns
         left = await phase.run(clients)

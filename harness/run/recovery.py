@@ -14,8 +14,9 @@ in `checkers.evidence` judges that from the history. `harness.run.lateness` has 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Set
+from collections.abc import Awaitable, Callable, Sequence, Set
 
+from splitbrain.checkers.service_account import Period
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.generator import PENDING, Context, Generator, Source, Step, Thread
@@ -80,6 +81,7 @@ class RecoveryPhase:
         crowding: CpuLoadMonitor | None = None,
         fault_free_since_ns: int | None = None,
         restarts: ClientRestarts | None = None,
+        periods: Sequence[Period] = (),
     ) -> None:
         self._is_client_on_probation = restarts.is_on_probation if restarts else lambda: False
         self._restarts = restarts
@@ -111,7 +113,11 @@ class RecoveryPhase:
         )
         """The processors' load in a run that gets no overtime. It only decides about unfinished work."""
         self._evidence = EvidenceCollection(
-            test, driver, is_last_recovery=not left_out, fault_free_since_ns=fault_free_since_ns
+            test,
+            driver,
+            is_last_recovery=not left_out,
+            fault_free_since_ns=fault_free_since_ns,
+            periods=periods,
         )
         self._first_bound_seconds = self.bound_seconds = test.system.get_max_recovery_seconds(test.options)
         """The time that the system has been given so far."""
@@ -254,11 +260,16 @@ class RecoveryPhase:
     async def _watch_errors(self) -> _State:
         """Run the clients past the deadline, to see whether occasional errors or a new outage last."""
         self._is_sparing = False
-        self._clients = await self.driver.run_generator(
-            self._clients,
-            deadline=self.driver.now() + max(gen.nanoseconds(_WATCH_SECONDS), self._wait_ns),
-            stop_when=lambda event: not self._has_undecided_errors(),
-        )
+        end_ns = self.driver.now() + max(gen.nanoseconds(_WATCH_SECONDS), self._wait_ns)
+        began_ns = -1
+        # The operations that were in flight at a stop may time out, and so raise the question again.
+        while self._clients is not None and began_ns < self.driver.now() < end_ns:
+            began_ns = self.driver.now()
+            self._clients = await self.driver.run_generator(
+                self._clients, deadline=end_ns, stop_when=lambda event: not self._has_undecided_errors()
+            )
+            if self.problems.is_fatal() or not self._has_undecided_errors():
+                break
         return self._outlast_load
 
     async def _outlast_load(self) -> _State:

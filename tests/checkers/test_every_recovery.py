@@ -282,3 +282,54 @@ def run_until_recovered(seed, before, after):
 )
 def test_a_run_waits_until_random_errors_can_be_judged(before, after, outcome):
     assert {run_until_recovered(seed, before, after)[0] for seed in range(20)} == {outcome}
+
+
+def find_end_of_watch(fails):
+    """Return when a run would end its last recovery, which begins at 29 s."""
+    run = ObservedRun(build(fails, end=60), BOUND)
+    recoveries = [[op for _, op in run.iter_completed() if 3e9 < op.time < 28e9]]
+    progress = Progress(
+        {*NODES}, {"read", "write"}, [], run.list_earliest(), (), None, True, earlier_recoveries=recoveries
+    )
+    collector = OperationsRecover().create_collector(progress)
+    for _, op in run.iter_completed(run.heal_ns):
+        collector.record(op)
+        if collector.is_complete():
+            break
+    return op.time / 1e9
+
+
+@pytest.mark.parametrize(
+    ("fails", "end"),
+    [
+        (lambda at, n: False, 31),
+        (lambda at, n: 3 < at < 7, 31),  # a slow recovery is no relapse
+        (lambda at, n: 7 < at < 9, 35.2),
+        (lambda at, n: 20 < at < 22, 31),
+        (lambda at, n: at > 3 and (at - 3) % 26 % 6 > 4, 60),
+    ],
+)
+def test_the_last_recovery_outlasts_the_calm_before_an_earlier_relapse(fails, end):
+    assert find_end_of_watch(fails) == pytest.approx(end, abs=0.2)
+
+
+def test_a_node_that_fails_a_request_is_watched_on_its_own():
+    assert find_end_of_watch(lambda at, n: n == 29 * 20 + 11) > 33.5
+
+
+@pytest.mark.parametrize(("period", "status"), [(7, "not seen"), (1000, "recovered")])
+def test_errors_that_a_fault_cuts_short_are_not_called_a_recovery(period, status):
+    history = build(lambda at, n: 3 < at < 5 and n % period == 1, FIRST + fault("kill", 5, 6))
+    assert read_periods(judge(history).verdicts)[2].recovery == status
+
+
+def test_an_unseen_recovery_does_not_cite_a_deadline_that_has_passed():
+    (note,) = judge(build(lambda at, n: 26 < at < 29)).untested
+    assert "was not seen" in note and "too few or too recent" in note and "may take" not in note
+
+
+@pytest.mark.parametrize(("last", "outcome"), [(50, "no liveness"), (24, "valid")])
+def test_relapses_count_while_the_run_watches_after_its_time_limit(last, outcome):
+    history = build(lambda at, n: 9 < at < last and at % 10 > 8, fault("kill", 9, 10), 66)
+    checkers = [ServiceOverTime(BOUND, time_limit=11)]
+    assert check_history_and_decide_outcome(history, checkers, []).outcome == outcome

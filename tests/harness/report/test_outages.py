@@ -6,12 +6,14 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from splitbrain.checkers.invariant import FinalChecks
+from splitbrain.checkers.evidence.requirement import ObservedRun
+from splitbrain.checkers.invariant import EffectsAreSeen, FinalChecks
 from splitbrain.checkers.service import ServiceOverTime
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.exemptions import apply_terms
 from splitbrain.harness.judge.windows import Terms
 from splitbrain.harness.report import issue, overview, run_files, run_page, story
+from splitbrain.harness.report.outages import find_lasting_outage
 from splitbrain.harness.report.unfinished import describe_unfinished
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.systems.promises import Exemption
@@ -230,3 +232,33 @@ def test_results_that_do_keep_changing_get_their_advice(application):
     summary = FinalChecks().check(application.history).summary
     assert "lower --rate" in summary and "nodes = 1" not in summary
     assert "lower --rate" in application.tell(FinalChecks())[0].splitlines()[1]
+
+
+def test_lasting_errors_are_traced_to_the_first_fault_after_which_they_stayed(application):
+    application.inject("pause", 12, 13, nodes=["worker"])
+    application.inject("pause", 28, 29, nodes=["worker"])
+    application.send(lambda at: 2 < at < 8 or (at > 8 and int(at * 10) % 3 == 0))
+    assert "Outage: After redis was killed at 2.0 s" in application.tell(ServiceOverTime(5))[1]
+
+
+def test_checks_do_not_count_as_served_requests(application):
+    application.inject("kill", 25, 26, nodes=["api"])
+    application.send(lambda at: 2 < at < 26)
+    application.check(lambda at: True, times=(10, 12))
+    assert "did not recover: 0 of 170 served" in application.tell(ServiceOverTime(5))[0]
+
+
+def test_an_operation_that_failed_long_before_the_others_stopped_is_named(application):
+    application.send(lambda at: at > 2)
+    application.send(lambda at: at > 27, name="browse")
+    outage = find_lasting_outage(application.history, 8 * 10**9, 31 * 10**9)
+    assert (outage.subject, outage.since) == ("`mail`", pytest.approx(2.05))
+
+
+@pytest.mark.parametrize(("node", "is_named"), [("worker", True), ("redis", False), ("api", False)])
+def test_a_pass_names_a_restart_that_may_have_repaired_a_stalled_worker(application, node, is_named):
+    application.inject("kill", 25, 26, nodes=[node])
+    application.send()
+    application.check(lambda at: True)
+    notes = [one.sentence for one in EffectsAreSeen().check(ObservedRun(application.history, 5))]
+    assert (f"the restart of {node} at 26.0 s may have repaired" in str(notes)) == is_named
