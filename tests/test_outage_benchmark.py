@@ -22,6 +22,7 @@ SYMPTOMS = {
     "third-fails.cold-cache.database.last.terminate.default.invariant.error": AFTER_FAULT,
     "fifth-fails.backlog.five.once.terminate.5s.set.error": AFTER_FAULT,
     "fifth-fails.backoff.five.last.terminate.10s.set.timeout": AFTER_FAULT,
+    "fifth-fails.cold-cache.database.overlapping.pause.default.invariant.refusal": AFTER_FAULT,
 }
 """Together they have every quirk and layout."""
 

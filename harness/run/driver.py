@@ -42,6 +42,8 @@ class PhaseDriver:
         """The first completions of any type, up to the first fault."""
         self.latest: deque[Op] = deque(maxlen=_LATEST_MAX)
         """The last completions."""
+        self.latest_began_ns: deque[int] = deque(maxlen=_LATEST_MAX)
+        """When the operation of each of those began."""
         self._on_phase = on_phase
         self._is_abandoned = False
 

@@ -60,6 +60,7 @@ def keep_completion(driver: PhaseDriver, completion: Op, *, is_before_faults: bo
     if completion.f == "read" and isinstance(completion.value, list):  # it may hold all of the data
         completion = msgspec.structs.replace(completion, value=completion.value[:_ELEMENTS_MAX])
     driver.latest.append(completion)
+    driver.latest_began_ns.append(driver.recorder.invoked_ns.pop(completion.process, 0))
 
 
 def may_be_unserved(completions: Sequence[Op]) -> bool:
@@ -70,18 +71,13 @@ def may_be_unserved(completions: Sequence[Op]) -> bool:
     return bool(declined - {classify_operation(op) for op in completions if op.type == "ok"})
 
 
-def _list_completions_since(
-    driver: PhaseDriver, heal_ns: int, concurrency: int, end_ns: int = NEVER_NS
-) -> list[Op]:
-    """Return the completions after a heal. A thread's first error is left out: it may have begun before."""
-    completions, threads = [], set()
-    for op in driver.latest:
-        if heal_ns < op.time <= end_ns:
-            thread = int(op.process) % concurrency
-            if op.type == "ok" or thread in threads:
-                completions.append(op)
-            threads.add(thread)
-    return completions
+def _list_completions_since(driver: PhaseDriver, heal_ns: int, end_ns: int = NEVER_NS) -> list[Op]:
+    """Return the completions after a heal, without the errors of operations that began before it."""
+    return [
+        op
+        for op, began_ns in zip(driver.latest, driver.latest_began_ns, strict=True)
+        if heal_ns < op.time <= end_ns and (op.type == "ok" or began_ns >= heal_ns)
+    ]
 
 
 def extend_default_deadline(driver: PhaseDriver, seconds: float) -> float:
@@ -110,9 +106,9 @@ class EvidenceCollection:
         functions = {f for f, count in driver.recorder.counts.items() if count["ok"]}
         nodes = {test.get_node_of_thread(thread) for thread in range(test.concurrency)}
         since_ns = driver.now() if fault_free_since_ns is None else fault_free_since_ns
-        latest = _list_completions_since(driver, since_ns, test.concurrency)
+        latest = _list_completions_since(driver, since_ns)
         earlier = [
-            _list_completions_since(driver, one.begin_ns, test.concurrency, one.end_ns)
+            _list_completions_since(driver, one.begin_ns, one.end_ns)
             for one in periods
             if one.kind == "recovery" and driver.latest and driver.latest[0].time < one.end_ns < since_ns
         ]

@@ -61,6 +61,8 @@ class Recorder:
         """The number of events so far."""
         self.counts: dict[str, dict[str, int]] = {}
         """For each function, how many client events of each type were recorded."""
+        self.invoked_ns: dict[int | str, int] = {}
+        """When each client process began its latest operation."""
 
     def now(self) -> int:
         """Return the nanoseconds since the recorder began."""
@@ -107,7 +109,9 @@ class Recorder:
         op = Op(self.recorded, self.now(), kind, process, f, key, value, error, node, version, code, status)
         if process == NEMESIS:
             op.key, op.fault_id = own_key, key
-        elif kind != "invoke":
+        elif kind == "invoke":
+            self.invoked_ns[process] = op.time
+        else:
             op.answerer = get_server()
             op.response = take_response()
         try:
