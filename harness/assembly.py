@@ -107,17 +107,25 @@ def _add_required_settings(spec: Spec, features: Collection[str], operations: Co
 
 
 def find_roles(spec: Spec) -> Roles:
-    """Return the roles in the run's system file. Validating the options reports its mistakes."""
+    """Return the roles in the run's system file and Compose project. Validation reports their mistakes."""
+    from splitbrain.harness.worlds import SetupError
+
+    roles = Roles()
     if is_system_file(spec.system):
         from splitbrain.harness.systems.described.file import InvalidSystemFile, read_description
         from splitbrain.harness.systems.described.services import assign_roles
-        from splitbrain.harness.worlds import SetupError
 
         with suppress(InvalidSystemFile, SetupError):
-            return assign_roles(
+            roles = assign_roles(
                 read_description(spec.system), spec.nodes, spec.compose, spec.services, spec.manifests
             )
-    return Roles()
+    if spec.compose:
+        from splitbrain.harness.worlds.docker.compose_file import read_project
+
+        with suppress(SetupError):
+            project = read_project(spec.compose, {}, spec.services, spec.share)
+            roles = replace(roles, fixed_addresses=tuple(project.list_replicas_with_fixed_addresses()))
+    return roles
 
 
 def _load_plan_if_valid(nemesis: str) -> FaultPlan:

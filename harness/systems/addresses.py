@@ -11,6 +11,7 @@ from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.declared import get_search_space
 
 _UNDECLARED = "the adapter may give its address to others, since it has no `explain_fixed_address`"
+_FIXED_BY_PROJECT = "its Compose service is on a shared network, or has an `ipv4_address` or `ipv6_address`"
 
 
 @runtime_checkable
@@ -27,6 +28,7 @@ def explain_fixed_addresses(system: System, options: Options) -> Mapping[str, st
     if not isinstance(system, FollowsAddresses):
         return dict.fromkeys(options.nodes, _UNDECLARED)
     reasons = {node: system.explain_fixed_address(options, node) for node in options.nodes}
+    reasons |= dict.fromkeys(options.roles.fixed_addresses, _FIXED_BY_PROJECT)
     if options.client:
         reasons |= dict.fromkeys(options.client_nodes, "the client program gets its address")
     return {node: why for node in options.nodes if (why := reasons[node])}

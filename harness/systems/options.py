@@ -40,7 +40,7 @@ class Roles:
     failover_seconds: float | None = None
     """The value of `failover`, if a system file sets it."""
     fixed_addresses: tuple[str, ...] = ()
-    """The replicas whose addresses their Compose file sets."""
+    """The replicas whose addresses their Compose file sets, or that are on a network of the user's."""
 
 
 def map_services(nodes: Sequence[str], roles: Roles) -> dict[str, str]:

@@ -31,18 +31,15 @@ def assign_roles(
     """
     services = {one.name: tuple(one.hosts) for one in description.start_order if one.hosts}
     has_one_image = False
-    fixed_addresses: Sequence[str] = ()
     programs: dict[str, object] = {
         name: _name_program(one.command) for name, one in description.services.items()
     }
     if source := compose or manifests:
-        from splitbrain.harness.worlds.docker.compose_file import Project, read_project
+        from splitbrain.harness.worlds.docker.compose_file import read_project
         from splitbrain.harness.worlds.kubernetes.manifests import read_manifests
 
         project = read_project(source, {}, selected) if compose else read_manifests(source)
         services = {name: tuple(project.list_replicas(name)) for name in project.services}
-        if isinstance(project, Project):
-            fixed_addresses = project.list_replicas_with_fixed_addresses()
         has_one_image = project.has_one_image(name for name, hosts in services.items() if {*hosts} & {*nodes})
         programs = {name: _name_image(service) for name, service in project.services.items()}
         for name in (one.name for one in description.start_order if one.name not in ("", *services)):
@@ -87,7 +84,6 @@ def assign_roles(
         has_replicas=not are_unlike,
         unconnected=tuple(host for name in apart for host in services.get(name, ())),
         failover_seconds=None if "failover" in description.default_bounds else description.failover_seconds,
-        fixed_addresses=tuple(fixed_addresses),
     )
     _check_availability(description, Options(tuple(nodes), len(nodes), roles=roles))
     return roles

@@ -57,8 +57,6 @@ class WithServices(DescribedPart):
         return None
 
     def explain_fixed_address(self, options: Options, node: str) -> str | None:
-        if node in options.roles.fixed_addresses:
-            return "the Compose file sets its address; remove `ipv4_address` and `ipv6_address`"
         return explain_given_addresses(self.description, options).get(node)
 
     def _get_launcher(self, cluster: Cluster, options: Options) -> Launcher:

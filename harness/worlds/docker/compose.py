@@ -117,7 +117,8 @@ class ComposeCluster(AdoptedCluster):
         for node, found in self._found.items():  # the supervisors copy only what follows
             self.get_log_path(node).write_bytes(await run_on_thread(self._read_output, found.id))
             if self._may_vanish:
-                await run_on_thread(self._container_addresses.add_container, found.id)
+                model = self._project.services[self._replicas[node].service]
+                await run_on_thread(self._container_addresses.add_container, found.id, model)
         await self._adopt_containers()
         for service in self._project.services:
             for name, replica in self._project.list_replicas(service).items():

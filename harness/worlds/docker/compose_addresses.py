@@ -17,6 +17,7 @@ from splitbrain.harness.worlds.docker.engine import RUN, Engine
 
 _ATTEMPTS = 5
 """Another program may take a subnet in the moment in which it is free."""
+_ENDPOINT_SETTINGS = ("Aliases", "DriverOpts", "GwPriority", "Links")
 
 
 class ContainerAddresses:
@@ -33,6 +34,8 @@ class ContainerAddresses:
         """Each container's address by the network's name."""
         self._used: list[str] = []
         """The addresses that have been planned, with the latest one last."""
+        self._mac_addresses: dict[tuple[str, str], str] = {}
+        """Those that the project sets, by container and network. Docker may derive others from the IP."""
 
     def create_networks(self, model: Mapping[str, Any]) -> None:
         """Create the model's networks that have no subnet, and make the model refer to them."""
@@ -59,13 +62,23 @@ class ContainerAddresses:
                 if not attempts_left:
                     raise
 
-    def add_container(self, container: str) -> None:
-        """Note the addresses of a running container, which it keeps until `move`."""
+    def add_container(self, container: str, service: Mapping[str, Any]) -> None:
+        """Note the addresses of a running container, which it keeps until `move`. `service` is its model."""
         api = self._engine.api
+        parts = filter(None, (service, *service.get("networks", {}).values()))
+        configured = {
+            part["mac_address"].lower().replace("-", ":") for part in parts if "mac_address" in part
+        }
         with self._lock, self._engine.translate_errors("read a container's addresses"):
+            endpoints = api.inspect_container(container)["NetworkSettings"]["Networks"].items()
+            self._mac_addresses |= {
+                (container, name): one["MacAddress"]
+                for name, one in endpoints
+                if one["MacAddress"] in configured
+            }
             self._planned[container] = {
                 name: endpoint["IPAddress"]
-                for name, endpoint in api.inspect_container(container)["NetworkSettings"]["Networks"].items()
+                for name, endpoint in endpoints
                 if endpoint["IPAddress"] and (api.inspect_network(name)["Labels"] or {}).get(RUN) == self._run
             }
             self._used += self._planned[container].values()
@@ -92,16 +105,13 @@ class ContainerAddresses:
                 configured = endpoint.get("IPAMConfig") or {}
                 if configured.get("IPv4Address") == planned[name]:
                     continue
+                settings = {key: endpoint[key] for key in _ENDPOINT_SETTINGS if key in endpoint}
+                settings["IPAMConfig"] = {**configured, "IPv4Address": planned[name]}
+                settings["MacAddress"] = self._mac_addresses.get((container, name), "")
                 api.disconnect_container_from_network(container, name)
-                api.connect_container_to_network(
-                    container,
-                    name,
-                    ipv4_address=planned[name],
-                    ipv6_address=configured.get("IPv6Address"),
-                    aliases=endpoint.get("Aliases"),
-                    links=[link.partition(":")[::2] for link in endpoint.get("Links") or ()],
-                    driver_opt=endpoint.get("DriverOpts"),
-                )
+                # The SDK's own method cannot pass all settings.
+                request = {"Container": container, "EndpointConfig": settings}
+                api._raise_for_status(api._post_json(api._url("/networks/{0}/connect", name), data=request))
 
     def _take_free_address(self, network: Mapping[str, Any]) -> str:
         """Return a new address from the subnet's end, far from Docker's own choices, or the oldest one."""

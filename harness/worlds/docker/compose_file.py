@@ -108,11 +108,14 @@ class Project:
         return reasons
 
     def list_replicas_with_fixed_addresses(self) -> list[str]:
-        """Return the replicas of the services that the file gives an address."""
+        """Return the replicas of the services that the file gives an address, or a shared network."""
+        names = {one.removeprefix("network:") for one in self.share}
+        networks = self.model.get("networks", {}).items()
+        shared = {key for key, one in networks if one.get("external") and names & {key, one.get("name")}}
         fixed: list[str] = []
         for name, service in self.services.items():
             keys = {key for attachment in service.get("networks", {}).values() for key in attachment or ()}
-            if keys & {"ipv4_address", "ipv6_address"}:
+            if keys & {"ipv4_address", "ipv6_address"} or shared.intersection(service.get("networks", ())):
                 fixed += self.list_replicas(name)
         return fixed
 
