@@ -155,6 +155,8 @@ class CallWatcher:
                 return self._responder.start(request, [(one.caller, one.conversation) for one in live], now)
             case "accept":
                 return self._responder.stop()
+            case "paused":
+                self._responder.paused = request["nodes"]
             case "disarm":
                 self._disarm(now)
         return {

@@ -42,6 +42,8 @@ class ErrorResponder:
     def __init__(self, log: CallLog) -> None:
         self.refusals: Refusals | None = None
         self.has_edited = False
+        self.paused: Collection[str] = ()
+        """The nodes whose requests pass, because only their kernels respond."""
         self._log = log
         self._now = 0.0
         self._traits = defaultdict[tuple[str, int], set[Trait]](set)
@@ -80,7 +82,7 @@ class ErrorResponder:
             while begun and begun[0].request != request:
                 begun.popleft()
             call = begun.popleft() if begun else WatchedCall(request, link[0], link[1])
-            if self.refusals is None or splice.responses.is_closed:
+            if self.refusals is None or splice.responses.is_closed or link[1] in self.paused:
                 return None
             if error := self.refusals.choose(call, possible, editor, traits, self._now):
                 self._mark(self.refusals, call, error, self._now)
@@ -121,9 +123,10 @@ class ErrorResponder:
         self._now = now
         pipe = edited.splice.requests if is_request else edited.splice.responses
         stream = edited.editor.requests if is_request else edited.editor.responses
-        data = edited.splice.receive(pipe, segment)
+        data, written = edited.splice.receive(pipe, segment), edited.splice.responses.written
         if data or pipe.has_ended:
             stream.feed(data, is_last=pipe.has_ended)
+        edited.splice.awaits_callee |= is_request and edited.splice.responses.written > written
         self._collect_frames(edited, now)
 
     @property

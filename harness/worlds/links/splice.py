@@ -9,6 +9,8 @@ Rules
 2. The splice retransmits what it has written. It drops a segment behind a gap, which its sender repeats.
 3. Positions count from the takeover. Earlier bytes may still be under way, and pass as they are.
 4. Segments have no options. Linux accepts that on a connection with timestamps.
+5. After a forged response, the caller gets nothing until the callee's TCP has answered a keepalive. So a
+   callee that is gone, unreachable or rebooted sends no error. The caller's retransmissions repeat the probe.
 """
 
 from __future__ import annotations
@@ -122,16 +124,19 @@ class Splice:
     def __init__(self, frame: bytes, segment: TcpSegment, callee_sequence: int, callee_ack: int) -> None:
         self.requests = Pipe(frame, segment, segment.sequence, callee_ack)
         self.responses = Pipe(*reverse_frame(frame, segment), callee_sequence, segment.acknowledgement)
+        self.awaits_callee = False
+        """Set this after writing a forged response (rule 5)."""
         self._is_reset = False
         self._passed: list[tuple[Pipe, bytes]] = []
 
     @property
     def retry_at(self) -> float:
-        return math.inf if self._is_reset else min(self.requests.retry_at, self.responses.retry_at)
+        return min((pipe.retry_at for pipe in self._list_sending_pipes()), default=math.inf)
 
     def receive(self, pipe: Pipe, segment: TcpSegment) -> bytes:
         """Return the new bytes in a segment of the pipe's sender. Write them before `take_due_frames`."""
         back, flags = self._get_opposite(pipe), segment.tcp_header[13]
+        self.awaits_callee &= pipe is self.requests
         if flags & RST:
             self._is_reset = True
             for position in sorted({pipe.delivered, pipe.sent_max}):  # only the exact one is accepted
@@ -159,13 +164,18 @@ class Splice:
 
     def take_due_frames(self, now: float) -> list[tuple[Pipe, bytes]]:
         """Return the frames to send, each with the pipe whose receiver gets it."""
-        for pipe in () if self._is_reset else (self.requests, self.responses):
+        if self.awaits_callee and not self._is_reset:  # Linux limits its answers to probes without a byte
+            self._pass(self.requests, self.requests.delivered - 1, payload=b"\0")
+        for pipe in self._list_sending_pipes():
             for piece in pipe.take_due_pieces(now):
                 self._pass(pipe, *piece)
             if _has_news(self._get_opposite(pipe)):
                 self._pass(pipe, pipe.sent if pipe.window else pipe.delivered)
         frames, self._passed = self._passed, []
         return frames
+
+    def _list_sending_pipes(self) -> list[Pipe]:
+        return [] if self._is_reset else [self.requests, *[self.responses] * (not self.awaits_callee)]
 
     def _get_opposite(self, pipe: Pipe) -> Pipe:
         return self.responses if pipe is self.requests else self.requests

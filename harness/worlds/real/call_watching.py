@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
-from splitbrain.harness.worlds import Link, make_unsupported_error
+from splitbrain.harness.worlds import Exit, InjectionError, Link, make_unsupported_error
 from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from splitbrain.harness.worlds.cluster import CLIENT
 from splitbrain.harness.worlds.fast_loop import convert_real_to_loop_seconds
@@ -16,6 +17,8 @@ from splitbrain.harness.worlds.real.bridged import BridgedCluster
 
 class CallWatching(BridgedCluster):
     """The implementation of `worlds.cluster.CallWatchingCluster` and `OperationFollowingCluster`."""
+
+    _paused: frozenset[str] = frozenset()
 
     async def enable_request_faults(self) -> None:
         """Pass all TCP packets through the switch. Call this before the first client is created."""
@@ -60,6 +63,28 @@ class CallWatching(BridgedCluster):
         for hit in summary["fired"].values():
             hit["after"] = round(convert_real_to_loop_seconds(hit["after"]), 6)
         return summary
+
+    async def pause(self, node: str) -> None:
+        await super().pause(node)
+        if self.is_process_running(node):
+            self._paused |= {node}
+            await self._report_pauses()
+
+    async def resume(self, node: str) -> None:
+        await super().resume(node)
+        self._paused -= {node}
+        await self._report_pauses()
+
+    def _handle_exit(self, record: Exit) -> None:
+        if record.node in self._paused:
+            self._paused -= {record.node}
+            self._pause_report = asyncio.create_task(self._report_pauses())
+        super()._handle_exit(record)
+
+    async def _report_pauses(self) -> None:
+        if REQUEST_FAULTS in self.capabilities:
+            with suppress(InjectionError):  # the cluster may be closing
+                await self._ask_watcher("paused", nodes=[*self._paused])
 
     async def fetch_calls(self, began: float) -> Mapping[str, Any]:
         first = page = await self._ask_watcher("record", start=0)

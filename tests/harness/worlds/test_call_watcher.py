@@ -224,6 +224,9 @@ def test_an_error_is_repeated_until_the_caller_has_it(watcher, flags):
     list_sent_segments(watcher)
     refuse(watcher)
     connection.send("api", POST)
+    assert [one.payload for one in list_sent_segments(watcher)] == [b"\0"]
+    assert list_sent_segments(watcher, 60) == []
+    connection.send("db", unacknowledged=len(POST))
     [error] = [one for one in list_sent_segments(watcher) if one.payload]
     assert error.payload.startswith(b"HTTP/1.1 503")
     assert error.acknowledgement == connection.sent["api"]

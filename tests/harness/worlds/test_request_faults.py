@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import sys
 from pathlib import Path
 from random import Random
 
@@ -12,7 +13,9 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.options import Options
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Shape
+from splitbrain.harness.worlds.capabilities import REQUEST_FAULTS
 from splitbrain.harness.worlds.netns.cluster import Netns, _list_children
+from splitbrain.harness.worlds.real.disk_faults import PLUG_CAPABILITIES
 from splitbrain.nemesis.request import RequestNemesis
 from tests.harness.worlds.request_cases import (
     CASES,
@@ -25,7 +28,7 @@ from tests.harness.worlds.request_cases import (
     Pair,
     refuse_and_keep_the_connection,
 )
-from tests.harness.worlds.socket_peer import PORT
+from tests.harness.worlds.socket_peer import PORT, SocketPeer
 from tests.support.privileges import require_real_processes
 
 
@@ -52,6 +55,73 @@ def test_an_edited_connection_ends_as_usual(run_on_pair, is_abrupt):
             assert await peer.receive("a") == (RESET if is_abrupt else b"")
 
     run_on_pair(check)
+
+
+@pytest.mark.parametrize("fault", ["cut", "cut back", "loss"])
+def test_an_error_waits_for_a_callee_that_is_cut_off(run_on_pair, fault):
+    async def check(pair):
+        await pair.connect("a")
+        await pair.refuse("503")
+        link = ("n2", "n1") if fault == "cut back" else ("n1", "n2")
+        await (pair.cluster.shape({link: Shape(lost=1.0)}) if fault == "loss" else pair.cluster.cut([link]))
+        await pair.caller.send("a", POST)
+        first = await pair.caller.receive("a", 1, 0.3)
+        await pair.cluster.shape({})
+        await pair.cluster.cut([])
+        if pair.link[0] == "n1":  # a library's links have no faults
+            assert first == SILENCE
+            first = await pair.caller.receive("a")
+        assert first.startswith(b"HTTP/1.1 503")
+        assert await pair.accept() == {"503": 1}
+
+    run_on_pair(check)
+
+
+@pytest.mark.parametrize("fault", ["pause", "kill", "power_off", "move_to_new_address"])
+def test_only_a_running_callee_sends_errors(tmp_path, fault):
+    require_real_processes()
+    world = Netns()
+    world.needed = PLUG_CAPABILITIES | {REQUEST_FAULTS}
+
+    async def check(cluster):
+        caller = await cluster.create_client_in_network(SocketPeer, at="n1")
+
+        async def start():
+            await cluster.start("n2", [sys.executable, "-I", "-m", "http.server", str(PORT)], {})
+            await connect()
+
+        async def connect():
+            while await caller.connect("a", cluster.address("n2")):  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+
+        async def call(seconds=30):
+            await caller.send("a", POST)
+            return (await caller.receive("a", 1, seconds))[:20]
+
+        await start()
+        await cluster.refuse_requests([("n1", "n2")], "*", ["503"], 3600)
+        assert b"503" in (error := await call())
+        await getattr(cluster, fault)("n2")
+        if fault == "kill":  # the FIN must not cross the request
+            assert await caller.receive("a") == b""
+        assert await call(0.3) in ((b"", RESET) if fault == "kill" else (SILENCE,))
+        if fault == "pause":
+            await cluster.resume("n2")
+            await connect()
+            assert await call() == error
+            await cluster.pause("n2")
+            await cluster.kill("n2")
+        await start()
+        assert await call() == error
+
+    async def main():
+        cluster = await world.open(["n1", "n2"], tmp_path)
+        try:
+            await check(cluster)
+        finally:
+            await cluster.close()
+
+    asyncio.run(main())
 
 
 def test_an_edited_connection_gets_other_faults(run_on_pair):
