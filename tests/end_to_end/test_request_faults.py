@@ -91,9 +91,9 @@ def test_a_hunt_finds_the_shops_three_bugs_within_five_minutes(tmp_path):
     assert all(bug in failed for bug in ("Stale reads", "“charged”", "“shipped”")), failed
 
 
-def run_payments(directory, last_status):
+def run_payments(directory, last_status, target="pay"):
     (directory / "pay.toml").write_text(payment_retries.describe_system(last_status))
-    plan = "--nemesis=request:error:pay[start=1 duration=3]"
+    plan = f"--nemesis=request:error:{target}[start=1 duration=3]"
     return get_only_run(run_test(directory, "--system=pay.toml", plan, "--time-limit=5"))
 
 
@@ -101,6 +101,13 @@ def test_errors_exhaust_the_retries(tmp_path):
     found = run_payments(tmp_path, 200)
     assert found["outcome"] == "invalid", found
     assert "pay answered requests with errors" in Path(found["path"], "issue.md").read_text()
+
+
+@pytest.mark.nightly
+def test_errors_of_a_service_that_only_the_harness_calls_are_not_tested(tmp_path):
+    found = run_payments(tmp_path, 200, "api")
+    assert found["outcome"] == "unknown", found
+    assert "Error responses were not tested: no other node or client library called api" in found["summary"]
 
 
 @pytest.mark.nightly

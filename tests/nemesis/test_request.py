@@ -71,6 +71,15 @@ def test_a_plain_request_keeps_the_actions_of_its_seed(monkeypatch):
     assert nemesis.call_args.args[0] == released
 
 
+UNCALLED = "no other node or client library called {}, and splitbrain's own requests get no errors"
+
+
+def test_a_target_that_only_the_harness_calls_is_named_beside_one_that_sent_errors():
+    start = {"nodes": ["api", "db"], "action": "error", "place": "*"}
+    record = RequestRecord.decode({**start, "fired": {"db": {"after": 0.1}}, "called": ["db"]})
+    assert record.list_gaps() == [UNCALLED.format("api")]
+
+
 @pytest.mark.parametrize(
     ("stop", "reason"),
     [
@@ -79,7 +88,7 @@ def test_a_plain_request_keeps_the_actions_of_its_seed(monkeypatch):
             "db speaks TLS, or neither HTTP/1 nor Redis's protocol, on port 5432",
         ),
         ({"called": ["db"]}, "no request to db could get OOM"),
-        ({}, "no other service or client library called db"),
+        ({}, UNCALLED.format("db")),
     ],
 )
 def test_errors_that_missed_are_not_tested(stop, reason):

@@ -31,6 +31,7 @@ from splitbrain.harness.faults.wording import format_duration, format_nodes, for
 
 _ANY_FILE = "*"
 _FUNCTIONS_MAX = 3
+_UNCALLED = "no other node or client library called {}, and splitbrain's own requests get no errors"
 
 
 class _RequestWords(NamedTuple):
@@ -331,17 +332,22 @@ class RequestRecord(TrapRecord, frozen=True, kw_only=True):
             errors = " or ".join(self.errors) or "an error"
             reasons.insert(0, f"no request to {format_nodes(self.called)}{match} could get {errors}")
         callees = format_nodes(self.nodes) if self.nodes else "a running target"
-        return "; ".join(reasons) or f"no other service or client library called {callees}"
+        return "; ".join(reasons) or _UNCALLED.format(callees)
 
     def list_gaps(self) -> list[str]:
         """Return a clause for each part of the traffic that could get no errors."""
-        return [
+        gaps = [
             f"{node} speaks TLS, or neither HTTP/1 nor Redis's protocol, on port {', '.join(map(str, ports))}"
             for node, ports in self.other_protocols.items()
         ] + [
             f"commands that were already blocked stayed so, because {node} did not accept CLIENT UNBLOCK"
             for node in self.still_blocked
         ]
+        place = requests.RequestPlace.parse(self.place or "*")
+        if self.action == requests.ERROR and self.fired and not (place.caller or place.callee):
+            uncalled = set(self.nodes or ()).difference(self.called, self.other_protocols, self.fired)
+            gaps += [_UNCALLED.format(format_nodes(sorted(uncalled)))] if uncalled else []
+        return gaps
 
     def _name_refused_requests(self) -> str:
         place = requests.RequestPlace.parse(self.place or "*")
