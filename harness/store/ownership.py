@@ -6,7 +6,8 @@ Rules
    earlier releases have none, and because stores are copied, merged and restored in part.
 2. A symbolic link is splitbrain's only if it is named `latest` and points to a run or a night.
 3. A directory is a run or a night if it is named after a time and has a file that rule 1 recognises. Inside
-   it, the names in `RUN_FILES` or `NIGHT_FILES` are splitbrain's, and all others are foreign.
+   it, the names in `RUN_FILES` or `NIGHT_FILES` are splitbrain's, and all others are foreign. In `nodes`,
+   test.json names the directories. One with Python's default name for a temporary one counts by its content.
 4. Any other directory is deleted only once it is empty.
 """
 
@@ -21,6 +22,8 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+import msgspec
+
 from splitbrain.harness.store import paths
 
 MARKER = "splitbrain-store.txt"
@@ -32,12 +35,13 @@ RUN_SUMMARIES = ("runs.jsonl", "splitbrain-runs.jsonl")
 """The index's data. The second name is used if a foreign file has the first."""
 
 _RANDOM = "[a-z0-9_]" * 8
+_UNNAMED_SCRATCH = f"tmp{_RANDOM}"
 RUN_SCRATCH = (
     f"images-{_RANDOM}",
     "images-[0-9]",
     f"shrinking-{_RANDOM}",
     f".image-{_RANDOM}",
-    f"tmp{_RANDOM}",
+    _UNNAMED_SCRATCH,
 )
 """The temporary directories in a run's directory."""
 RUN_FILES = (
@@ -57,7 +61,7 @@ _WORLD_FILES = (
     *("clients.log", "compose.log", "docker.log", "netns.log", "ssh.log"),
     *("hosts", "hosts-*", "isolation.txt", "options.json"),
 )
-"""The files in a run's `nodes`. Each directory there belongs to a node, which may write any name."""
+"""The files in a run's `nodes`, besides the nodes' directories. A node may write any name in its own."""
 
 _HEAD_BYTES = 256 << 10
 _STAMP = re.compile(r"[0-9]{8}T[0-9]{6}(-[0-9]+)?")
@@ -289,14 +293,68 @@ def list_inner_stores(root: Path) -> list[Path]:
 
 def list_run_files(run: Path) -> list[Path]:
     """Return the files and whole directories that splitbrain made in a run's directory."""
-    found = [*_list_named(run, RUN_FILES), *_list_issues(run)]
+    found = [path for path in _list_named(run, RUN_FILES) if not is_foreign_scratch(path)] + _list_issues(run)
     found += [test for test in run.glob("test_*.py") if is_own_file(test)]
     if list_entries(nodes := run / "nodes", follow=False):
         found.remove(nodes)
-        found += sorted({*list_directories(nodes), *_list_named(nodes, _WORLD_FILES)})
+        found += sorted({*list_node_directories(run), *_list_named(nodes, _WORLD_FILES)})
     if _is_directory(run / "portability"):
         found += list_run_files(run / "portability")
     return found
+
+
+class _Roles(msgspec.Struct, frozen=True):
+    services: dict[str, list[str]] = {}
+
+
+class _Placement(msgspec.Struct, frozen=True):
+    """The fields of any release's test.json that name the directories in `nodes`."""
+
+    nodes: list[str] = []
+    roles: _Roles = _Roles()
+    compose: str | None = None
+    manifests: str | None = None
+    pods: str | None = None
+
+
+def list_node_directories(run: Path) -> list[Path]:
+    """Return the directories that splitbrain made in a run's `nodes`.
+
+    test.json may be damaged, and it names neither a pod's containers, nor the other services of a Compose
+    project without a system file. Such a run's directories are recognised by their logs and assertions.
+    """
+    record = _Placement()
+    with suppress(OSError, ValueError, RecursionError, msgspec.MsgspecError):
+        if is_own_file(file := run / "test.json"):
+            record = msgspec.json.decode(file.read_bytes(), type=_Placement)
+    services = record.roles.services
+    names = set(record.nodes).union(services, *services.values())
+    has_others = not record.nodes or record.manifests or record.pods or (record.compose and not services)
+    return [
+        path
+        for path in filter(_is_directory, list_entries(run / "nodes", follow=False))
+        if path.name in names
+        or re.fullmatch("client-assertions-[0-9]+", path.name)
+        or _is_unnamed_scratch(path)
+        or (has_others and _list_named(path, ("log", "assertions")))
+    ]
+
+
+def is_foreign_scratch(path: Path) -> bool:
+    """Return whether the path has a name in `RUN_SCRATCH` only by chance."""
+    return fnmatchcase(_get_final_name(path), _UNNAMED_SCRATCH) and not _is_unnamed_scratch(path)
+
+
+def _is_unnamed_scratch(path: Path) -> bool:
+    """Return whether a temporary directory has an image or its run, or a rebuilt disk's numbered files."""
+    if not fnmatchcase(path.name, _UNNAMED_SCRATCH) or not _is_directory(path):
+        return False
+    if _is_directory(path / "image" / "nodes") or is_own_file(path / "run" / "test.json"):
+        return True
+    entries = list_entries(path)
+    others = [one for one in entries if one.name != "data"]  # where earlier releases saved the disk
+    has_disk = bool(others) and all(map(_is_unnamed_scratch, others))
+    return has_disk or all(one.name.isdigit() and one.is_file() for one in entries)
 
 
 def list_night_files(night: Path) -> list[Path]:

@@ -37,7 +37,8 @@ def build_unfinished_problem(*, has_images: bool) -> ProblemRecord:
 def list_scratch_files(directory: Path) -> list[Path]:
     """Return what only the run's crash images or its shrinking needed. No symbolic link is followed."""
     found = [path for pattern in ownership.RUN_SCRATCH for path in directory.glob(f"{pattern}/")]
-    found += directory.glob(f"nodes/*/{journal.FILE}")
+    found = [path for path in found if not ownership.is_foreign_scratch(path)]
+    found += [path for home in ownership.list_node_directories(directory) for path in home.glob(journal.FILE)]
     return [path for path in found if path.resolve() == directory.resolve() / path.relative_to(directory)]
 
 

@@ -1,5 +1,6 @@
 """`splitbrain clean` covers all that commands write, and bounds a store's size."""
 
+import json
 import os
 import shutil
 from contextlib import closing
@@ -13,7 +14,7 @@ from splitbrain.harness.index import digests
 from splitbrain.harness.scenarios import scenario
 from splitbrain.harness.scenarios.formatting import format_as_pytest_test
 from splitbrain.harness.shrinking.script_formatting import format_script_as_pytest_test
-from splitbrain.harness.store import marking, night, paths
+from splitbrain.harness.store import marking, night, ownership, paths
 
 HUNT = Path(__file__).parents[1] / "store/releases/ca1da9bf/stores/hunt"
 RUN = HUNT / "invariant-none/20270102T115049"
@@ -21,8 +22,8 @@ RUN = HUNT / "invariant-none/20270102T115049"
 
 def copy_run(root, day=1, log_bytes=0):
     run = shutil.copytree(RUN, root / "set-none" / f"202601{day:02}T000000")
-    (run / "nodes/n9").mkdir(parents=True)
-    (run / "nodes/n9/data").write_bytes(bytes(log_bytes))
+    (run / "nodes/n1").mkdir(parents=True, exist_ok=True)
+    (run / "nodes/n1/data").write_bytes(bytes(log_bytes))
     return run
 
 
@@ -90,6 +91,42 @@ def test_only_a_generated_test_is_deleted_with_its_run(sample, format_test, tmp_
     (run / "test_regression.py").write_text("def test_mine(): pass")
     clean(tmp_path)
     assert [path.name for path in run.iterdir()] == ["test_regression.py"]
+
+
+@pytest.mark.parametrize(
+    ("record", "own", "foreign"),
+    [
+        ({}, "client-assertions-1/all tmpa1b2c3d4/7", "n1.bak/log n2/disk.journal tmpanalysis/a.md"),
+        (
+            {"compose": "c.yaml", "roles": {"services": {"db": ["db-1"]}}},
+            "db/assertions/all db-1/log",
+            "a/log",
+        ),
+        ({"compose": "c.yaml", "roles": {}}, "db/log web/assertions/all", "notes/a.md"),
+        ({"manifests": "k8s"}, "n1.sidecar/log Job-migrate/log", "notes/a.md"),
+        ({"nodes": "damaged"}, "n2/log n2/data/a", "notes/a.md"),
+    ],
+)
+def test_only_splitbrains_directories_in_a_run_are_deleted(record, own, foreign, tmp_path):
+    run = copy_run(tmp_path)
+    (run / "nodes/n1/log").touch()
+    (run / "test.json").write_text(json.dumps(json.loads((run / "test.json").read_text()) | record))
+    scratch = ["tmp_aaaaaaa/image/nodes/n1/log", "tmp_bbbbbbb/data/a", "tmp_bbbbbbb/tmp_ccccccc/1"]
+    mine = {run / name for name in ("tmpanalysis/image/a.png", "tmp_results/data/1")}
+    mine |= {run / "nodes" / name for name in foreign.split()}
+    for path in (*mine, *(run / name for name in scratch), *(run / "nodes" / name for name in own.split())):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text("text")
+    clean(tmp_path, "--keep=1")
+    assert not [*run.glob("tmp_[ab]*")]
+    clean(tmp_path)
+    assert {path for path in run.rglob("*") if path.is_file()} == mine
+
+
+def test_all_nodes_in_the_runs_of_releases_are_recognised():
+    directories = {*HUNT.parents[2].glob("**/nodes/*/")}
+    assert directories
+    assert [one for one in directories if one not in ownership.list_run_files(one.parents[1])] == []
 
 
 def test_each_test_of_a_hunt_keeps_its_newest_run(tmp_path):
