@@ -17,15 +17,16 @@ from typing import NamedTuple
 
 from splitbrain.harness import assembly
 from splitbrain.harness.faults.kinds import KILL, REQUEST, get_fault_kind
-from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault, Trigger
+from splitbrain.harness.faults.plan import FaultOption, FaultPlan, NemesisError, PlannedFault, Trigger
 from splitbrain.harness.hunt.columns import CRASH, LONG_OUTAGE, LONG_SECONDS_MIN, Column
 from splitbrain.harness.hunt.draw import force_plan, has_unsupported_power_cuts
 from splitbrain.harness.hunt.space import TrialSpace, fill_in_options
-from splitbrain.harness.night.plan import PlanError, Trial, build_trial
+from splitbrain.harness.night.plan import PlanError, Trial, build_entry, build_trial
 from splitbrain.harness.options import WrongOption, resolve
 from splitbrain.harness.run.capacity import UTILIZATION
 from splitbrain.harness.run.starvation import compute_conclusive_seconds
 from splitbrain.harness.store.checklist import Cell
+from splitbrain.harness.store.chosen_load import OPERATIONS_MIN
 from splitbrain.harness.store.night import MeasuredLoad
 from splitbrain.harness.systems.addresses import explain_fixed_addresses, is_fault_named
 from splitbrain.harness.systems.options import map_services
@@ -39,6 +40,8 @@ _NODES = 3
 _RATE_PER_NODE, _RATE_MAX = 10.0, 30.0
 _UTILIZATION = 0.2
 """The share of a measured capacity that a cell uses."""
+_STORE_RATE_MIN = 2.0
+"""To reach this rate, a cell of a store may use as much of the capacity as any other run."""
 _BASELINE_OPERATIONS = 30
 _BASELINE_SECONDS_MIN, _BASELINE_SECONDS_MAX = 3.0, 12.0
 _AFTER_SECONDS = 4.0
@@ -75,6 +78,7 @@ class CellBuilder:
         nodes = next((count for count in sizes if count and count >= _NODES), sizes[-1])
         self._given = fill_in_options(space.given, nodes=nodes)
         self._test = assembly.build_test(resolve.build_test_record(self._given, self.workload, "none"))
+        self._is_application = get_profile(self._test.workload).drives_application
         self.load: MeasuredLoad | None = None
         """What a trial has measured. Until then, each cell of a system file measures for itself."""
         self.rows = [*self._iter_rows()]
@@ -157,12 +161,12 @@ class CellBuilder:
         )
         try:
             trial = build_trial(force_plan(options, self._plan(row, column, timing)), self.workload, seed)
+            if (entry := trial.entry).state != "planned":
+                # The user wrote no plan, so give the reason that `--nemesis=KIND` would get.
+                plain = force_plan(options, FaultPlan((FaultOption(column.kind),)))
+                raise PlanError(build_entry(plain, self.workload, seed).reason or entry.reason)
         except (WrongOption, NemesisError) as error:
             raise PlanError(str(error)) from error
-        entry = trial.entry
-        if entry.state != "planned":
-            reason = entry.reason.removeprefix(f"fault 1 of the plan: {column.kind}: ")
-            raise PlanError(reason.removesuffix("; change the fault or the run"))  # the user wrote no plan
         entry.plan_names, entry.cell = [CHECKLIST], Cell(row.name, column.name)
         entry.is_advisory = get_fault_kind(column.kind).changes_addresses and not any(
             is_fault_named(test.system, test.options, column.kind, node) for node in row.nodes or test.nodes
@@ -192,7 +196,8 @@ class CellBuilder:
         usual = min(self._space.rates, default=self._test.workload.rate)
         rate = min(usual, _RATE_PER_NODE * len(self._test.options.client_nodes), _RATE_MAX)
         if self.load is not None:
-            return _round(min(rate, _UTILIZATION * self.load.capacity))
+            least = 0.0 if self._is_application else min(_STORE_RATE_MIN, UTILIZATION * self.load.capacity)
+            return _round(min(rate, max(least, _UTILIZATION * self.load.capacity)))
         return None if self._space.is_described else rate
 
     def _choose_timing(self, column: Column) -> _Timing:
@@ -208,16 +213,23 @@ class CellBuilder:
             duration = max(duration, min(conclusive, self._long_seconds))
         duration = given.fault_duration or duration
         if not given.time_limit:
-            after = max(_AFTER_SECONDS, self._estimate_catch_up_seconds(duration))
+            after = max(self._choose_seconds_after_heal(rate), self._estimate_catch_up_seconds(duration))
             return _Timing(start, duration, float(math.ceil(start + duration + after)))
         margin = _round(min(_BASELINE_SECONDS_MIN, given.time_limit / 4))
         if given.fault_duration:
             return _Timing(margin, duration, given.time_limit)
         return _Timing(margin, min(duration, round(given.time_limit - 2 * margin, 2)), given.time_limit)
 
+    def _choose_seconds_after_heal(self, rate: float | None) -> float:
+        """Give a slow store time for enough operations. Only the recovery phase probes a silent node, so
+        that must begin well before the time to recover is over."""
+        if self._is_application or not rate or rate * _AFTER_SECONDS >= OPERATIONS_MIN:
+            return _AFTER_SECONDS
+        return min(OPERATIONS_MIN / rate, self._test.system.get_max_recovery_seconds(self._test.options) / 2)
+
     def _estimate_catch_up_seconds(self, duration: float) -> float:
         """Return how long workers may need for a fault's backlog. That must not count against `within`."""
-        if not (self._test.nodes[1:] and get_profile(self._test.workload).drives_application):
+        if not (self._test.nodes[1:] and self._is_application):
             return 0.0
         rate = self._choose_rate()
         share = min(rate / self.load.capacity, UTILIZATION) if rate and self.load else UTILIZATION

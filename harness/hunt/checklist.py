@@ -4,14 +4,16 @@ Rules
 -----
 1. The kills of dependencies come first. The other cells follow by the time at which the store's hunts last
    tried them: among equals, a kill of each service, then the dependencies' rows, and then the rest.
+   A cell goes ahead of those if it can settle a doubt of the search (`harness.judge.hunts`).
 2. After those first kills, the search gets about every fourth trial. A recording that cannot wait goes first.
 3. A cell that does not fit into the rest of the budget gives way to a shorter one.
-4. Once no untried cell is left, one without a verdict gets a second attempt. That begins with fewer trials
-   beside it, and lets only half as many start.
+4. A cell without a verdict gets a second attempt. That begins with fewer trials beside it, and lets only half
+   as many start. It waits for the untried cells, unless it is a first kill or can settle such a doubt.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -30,6 +32,7 @@ from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.open_failures import OpenFailureShare
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.judge.cells import judge_cell
+from splitbrain.harness.judge.hunts import find_deciding_cells
 from splitbrain.harness.kept.needs import split_label
 from splitbrain.harness.night.plan import PlanError, Trial
 from splitbrain.harness.store import night
@@ -82,6 +85,7 @@ class Checklist:
             usable = OpenFailureShare(record).drop_failing_workloads(space)
             self._builder = CellBuilder(usable, compute_long_seconds(record.budget_seconds))
             self._plan(table, last_tried)
+        self._deciding = find_deciding_cells(record)
 
     def _plan(self, table: ChecklistRecord, last_tried: Mapping[Cell, float]) -> None:
         builder, rows = self._builder, self._builder.rows
@@ -91,7 +95,7 @@ class Checklist:
         for row, column in product(rows, COLUMNS):
             if not builder.is_meaningful(row, column):
                 continue
-            planned = PlannedCell(row=row.name, column=column.name)
+            planned = PlannedCell(row=row.name, column=column.name, kind=column.kind)
             planned.reason = builder.explain_exclusion(row, column)
             planned.last_tried = last_tried.get(planned.cell, 0.0)
             self._tasks.append(task := _Task(planned, row, column, column is CRASH and row in called))
@@ -117,6 +121,8 @@ class Checklist:
         """Note a trial that has ended."""
         if not self._tasks or not entry.trial_runs:
             return
+        if self._deciding or judge_cell(entry) == "no verdict":
+            self._deciding = find_deciding_cells(self._record)
         for task in self._tasks:
             if task.planned.cell == entry.cell:
                 task.planned.last_tried = self._began
@@ -131,13 +137,13 @@ class Checklist:
         for entry in running:
             if entry.cell and not attempts[entry.cell][1:]:
                 self._neighbors[entry.cell] = max(self._neighbors[entry.cell], len(running))
-        for task in self._iter_untried(seconds):
+        for task in self._list_untried(seconds) if self.has_room(seconds) else ():
             if has_search and not task.is_first and self._is_search_due(running):
                 return None
             if trial := self._build_trial(task, 1):
                 self._neighbors[task.planned.cell] = len(running)
                 return trial
-        for task in self._iter_doubted(seconds):
+        for task in self._list_due_retries(seconds):
             is_calmer = len(running) < max(1, self._neighbors[task.planned.cell])
             may_start = is_calmer and self._has_room_beside([task.planned.cell])
             if may_start and (trial := self._build_trial(task, 2)):
@@ -145,13 +151,13 @@ class Checklist:
         return None
 
     def has_room(self, seconds: float) -> bool:
-        """Return whether a trial of the search or a rerun may start, as far as second attempts go."""
-        is_retry_due = any(self._iter_doubted(seconds)) and not any(self._iter_untried(seconds))
-        return not is_retry_due and self._has_room_beside([])
+        """Return whether the second attempts let any other trial or a rerun start."""
+        counts_all = bool(self._list_untried(seconds))
+        return not self._list_due_retries(seconds) and self._has_room_beside([], counts_all=counts_all)
 
     def has_untried_work(self, seconds: float, *, has_search: bool) -> bool:
         """Return whether a cell or a recording waits for its first trial."""
-        return any(self._iter_untried(seconds)) or (has_search and self._is_recording_waiting())
+        return bool(self._list_untried(seconds)) or (has_search and self._is_recording_waiting())
 
     def _is_recording_waiting(self) -> bool:
         """Return False once the search has passed it over, as for lack of time or of files."""
@@ -171,20 +177,29 @@ class Checklist:
         latest_cells = sum(entry.cell is not None for entry in entries[-_CELLS_PER_SEARCH_TRIAL:])
         return not searches and latest_cells == _CELLS_PER_SEARCH_TRIAL
 
-    def _has_room_beside(self, cells: Sequence[Cell]) -> bool:
+    def _has_room_beside(self, cells: Sequence[Cell], *, counts_all: bool = False) -> bool:
         """Return whether the second attempts of these cells, and the running ones, allow another trial.
 
-        The first attempts that still run do not count, or a few long faults would keep the machine idle.
+        First attempts count only with `counts_all`, or the last long faults would keep the machine idle.
         """
-        attempts = self._map_attempts()
-        counted = [entry for entry in self._list_running() if not entry.cell or attempts[entry.cell][1:]]
+        attempts, running = self._map_attempts(), self._list_running()
+        counted = [entry for entry in running if not entry.cell or attempts[entry.cell][1:]]
         retried = [entry.cell for entry in counted if entry.cell and not entry.trial_runs]
-        return all(len(counted) <= self._neighbors[cell] // 2 for cell in (*cells, *retried))
+        count = len(running if counts_all else counted)
+        return all(count <= self._neighbors[cell] // 2 for cell in (*cells, *retried))
 
-    def _iter_untried(self, seconds: float) -> Iterator[_Task]:
+    def _list_untried(self, seconds: float) -> list[_Task]:
         attempts = self._map_attempts()
         untried = (task for task in self._tasks if task.planned.cell not in attempts)
-        return (task for task in untried if self._can_start(task, seconds))
+        return sorted((task for task in untried if self._can_start(task, seconds)), key=self._rank_urgency)
+
+    def _rank_urgency(self, task: _Task) -> int:
+        return 0 if task.is_first else 1 if task.planned.cell in self._deciding else 2
+
+    def _list_due_retries(self, seconds: float) -> list[_Task]:
+        """Return the cells without a verdict that are more urgent than all untried ones."""
+        limit = min(map(self._rank_urgency, self._list_untried(seconds)), default=math.inf)
+        return [task for task in self._iter_doubted(seconds) if self._rank_urgency(task) < limit]
 
     def _iter_doubted(self, seconds: float) -> Iterator[_Task]:
         attempts = self._map_attempts()

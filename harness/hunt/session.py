@@ -107,7 +107,7 @@ def run_hunt(
         print_line(f"Hunting for {budget} with --seed={hunt.seed}: {writer.folder}")
         for notice in format_fallback_notices([hunt.fallback]):
             print_line(notice)
-        if cells := sum(not cell.reason for cell in hunt.checklist.cells) if hunt.checklist else 0:
+        if cells := len(hunt.checklist.cells) if hunt.checklist else 0:
             print_line(f"The checklist has {pluralize(cells, 'cell')}, each with one fault on one service.")
         missing = [name for name in space.left_out if name in KINDS and not KINDS[name].safety_only]
         if missing and hunt.has_search:

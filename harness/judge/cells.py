@@ -3,7 +3,8 @@
 Rules
 -----
 1. A cell passes if the promises hold and the service returns.
-2. A cell is known if it has only open failures, or an outage that an exemption or a finding accounts for.
+2. A cell is known if it has only open failures, or an outage that is itself exempted or is the finding of an
+   advisory cell. Other findings and exemptions explain no outage.
 3. A cell whose fault missed has tested nothing, whatever its outcome. A failure counts even then.
 """
 
@@ -12,6 +13,7 @@ from __future__ import annotations
 from typing import Literal
 
 from splitbrain.harness.store import KEPT
+from splitbrain.harness.store.failure_kinds import NOT_RECOVERED
 from splitbrain.harness.store.night import STOPPED, EntryRecord
 
 CellStatus = Literal["failed", "known", "passed", "no verdict", "missed", "not tried"]
@@ -34,7 +36,8 @@ def judge_cell(entry: EntryRecord) -> CellStatus:
     if trial.exercise and not trial.exercise.faults:
         return "missed"
     if trial.impact and not trial.impact.has_returned:
-        return "known" if run.outcome == "allowed" or trial.findings else "no verdict"
+        is_explained = entry.is_advisory or any(one.key == NOT_RECOVERED for one in trial.impact.damage)
+        return "known" if run.outcome == "allowed" and is_explained else "no verdict"
     return "passed"
 
 

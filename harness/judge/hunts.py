@@ -7,7 +7,8 @@ Rules
    was tried again, or if its fault missed.
 3. A promise, a fault on a service, or a cell must have passed once, if `REPEATS_MIN` trials have exercised
    it. An open failure is a known result, and serves as well. A trial that was cut off has exercised nothing.
-   Where a failure would only be a finding, a doubt does not count either.
+   Where a failure would only be a finding, a doubt does not count either. While a cell still has to test
+   the fault alone, it takes `REPEATS_MIN` attempts of cells, or `_MIXED_REPEATS_MIN` trials in all.
 4. No crash image may stay in doubt, and the budget must not have ended a long wait for the system, unless
    a failure of that trial would only be a finding.
 """
@@ -22,10 +23,13 @@ from typing import Literal, NamedTuple
 from splitbrain.harness.judge.cells import judge_cell
 from splitbrain.harness.judge.outcomes import pick_most_severe_outcome
 from splitbrain.harness.store import FAILED, KEPT, Outcome
+from splitbrain.harness.store.checklist import Cell
 from splitbrain.harness.store.night import OUT_OF_TIME, STOPPED, EntryRecord, NightRecord, RunRecord
 from splitbrain.harness.store.records import UNCONFIRMED
 
 REPEATS_MIN = 2
+_MIXED_REPEATS_MIN = 4
+"""A trial of the search mixes faults, settings and loads, any of which may have cost its verdict."""
 _HANG_SHARE, _HANG_SECONDS_MIN = 0.25, 15.0
 """A wait for this part of the budget may be a hang that the hunt is too short to prove. A shorter one began
 so late that it says little more than a trial that was never started."""
@@ -121,8 +125,36 @@ def _list_red_outcomes(entry: EntryRecord) -> list[Outcome]:
     return [run.outcome for run in red if run.outcome and (run is red[0] or run.role == "image")]
 
 
-def _list_never_passed(record: NightRecord) -> list[NeverPassed]:
-    """Apply rule 3. A fault on a service stands for its kind, and for its cells."""
+def find_deciding_cells(record: NightRecord) -> set[Cell]:
+    """Return the cells whose next attempt can settle a doubt that the search has raised."""
+    doubts = _keep_narrowest(_list_doubts(record))
+    return {cell for doubt in doubts for cell in _list_awaited_cells(record, doubt)}
+
+
+def _keep_narrowest(doubts: Sequence[NeverPassed]) -> list[NeverPassed]:
+    narrowed = {Subject(subject.kind, subject.name) for subject, _ in doubts if subject.service}
+    return [doubt for doubt in doubts if doubt.subject not in narrowed]
+
+
+def _list_awaited_cells(record: NightRecord, doubt: NeverPassed) -> list[Cell]:
+    """Return the cells of a doubted fault that have an attempt left, unless cells have raised the doubt."""
+    subject, checklist = doubt.subject, record.hunt and record.hunt.checklist
+    if not checklist or sum(trial.cell is not None for trial in doubt.trials) >= REPEATS_MIN:
+        return []
+    attempts: defaultdict[Cell, list[str]] = defaultdict(list)
+    for entry in record.entries:
+        if entry.cell and (status := judge_cell(entry)) != "not tried":
+            attempts[entry.cell].append(status)
+    return [
+        plan.cell
+        for plan in checklist.cells
+        if subject in (Subject("fault", plan.kind), Subject("fault", plan.kind, plan.row))
+        if not plan.reason and attempts[plan.cell] in ([], ["no verdict"])
+    ]
+
+
+def _list_doubts(record: NightRecord) -> list[NeverPassed]:
+    """Return the subjects that `REPEATS_MIN` trials have exercised, and none has settled."""
     settled: set[Subject] = set()
     doubted: defaultdict[Subject, list[EntryRecord]] = defaultdict(list)
     for entry in record.entries:
@@ -132,13 +164,21 @@ def _list_never_passed(record: NightRecord) -> list[NeverPassed]:
                 doubted[subject].append(entry)
         elif find_trial_outcome(entry) in KEPT | FAILED:
             settled.update(subjects)
-    found = [
+    return [
         NeverPassed(subject, trials)
         for subject, trials in sorted(doubted.items())
         if len(trials) >= REPEATS_MIN and subject not in settled
     ]
-    narrowed = {Subject(subject.kind, subject.name) for subject, _ in found if subject.service}
-    found = [doubt for doubt in found if doubt.subject not in narrowed]
+
+
+def _list_never_passed(record: NightRecord) -> list[NeverPassed]:
+    """Apply rule 3. A fault on a service stands for its kind, and for its cells."""
+    found = [
+        doubt
+        for doubt in _list_doubts(record)
+        if len(doubt.trials) >= _MIXED_REPEATS_MIN or not _list_awaited_cells(record, doubt)
+    ]
+    found = _keep_narrowest(found)
     named = {id(trial) for subject, trials in found if subject.kind == "fault" for trial in trials}
     return [doubt for doubt in found if doubt.subject.kind != "cell" or id(doubt.trials[0]) not in named]
 

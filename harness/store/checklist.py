@@ -23,6 +23,8 @@ class PlannedCell(msgspec.Struct, kw_only=True):
 
     row: str
     column: str
+    kind: str = ""
+    """The kind of its fault."""
     reason: str = ""
     """A clause on why the hunt cannot test the cell, however large its budget."""
     last_tried: float = 0.0

@@ -14,6 +14,7 @@ from splitbrain.harness.night import plan
 from splitbrain.harness.store import night
 from splitbrain.harness.store.checklist import Cell
 from splitbrain.harness.store.night import MeasuredLoad, RunRecord, TrialRecord, read_plan
+from tests.support.hunt_records import build_trial
 
 APPLICATION = """\
 requests_to = ["api"]
@@ -117,7 +118,7 @@ def test_no_cell_has_a_fault_that_its_victims_do_not_survive():
 
 def test_a_fault_that_the_world_lacks_gets_no_advice_on_a_plan():
     reason = Hunt("--system=proconsul", "--world=sim", "--workload=set").reasons["leader", "new address"]
-    assert reason.startswith("the world cannot") and "change the fault" not in reason
+    assert reason.startswith("readdress: the world cannot") and "change the fault" not in reason
 
 
 def test_only_a_new_address_that_the_file_does_not_name_is_advisory():
@@ -182,9 +183,11 @@ def test_the_search_gets_every_fourth_trial(is_serial):
 
 def test_a_cell_without_a_verdict_is_tried_once_more_with_less_beside_it():
     hunt = Hunt(budget=120)
+    for _ in range(3):
+        hunt.end(hunt.start())
     doubted, neighbor = hunt.start(), hunt.start()
     hunt.end(doubted, "unknown")
-    for _ in range(sum(not reason for reason in hunt.reasons.values()) - 2):
+    for _ in range(sum(not reason for reason in hunt.reasons.values()) - 5):
         hunt.end(hunt.start())
     assert hunt.start(has_search=True) is None
     hunt.end(neighbor)
@@ -193,6 +196,49 @@ def test_a_cell_without_a_verdict_is_tried_once_more_with_less_beside_it():
     assert hunt.start(has_search=True) is None
     hunt.end(second, "unknown")
     assert hunt.start(has_search=True).cell is None
+
+
+def test_a_kill_of_a_dependency_is_tried_again_right_after_the_first_kills():
+    hunt = Hunt()
+    doubted = hunt.start()
+    hunt.end(doubted, "unknown")
+    other_kill = hunt.start()
+    assert other_kill.cell == Cell("worker", "crash")
+    assert hunt.start(has_search=True) is None
+    hunt.end(other_kill)
+    second = hunt.start(has_search=True)
+    assert second.cell == doubted.cell and hunt.start(has_search=True) is None
+    hunt.end(second, "unknown")
+    assert hunt.start().cell == Cell("api", "crash")
+
+
+def test_an_early_second_attempt_lets_only_half_as_many_cells_run():
+    hunt = Hunt()
+    doubted, *others = (hunt.start() for _ in range(7))
+    hunt.end(doubted, "unknown")
+    for entry in others[1:]:
+        hunt.end(entry)
+    assert [*hunt.start_all()][:-2] == [("db", "crash")]
+
+
+def test_a_cell_goes_first_if_the_search_doubts_its_fault():
+    hunt = Hunt()
+    for _ in range(2):
+        hunt.end(hunt.start())
+        hunt.record.entries.append(doubt := build_trial("unknown", "partition api"))
+        hunt.checklist.learn(doubt)
+    assert hunt.start().cell == Cell("api", "cut off")
+
+
+@pytest.mark.parametrize(("recovery", "seconds_after"), [(100, 38), (4, 2)])
+def test_a_slow_store_gets_its_operations_before_its_time_to_recover_is_over(recovery, seconds_after):
+    text = f"""command = "node"\nport = 80\npromises = ["register"]\nrecovery = "{recovery}s"
+    http = {{ read = {{ request = "GET /{{key}}" }}, write = {{ request = "PUT /{{key}}/{{value}}" }} }}"""
+    hunt = Hunt("--workload=register", text=text)
+    hunt.end(hunt.start(), load=MeasuredLoad(capacity=2, operation_timeout=7))
+    entry = hunt.start()
+    options, [fault] = plan.parse_entry_options(entry, Path()), read_plan(entry).faults
+    assert (options.rate, options.time_limit - fault.trigger.start - fault.duration) == (0.8, seconds_after)
 
 
 def read_night(keys):

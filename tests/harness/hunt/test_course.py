@@ -316,9 +316,17 @@ def test_a_resumed_checklist_goes_on_and_tries_a_doubt_again(script, tmp_path):
     assert main([*HUNT, "--checklist=only"]) == 130
     assert main(["hunt", "--resume", "--checklist=off"]) == 64
     assert main(["hunt", "--resume"]) == 0
-    *cells, repeated = [entry.cell for entry in last(tmp_path).entries]
+    cells = [entry.cell for entry in last(tmp_path).entries]
+    repeated = cells.pop(cells.index(cells[0], 1))
     planned = [one.cell for one in last(tmp_path).hunt.checklist.cells if not one.reason]
     assert sorted(cells, key=planned.index) == planned and repeated == cells[0]
+
+
+def test_all_outputs_count_the_same_cells(tmp_path, capsys):
+    main([*HUNT, "--checklist=only", "--trials=1", "--time-limit=8"])
+    cells, printed = last(tmp_path).hunt.checklist.cells, capsys.readouterr().out
+    assert any(cell.reason for cell in cells)
+    assert re.findall(r"(\d+) cells", printed) == [str(len(cells))] * 3
 
 
 PLAN = """

@@ -10,7 +10,8 @@ from splitbrain.harness.judge.cells import judge_cell
 from splitbrain.harness.judge.exercise import find_exercise
 from splitbrain.harness.judge.hunts import judge_hunt
 from splitbrain.harness.judge.judgement import judge_run
-from splitbrain.harness.store.impact import Impact
+from splitbrain.harness.store.checklist import PlannedCell
+from splitbrain.harness.store.impact import Damage, Impact
 from splitbrain.harness.store.night import OUT_OF_TIME, ImageStatistics, RunRecord
 from splitbrain.harness.store.records import UNCONFIRMED
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -20,6 +21,7 @@ from tests.support.hunt_records import DECLINED, build_hunt, build_trial
 PASSES = [build_trial("valid", "pause db")] * 9
 DOUBT = build_trial("unknown", "kill db")
 OUTAGE = ("db", "long outage")
+DOUBTED_CELL = build_trial("unknown", "kill db", cell=OUTAGE)
 
 
 @pytest.mark.parametrize(
@@ -45,6 +47,27 @@ def test_what_was_exercised_repeatedly_must_pass_once(trials, never_passed):
     judgement = judge_hunt(build_hunt(*PASSES, *trials))
     assert [str(subject) for subject, _ in judgement.never_passed] == never_passed
     assert judgement.outcome == ("unknown" if never_passed else "valid")
+
+
+@pytest.mark.parametrize(
+    ("trials", "cell", "outcome"),
+    [
+        ([DOUBT] * 2, {}, "valid"),
+        ([DOUBT, DOUBT, DOUBTED_CELL], {}, "valid"),
+        ([DOUBT] * 4, {}, "unknown"),
+        ([DOUBTED_CELL] * 2, {}, "unknown"),
+        ([DOUBTED_CELL, build_trial("unknown", "kill db", cell=("db", "crash"))], {}, "unknown"),
+        ([DOUBT, DOUBT, build_trial("unknown", cell=OUTAGE, has_missed=True)], {}, "unknown"),
+        ([DOUBT] * 2, {"reason": "--time-limit has no room"}, "unknown"),
+        ([DOUBT] * 2, {"row": "api"}, "unknown"),
+        ([DOUBT] * 2, {"kind": "pause"}, "unknown"),
+    ],
+)
+def test_a_few_doubts_of_the_search_wait_for_the_cell_of_their_fault(trials, cell, outcome):
+    record = build_hunt(*PASSES, *trials, planned=[PlannedCell(row="db", column="long outage")])
+    fields = {"row": "db", "column": "long outage", "kind": "kill"} | cell
+    record.hunt.checklist.cells = [PlannedCell(**fields)]
+    assert judge_hunt(record).outcome == outcome
 
 
 def test_a_red_failure_outweighs_any_doubt():
@@ -104,12 +127,24 @@ def test_an_image_in_doubt_is_named_unless_its_failure_is_red_anyway():
     assert not summarize(build_hunt(trial, build_trial("invalid", "kill db"))).undecided
 
 
+def build_outage(*allowed_keys):
+    return Impact(has_returned=False, damage=tuple(Damage(key=key) for key in allowed_keys))
+
+
+def test_the_finding_of_a_new_address_explains_an_outage():
+    trial = build_trial("allowed", "readdress db", impact=build_outage("crash:exit"))
+    trial.is_advisory = True
+    assert judge_cell(trial) == "known"
+
+
 @pytest.mark.parametrize(
     ("trial", "status"),
     [
         (build_trial("valid", "kill db"), "passed"),
         (build_trial("valid", "kill db", impact=Impact(has_returned=False)), "no verdict"),
-        (build_trial("allowed", "kill db", impact=Impact(has_returned=False)), "known"),
+        (build_trial("valid", "kill db", impact=build_outage(), findings=["A leak"]), "no verdict"),
+        (build_trial("allowed", "kill db", impact=build_outage("lost-write")), "no verdict"),
+        (build_trial("allowed", "kill db", impact=build_outage("lost-write", "not-recovered")), "known"),
         (build_trial("invalid", "kill db", is_open=True), "known"),
         (build_trial("invalid"), "failed"),
         (build_trial("valid"), "missed"),
