@@ -147,9 +147,10 @@ def _check_hunt_is_trusted(writer: NightRecordWriter) -> None:
     Raises TrustRequired, WrongOption, UnknownName.
     """
     from splitbrain.harness.hunt.space import build_placeholder_trials
+    from splitbrain.harness.night.scheduler import is_resumable
 
     assert writer.record.hunt is not None
-    unfinished = [entry for entry in writer.record.entries if entry.state not in ("done", "skipped")]
+    unfinished = filter(is_resumable, writer.record.entries)
     night.check_entries_are_trusted(
         writer, [*build_placeholder_trials(writer.record.hunt.options), *unfinished]
     )

@@ -17,6 +17,7 @@ from splitbrain.harness.hunt.space import build_placeholder_trials, build_trial_
 from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.night.creation import read_kept_failures
 from splitbrain.harness.night.plan import Plan, PlanError
+from splitbrain.harness.night.scheduler import is_resumable
 from splitbrain.harness.options import WrongOption, parse_run_options
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.store import Outcome, night
@@ -49,7 +50,7 @@ def iter_remaining_hunt_trials(writer: NightRecordWriter) -> Iterator[EntryRecor
     for record in map(night.read, night.list_hunts(writer.folder)):
         if record.finished is None and record.hunt is not None:
             yield from build_placeholder_trials(record.hunt.options)
-            yield from (entry for entry in record.entries if entry.state not in ("done", "skipped"))
+            yield from filter(is_resumable, record.entries)
 
 
 def run_unfinished_hunts(

@@ -9,7 +9,7 @@ Rules
 3. A cause leaves up to a third of the remaining share to later causes, and less as the hunt nears its end.
    Only its first rerun may use that reserve.
 4. If no script can express a trial, its seed is rerun until it fails, with all its faults. So is that of a
-   cell with one fault.
+   cell with one fault, and that of a resumed trial, whose stored history and scenario are not trusted.
 5. A rerun that has missed a fault is tried once more without waiting for it. What it waited for, such as a
    line in a log, may have come from the faults that were left out.
 6. A control repeats the trial without faults, because a mistake in the system's description looks like a bug.
@@ -77,8 +77,11 @@ class RerunBudget:
 class Confirmation:
     """The control and the reruns of one failed trial. Its causes share them."""
 
-    def __init__(self, runs: EntryRuns, read_budget: Callable[[], RerunBudget]) -> None:
-        self.runs, self.read_budget = runs, read_budget
+    def __init__(
+        self, runs: EntryRuns, read_budget: Callable[[], RerunBudget], *, is_resumed: bool = False
+    ) -> None:
+        self.runs, self.read_budget, self._is_resumed = runs, read_budget, is_resumed
+        self._earlier_runs = len(runs.entry.runs)
         self._entry, self._root = runs.entry, runs.root
         self._done: list[tuple[Rerun, RunRecord]] = []
 
@@ -100,7 +103,9 @@ class Confirmation:
             steps.reverse()
         try:
             for step in steps:
-                if not self.runs.is_stopped and entry.runs[-1].trial is not None:
+                if not self.runs.is_stopped and all(
+                    run.trial for run in entry.runs[self._earlier_runs :][-1:]
+                ):
                     step()
         except Exception:
             entry.unfinished_causes = []  # the entry's reason names the error; time was not lacking
@@ -197,7 +202,7 @@ class Confirmation:
 
     def _create_builder(self, cause: str) -> RerunBuilder | None:
         """Return None if only the seed can repeat the trial, or if it has no fault to spare."""
-        if self._entry.cell is not None and self._entry.fault_count <= 1:
+        if self._is_resumed or (self._entry.cell is not None and self._entry.fault_count <= 1):
             return None
         first = self._entry.trial_runs[0]
         assert first.trial is not None

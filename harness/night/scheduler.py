@@ -16,7 +16,8 @@ Rules
 6. A hunt's entries are drawn one at a time, whenever no planned entry fits in the remaining time.
 7. If the pool gives up a worker that has stalled, its run is `unknown`, and the night goes on.
 8. A hunt's trials are cut off soon after its budget (`harness.workers.cutoff`). A night's runs are finished.
-9. While cells or recordings are untried, a failed trial runs only its control. Its reruns get a worker later.
+9. While cells or recordings are untried, a failed trial runs only its control. Its reruns get a worker later,
+   also after the hunt is resumed.
 """
 
 from __future__ import annotations
@@ -90,6 +91,13 @@ class Agenda(Protocol):
     def has_untried_work(self, seconds: float, *, has_search: bool) -> bool: ...
 
 
+def is_resumable(entry: EntryRecord) -> bool:
+    """Return whether a resumed night may run the entry, or reruns that have not begun."""
+    return entry.state not in ("done", "skipped") or bool(
+        entry.unfinished_causes and not entry.trial_runs[1:]
+    )
+
+
 class Scheduler:
     """The scheduler that runs a night's plan entries in worker processes.
 
@@ -128,7 +136,7 @@ class Scheduler:
         self._demands = {
             number: _EntryRequirements.from_entry(entry, plan.parse_entry_options(entry, root))
             for number, entry in enumerate(self.record.entries)
-            if entry.state not in ("done", "skipped")
+            if is_resumable(entry)
         }
         self._earlier_runs = {number: len(self.record.entries[number].runs) for number in self._demands}
         """How many runs each entry had before the night was resumed."""
@@ -151,7 +159,11 @@ class Scheduler:
         """
         # The night's hunts may have spent some of the budget since this object was made.
         self._spent_before, self._began = self.record.spent_seconds, time.monotonic()
-        for entry in self.record.entries:
+        for number, entry in enumerate(self.record.entries):
+            if is_resumable(entry) and entry.trial_runs and isinstance(self._machines, LocalPool):
+                history = self._root / str(entry.trial_runs[0].folder) / "history.jsonl"
+                if history.exists() and not entry.trial_runs[1:]:  # `splitbrain clean` may have deleted it
+                    self._deferring.add(number)
             if entry.state in ("running", "interrupted"):  # the night is being resumed
                 # A trial's first verdict is final, even if the hunt was killed before its reruns.
                 entry.state, entry.reason, entry.tried = "done" if entry.trial_runs else "planned", "", 0
@@ -251,6 +263,7 @@ class Scheduler:
                 # A cross-check may have changed the faults of a trial that has run.
                 options=None if number in self._confirming else self._demands[number].options,
                 defers_reruns=defers_reruns,
+                is_resumed=number in self._confirming and number in self._earlier_runs,
                 workers=workers,
                 # A night's other entries would take a saturated machine for a system's failure.
                 has_fixed_jobs=self.record.hunt is None or getattr(self._machines, "jobs", None) is not None,

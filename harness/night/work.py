@@ -79,6 +79,8 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     """The kept failures of the entry's system."""
     defers_reruns: bool = False
     """Whether untried work waits for the worker. The reruns are then left to a later job, if it is local."""
+    is_resumed: bool = False
+    """Whether the job has the reruns of a trial that an earlier command has stored."""
 
     def run(self, send_update: Callable[[EntryRecord], None]) -> None:
         with cutoff.cut_off_after(self.cutoff_seconds):
@@ -186,7 +188,9 @@ class EntryRunner:
             reruns.repeat_seed(runs, first)
 
     def _run_trial(self, runs: TrialRuns) -> None:
-        confirmation = reruns.Confirmation(runs, partial(self._read_rerun_budget, runs))
+        confirmation = reruns.Confirmation(
+            runs, partial(self._read_rerun_budget, runs), is_resumed=self._job.is_resumed
+        )
         if self.entry.unfinished_causes:
             runs.adopt_options(self.entry.trial_runs[0])
             confirmation.confirm(self.entry.unfinished_causes)

@@ -2,6 +2,7 @@
 
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -9,7 +10,8 @@ from splitbrain.harness import store
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.advisory import demote_failures
-from splitbrain.harness.store import ProblemRecord
+from splitbrain.harness.night.scheduler import Scheduler
+from splitbrain.harness.store import ProblemRecord, night
 from splitbrain.harness.store.coverage import collect_findings
 from tests.support.commands import SPLITBRAIN, run, run_test
 from tests.support.night_command import last
@@ -40,6 +42,26 @@ def test_reruns_wait_for_the_untried_cells_but_a_control_does_not(tmp_path, monk
         for run in (leader.runs[1], follower.runs[0], leader.runs[2])
     )
     assert control < next_cell < rerun
+
+
+def test_a_resumed_hunt_has_the_reruns_that_it_had_deferred(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    system = ["--world=sim", "--workload=register", "--rate=5", "--bug=WaitsForEveryVoter"]
+    with monkeypatch.context() as patch:
+        patch.setattr(Scheduler, "_list_due_reruns", Mock(side_effect=KeyboardInterrupt))
+        assert main(["hunt", *system, "--trials=2", "--jobs=1", "--budget=1h", "--seed=1"]) == 130
+    record, [directory] = last(tmp_path), night.list_nights(tmp_path / "store")
+    assert [run.role for run in record.entries[0].runs] == ["trial", "control"]
+    record.entries[0].options.append("--agent=my-store")
+    store.write(directory / "night.json", record)
+    assert main(["hunt", "--resume", "--jobs=1"]) == 64
+    record.entries[0].options.pop()
+    record.entries[0].runs.append(night.RunRecord())  # as if Ctrl-C had ended a rerun
+    store.write(directory / "night.json", record)
+    assert main(["hunt", "--resume", "--jobs=1"]) == store.EXIT_CODES["no liveness"]
+    leader = last(tmp_path).entries[0]
+    assert (leader.state, leader.unfinished_causes, len(leader.trial_runs)) == ("done", [], 2)
 
 
 @pytest.mark.usefixtures("real_processes")
