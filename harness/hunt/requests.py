@@ -24,6 +24,7 @@ from splitbrain.harness.hunt.draw import (
 from splitbrain.harness.hunt.experience import TrialStatistics
 from splitbrain.harness.hunt.places import PlaceSearch
 from splitbrain.harness.hunt.space import TrialSpace
+from splitbrain.harness.judge.cells import judge_cell
 from splitbrain.harness.night.plan import PlanError, Trial
 from splitbrain.harness.store.night import NightRecord
 from splitbrain.harness.worlds.cluster import CLIENT
@@ -58,6 +59,12 @@ def _count_trials(record: NightRecord) -> Counter[str]:
     return Counter(entry.workload for entry in record.entries if REQUESTS in entry.plan_names)
 
 
+def _has_last_trial_missed(record: NightRecord, workload: str) -> bool:
+    """Return whether no fault of the workload's latest trial met a request, as if its places were stale."""
+    own = (entry for entry in reversed(record.entries) if entry.workload == workload and entry.trial_runs)
+    return next((judge_cell(entry) == "missed" for entry in own if REQUESTS in entry.plan_names), False)
+
+
 def draw_request_trial(
     places: PlaceSearch,
     record: NightRecord,
@@ -74,9 +81,10 @@ def draw_request_trial(
         plan = build_retry_plan(seconds, timeout)
     else:
         seconds = seconds or max(TIME_LIMIT_SECONDS, find_needed_seconds(experience, workload))
+        is_aimed = not _has_last_trial_missed(record, workload)
         plan = draw_request_plan(
             seconds,
-            lambda action: places.list_due_requests(workload, action, random),
+            lambda action: places.list_due_requests(workload, action, random) if is_aimed else [],
             random,
             may_kill=space.may_kill_callers,
         )

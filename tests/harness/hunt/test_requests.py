@@ -13,6 +13,7 @@ from splitbrain.harness.hunt.space import build_trial_space
 from splitbrain.harness.hunt.trials import draw_trials
 from splitbrain.harness.index.hunt import read_plan
 from splitbrain.harness.scenarios.fault_script import rename_nodes
+from splitbrain.harness.store.impact import Exercise
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.systems.kafka import Kafka
 from tests.support import visit_counter
@@ -21,8 +22,8 @@ from tests.support.privileges import require_real_processes
 PLACES = [f"request:{name} from api to redis" for name in ("SET", "DEL", "LPUSH", "GET")]
 
 
-def hunt(root, reached, *options):
-    """Yield the trials of a hunt, in each of which a new failure shows."""
+def hunt(root, reached, *options, has_missed=False):
+    """Yield the trials of a hunt, in each of which a new failure shows, or else all faults miss."""
     require_real_processes()
     (root / "app.toml").write_text(visit_counter.SYSTEM)
     space = build_trial_space([f"--system={root}/app.toml", "--world=netns", *options], is_local=False)
@@ -33,6 +34,8 @@ def hunt(root, reached, *options):
             symptoms=[str(entry.seed)], faults={}, aimed=0, events=[], reached=reached, tried=list_aims(entry)
         )
         entry.state, entry.runs = "done", [RunRecord(seed=1, folder="run", outcome="invalid", trial=trial)]
+        if has_missed:
+            entry.runs[0].outcome, trial.exercise = "unknown", Exercise(has_missed=True)
         record.entries.append(entry)
         search.learn(entry)
         yield entry
@@ -89,6 +92,12 @@ def test_requests_that_the_application_no_longer_sends_get_no_more_faults(tmp_pa
     next(hunt(tmp_path, PLACES))
     _, *later = islice(hunt(tmp_path, PLACES[:1]), 5)
     assert {place for trial in later for place, _ in list_aims(trial)} == {PLACES[0]}
+
+
+def test_learned_requests_that_never_come_cost_only_one_trial(tmp_path):
+    next(hunt(tmp_path, PLACES))
+    trials = islice(hunt(tmp_path, [], has_missed=True), 20)
+    assert [bool(list_aims(trial)) for trial in trials if trial.plan_names == ["requests"]] == [True, False]
 
 
 def test_a_client_librarys_requests_leave_half_of_the_first_trials_to_other_faults(tmp_path):
