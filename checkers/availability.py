@@ -63,7 +63,8 @@ class Availability:
     """The nodes that must serve; by default, every node that a client of the history talked to."""
     response_seconds: float = 0.0
     """How long a healthy node may take for an operation. A node whose first one after the heal succeeded
-    within this time has recovered, even if it was sent too late to test the bound."""
+    within this time has recovered, even if it was sent too late to test the bound. Unless this is 0, the
+    median latency before the faults is added."""
     origin: str = ""
     """Where `recovery` comes from, such as "the default of `recovery`"."""
     is_default: bool = False
@@ -101,12 +102,14 @@ class Availability:
         recovered: dict[str, float] = {}
         silent: list[str] = []
         evidence: list[Evidence] = []
+        response_seconds = self._compute_response_seconds(history)
         for node in nodes:
             healed = attempts.between(heal).on_nodes([node])
+            healed = healed.take(~healed.has_code(ErrorCode.UNSUPPORTED))
             tried = healed.between(heal, bound + 1)
             if (seconds := tried.measure(heal, bound).first_success) is not None:
                 recovered[node] = seconds
-            elif (success_ns := self._find_prompt_success_ns(healed, bound)) is not None:
+            elif (success_ns := _find_prompt_success_ns(healed, bound, response_seconds)) is not None:
                 recovered[node] = round((success_ns - heal) / 1e9, 3)
                 note = f"{node} was asked too late to test the bound on recovery: raise --rate."
                 details.setdefault(UNTESTED, []).append(note)
@@ -149,15 +152,12 @@ class Availability:
             details=details,
         )
 
-    def _find_prompt_success_ns(self, attempts: Attempts, deadline_ns: int) -> int | None:
-        """Return when a node first served, if it did so at its first chance after the heal or deadline."""
-        successes = attempts.take(attempts.result == SUCCESS)
-        if not successes:
-            return None
-        began_ns, ended_ns = int(successes.began_ns[0]), int(successes.ended_ns[0])
-        is_next = began_ns <= deadline_ns + _NEXT_ATTEMPT_NS and not attempts.between(deadline_ns, began_ns)
-        is_prompt = ended_ns - began_ns < self.response_seconds * 1e9
-        return ended_ns if is_prompt and (is_next or attempts.result[0] == SUCCESS) else None
+    def _compute_response_seconds(self, history: History) -> float:
+        if not self.response_seconds:
+            return 0.0
+        account = get_service_account(history)
+        usual = account.attempts.measure(0, account.periods[0].end_ns).latency
+        return self.response_seconds + (usual or 0.0)
 
     def _build_unrecovered_node_evidence(
         self, history: History, node: str, tried: Attempts, heal: int, since: str
@@ -181,6 +181,17 @@ class Availability:
         return Verdict(
             checker=self.name, valid="unknown", outcome="liveness", summary=summary, details=details
         )
+
+
+def _find_prompt_success_ns(attempts: Attempts, deadline_ns: int, response_seconds: float) -> int | None:
+    """Return when a node first served, if it did so at its first chance after the heal or deadline."""
+    successes = attempts.take(attempts.result == SUCCESS)
+    if not successes:
+        return None
+    began_ns, ended_ns = int(successes.began_ns[0]), int(successes.ended_ns[0])
+    is_next = began_ns <= deadline_ns + _NEXT_ATTEMPT_NS and not attempts.between(deadline_ns, began_ns)
+    is_prompt = ended_ns - began_ns < response_seconds * 1e9
+    return ended_ns if is_prompt and (is_next or attempts.result[0] == SUCCESS) else None
 
 
 def _may_have_recovered_in_time(history: History, attempts: Attempts, deadline_ns: int) -> bool:

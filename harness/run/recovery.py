@@ -42,6 +42,8 @@ QUIET = 0.5
 """The share of runs in which every node must serve again before any write."""
 
 _PROBE_RATE_MIN = 2.0
+_REQUESTS_MIN = 10
+"""A load that sends a node fewer requests within the time to recover may fail to test that bound."""
 _WATCH_SECONDS = 30.0
 _TIMEOUT_FACTOR_MAX = 4
 """How many operation timeouts a probe may get once the default of `recovery` is over."""
@@ -152,7 +154,8 @@ class RecoveryPhase:
     async def _probe_quietly(self) -> _State:
         """In some runs, send only probes at first, because a write can repair a stuck node."""
         may_be_quiet = self.test.script is None and self.driver.recorder.counts and self._silent
-        share = 1.0 if self._is_sparing else QUIET  # an application's probe is a write anyway
+        is_sparse = self.test.rate * self.bound_seconds < _REQUESTS_MIN * len(self._silent)
+        share = 1.0 if self._is_sparing or is_sparse else QUIET  # an application's probe is a write anyway
         if may_be_quiet and self.test.make_random_generator("quiet").random() < share:
             await self._probe_silent_nodes(self._deadline_ns)
             # Leave a gap after the last response, so that a replay by timestamps gets the same order.

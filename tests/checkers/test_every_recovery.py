@@ -333,3 +333,17 @@ def test_relapses_count_while_the_run_watches_after_its_time_limit(last, outcome
     history = build(lambda at, n: 9 < at < last and at % 10 > 8, fault("kill", 9, 10), 66)
     checkers = [ServiceOverTime(BOUND, time_limit=11)]
     assert check_history_and_decide_outcome(history, checkers, []).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    ("usual", "last", "valid"), [(0.7, 0.7, "valid"), (0.01, 0.7, "invalid"), (0.7, 3, "invalid")]
+)
+def test_a_slow_store_may_answer_its_first_request_as_slowly_as_before(usual, last, valid):
+    events = [(at, "info", "nemesis", f, value) for at, f, value in FIRST * 2]
+    events += [(0.1, "invoke", 0, "write", 1), (0.1 + usual, "ok", 0, "write", 1)]
+    events += [(7.9, "invoke", 0, "write", 2), (7.9 + last, "ok", 0, "write", 2)]
+    history = History(
+        Op(index, round(at * 1e9), kind, process, f, value=value, node="n1" if process == 0 else None)
+        for index, (at, kind, process, f, value) in enumerate(sorted(events, key=lambda event: event[0]))
+    )
+    assert Availability(BOUND, response_seconds=0.5).check(history).valid == valid
