@@ -54,6 +54,7 @@ from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
 from splitbrain.harness.verdict import MISSED_DEADLINE, OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
 
 _EVIDENCE_MAX = 5
+_HANG_NS_MIN = 1_000_000_000
 _LOAD_ANSWERS_MIN = 10
 """So many answers after an outage show that the load went on, and not just a final read's retries."""
 
@@ -175,7 +176,7 @@ class ServiceOverTime:
     ) -> None:
         """Add to the recovery what one subject's attempts show."""
         period, run = recovery.period, recovery.run
-        if not (during := attempts.within(period)):
+        if not (during := _select_attempts(attempts, period)):
             return
         if recovery.served_ns is None and (during.result != ERROR).any():
             everything = get_service_account(run.history).attempts.within(period)
@@ -250,6 +251,21 @@ class ServiceOverTime:
         return returned_ns >= self.client_restart_seconds * 1e9
 
 
+def _select_attempts(attempts: Attempts, period: Period) -> Attempts:
+    """Return the attempts within the period, and those that hung in an outage until the next fault.
+
+    Without the latter, a service that hangs could miss its deadline by one timeout.
+    """
+    during = attempts.within(period)
+    if not during or during.result[-1] != ERROR:
+        return during
+    begun = attempts.between(period.begin_ns, period.end_ns + 1)
+    last_answer_ns = during.ended_ns[during.result != ERROR].max(initial=0)
+    has_hung = (begun.began_ns > last_answer_ns) & (begun.began_ns < period.end_ns - _HANG_NS_MIN)
+    counted = begun.take((begun.ended_ns <= period.end_ns) | (has_hung & (begun.result == ERROR)))
+    return replace(counted, ended_ns=counted.ended_ns.clip(max=period.end_ns))
+
+
 def _find_end_of_recovery_ns(stretch: Stretch) -> int:
     """Return when the last failed attempt began, or 0 if the stretch is an outage after the recovery."""
     heal_ns, bound_ns, limit_ns = stretch.bounds
@@ -271,7 +287,8 @@ def _build_evidence(
     returned_ns: int | None,
 ) -> Evidence:
     period, history = recovery.period, recovery.run.history
-    last = stretch.errors.get_last_completion(history)
+    ended = stretch.errors.take(stretch.errors.ended_ns < period.end_ns)  # the next fault causes the others
+    last = (ended or stretch.errors).get_last_completion(history)
     nodes = [*stretch.errors.group_by_node()]
     answered = f"only {stretch.answers:,}" if stretch.answers else "none"
     summary = (
@@ -287,7 +304,7 @@ def _build_evidence(
     return Evidence(
         kind="not-recovered",
         summary=summary,
-        operations=[int(history.operations.invoke[stretch.errors.row[-1]]), last.index],
+        operations=[int(history.operations.invoke[(ended or stretch.errors).row[-1]]), last.index],
         details={
             "node": last.node,
             "nodes": nodes,

@@ -142,9 +142,12 @@ class Overview:
         headline, _, why = build_headline(results)
         seen = (anomaly.evidence.summary for anomaly in rank_anomalies(results) if anomaly.evidence)
         evidence = next(seen, results.summary)
-        # Without its evidence, the summary of a violation may be only a remark on it.
-        if why and results.outcome == "invalid" and f"{evidence} {why}".lower() in results.summary.lower():
-            why = f"{headline}. {evidence} {why}"
+        # Without its evidence, the summary of a violation or a doubt may be only a remark on it.
+        quoted = (one.summary for verdict in results.verdicts for one in verdict.evidence)
+        for one in (evidence, *quoted) if why and results.outcome in ("invalid", "unknown") else ():
+            if f"{one} {why}".lower() in results.summary.lower():
+                why = f"{headline}. {one} {why}"
+                break
         reason = (why or f"{headline}. {evidence}".rstrip()).partition("\n")[0]
         if self.run.test is None:
             return [f"why: {reason}"]

@@ -347,3 +347,12 @@ def test_a_slow_store_may_answer_its_first_request_as_slowly_as_before(usual, la
         for index, (at, kind, process, f, value) in enumerate(sorted(events, key=lambda event: event[0]))
     )
     assert Availability(BOUND, response_seconds=0.5).check(history).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("until", "next_fault", "outcome"), [(13, 11, "no liveness"), (13, 8.5, "valid"), (7.9, 11, "valid")]
+)
+def test_requests_that_hang_from_the_deadline_to_the_next_fault_count(until, next_fault, outcome):
+    steps = FIRST + fault("kill", next_fault, 13)
+    history = build(lambda at, n: 2 < at < until, steps, code=ErrorCode.TIMEOUT, error_seconds=5)
+    assert judge(history).outcome == outcome

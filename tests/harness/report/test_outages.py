@@ -262,3 +262,15 @@ def test_a_pass_names_a_restart_that_may_have_repaired_a_stalled_worker(applicat
     application.check(lambda at: True)
     notes = [one.sentence for one in EffectsAreSeen().check(ObservedRun(application.history, 5))]
     assert (f"the restart of {node} at 26.0 s may have repaired" in str(notes)) == is_named
+
+
+def test_the_reason_for_a_doubt_is_more_than_its_advice(application):
+    class Doubt:
+        name = "available"
+
+        def check(self, history):
+            found = [Evidence(kind="unavailable", summary="It was down.")]
+            return Verdict(checker=self.name, valid="unknown", summary="It was down. Wait.", evidence=found)
+
+    application.send()
+    assert "why: Unknown. It was down. Wait." in application.tell(Doubt())[0]
