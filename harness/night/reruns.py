@@ -103,9 +103,8 @@ class Confirmation:
             steps.reverse()
         try:
             for step in steps:
-                if not self.runs.is_stopped and all(
-                    run.trial for run in entry.runs[self._earlier_runs :][-1:]
-                ):
+                own_runs = entry.runs[self._earlier_runs :]
+                if not self.runs.is_stopped and (not own_runs or own_runs[-1].trial is not None):
                     step()
         except Exception:
             entry.unfinished_causes = []  # the entry's reason names the error; time was not lacking

@@ -93,9 +93,8 @@ class Agenda(Protocol):
 
 def is_resumable(entry: EntryRecord) -> bool:
     """Return whether a resumed night may run the entry, or reruns that have not begun."""
-    return entry.state not in ("done", "skipped") or bool(
-        entry.unfinished_causes and not entry.trial_runs[1:]
-    )
+    has_deferred_reruns = bool(entry.unfinished_causes) and len(entry.trial_runs) <= 1
+    return entry.state not in ("done", "skipped") or has_deferred_reruns
 
 
 class Scheduler:

@@ -103,7 +103,7 @@ class Story:
         ]
         spare = room - len(faults)
         proof += operations if 1 < len(operations) <= spare or any(one.response for one in rows) else []
-        proof += [f"  {one}" for one in self.proof[1:3]]
+        proof += [f"  {one}" for one in self.proof[1:3] if one not in _shorten(f"Seen: {self.proof[0]}")]
         lines = [*map(_shorten, first), *faults, *map(_shorten, proof)]
         return [*map(make_printable, lines[:lines_max])]
 

@@ -175,7 +175,9 @@ class Splice:
         return frames
 
     def _list_sending_pipes(self) -> list[Pipe]:
-        return [] if self._is_reset else [self.requests, *[self.responses] * (not self.awaits_callee)]
+        if self._is_reset:
+            return []
+        return [self.requests] if self.awaits_callee else [self.requests, self.responses]
 
     def _get_opposite(self, pipe: Pipe) -> Pipe:
         return self.responses if pipe is self.requests else self.requests

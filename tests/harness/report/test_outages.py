@@ -274,3 +274,10 @@ def test_the_reason_for_a_doubt_is_more_than_its_advice(application):
 
     application.send()
     assert "why: Unknown. It was down. Wait." in application.tell(Doubt())[0]
+
+
+def test_the_terminal_does_not_repeat_what_was_seen(application):
+    application.send()
+    application.check(lambda at: not 9 < at < 10)
+    terminal = application.tell(FinalChecks())[1]
+    assert terminal.count("lacks 10 acknowledged IDs") == 1
