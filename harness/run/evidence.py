@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
 import msgspec
@@ -16,12 +17,11 @@ from splitbrain.checkers.evidence.requirement import (
     Progress,
     Requirement,
 )
-from splitbrain.checkers.service_account import NEVER_NS, Period
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds import FaultRecord
 from splitbrain.harness.faults.operations import FaultOperation
-from splitbrain.harness.faults.timeline import is_fault_start
+from splitbrain.harness.faults.timeline import ClusterFaultState, is_fault_start
 from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.client_restarts import HEALTHY_CODES
@@ -71,7 +71,7 @@ def may_be_unserved(completions: Sequence[Op]) -> bool:
     return bool(declined - {classify_operation(op) for op in completions if op.type == "ok"})
 
 
-def _list_completions_since(driver: PhaseDriver, heal_ns: int, end_ns: int = NEVER_NS) -> list[Op]:
+def _list_completions_since(driver: PhaseDriver, heal_ns: int, end_ns: float = math.inf) -> list[Op]:
     """Return the completions after a heal, without the errors of operations that began before it."""
     return [
         op
@@ -100,7 +100,7 @@ class EvidenceCollection:
         *,
         is_last_recovery: bool,
         fault_free_since_ns: int | None = None,
-        periods: Sequence[Period] = (),
+        states: Sequence[ClusterFaultState] = (),
     ) -> None:
         requirements = list_requirements(test) if is_last_recovery and test.script is None else ()
         functions = {f for f, count in driver.recorder.counts.items() if count["ok"]}
@@ -109,8 +109,8 @@ class EvidenceCollection:
         latest = _list_completions_since(driver, since_ns)
         earlier = [
             _list_completions_since(driver, one.begin_ns, one.end_ns)
-            for one in periods
-            if one.kind == "recovery" and driver.latest and driver.latest[0].time < one.end_ns < since_ns
+            for one in states[1:]
+            if one.is_fault_free and driver.latest and driver.latest[0].time < one.end_ns < since_ns
         ]
 
         def read_run() -> ObservedRun:

@@ -6,9 +6,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from typing import Any, Protocol, runtime_checkable
 
-from splitbrain.checkers.service_account import list_periods
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults.timeline import COLLECT_ASSERTIONS, is_fault_start
+from splitbrain.harness.faults.timeline import COLLECT_ASSERTIONS, is_fault_start, list_cluster_fault_states
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.generator.core import get_own_key
 from splitbrain.harness.generator.timing import stagger_bursts
@@ -450,9 +449,9 @@ class PhaseRunner:
         if self.problems.is_fatal():
             return None
         since_ns = self.injector.find_fault_free_time_ns()
-        periods = list_periods(self.injector.build_history())
+        states = list_cluster_fault_states(self.injector.build_history())
         phase = RecoveryPhase(
-            test, self.cluster, self.driver, self.left_out, self.crowding, since_ns, self._restarts, periods
+            test, self.cluster, self.driver, self.left_out, self.crowding, since_ns, self._restarts, states
         )
         healed_ns = self.driver.now() if since_ns is None else since_ns
         left = await phase.run(clients)

@@ -16,9 +16,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence, Set
 
-from splitbrain.checkers.service_account import Period
 from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.timeline import ClusterFaultState
 from splitbrain.harness.generator import PENDING, Context, Generator, Source, Step, Thread
 from splitbrain.harness.generator.core import PassiveWrapper
 from splitbrain.harness.history import Op
@@ -83,7 +83,7 @@ class RecoveryPhase:
         crowding: CpuLoadMonitor | None = None,
         fault_free_since_ns: int | None = None,
         restarts: ClientRestarts | None = None,
-        periods: Sequence[Period] = (),
+        states: Sequence[ClusterFaultState] = (),
     ) -> None:
         self._is_client_on_probation = restarts.is_on_probation if restarts else lambda: False
         self._restarts = restarts
@@ -119,7 +119,7 @@ class RecoveryPhase:
             driver,
             is_last_recovery=not left_out,
             fault_free_since_ns=fault_free_since_ns,
-            periods=periods,
+            states=states,
         )
         self._first_bound_seconds = self.bound_seconds = test.system.get_max_recovery_seconds(test.options)
         """The time that the system has been given so far."""
