@@ -60,7 +60,7 @@ def _iter_requests(events: Sequence[_Event]) -> Iterator[_Request]:
     for event in events:
         if event["type"] == "invoke":
             invoked[event["process"]] = event["time"] / 1e9
-        elif event["process"] != "nemesis":
+        elif event["process"] != "nemesis" and event.get("code") != "not-sent":
             yield _Request(invoked.pop(event["process"]), event["node"], event["type"] != "ok")
 
 
