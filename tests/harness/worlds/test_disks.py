@@ -286,6 +286,8 @@ def redis(tmp_path: Path) -> Iterator[Callable[[str, Callable[[Redis], Awaitable
 class Redis:
     """One server on n1, and a client."""
 
+    _IS_BUFFER_EMPTY = "return redis.call('INFO', 'persistence'):find('aof_buffer_length:0') and 1 or 0"
+
     def __init__(self, cluster: NetnsCluster, sync: str) -> None:
         self.cluster = cluster
         self._sync = sync
@@ -329,6 +331,14 @@ class Redis:
         assert answers == ["+OK"] * 100
         return 100
 
+    async def await_log_write(self) -> None:
+        """With `everysec`, Redis keeps new commands in memory for up to two seconds while a sync runs."""
+        async with asyncio.timeout(30):
+            while True:
+                if await self.ask(f'EVAL "{self._IS_BUFFER_EMPTY}" 0') == [":1"]:
+                    return
+                await asyncio.sleep(0.01)
+
     async def lost_by_a_power_cut(self, name: str) -> int:
         (before,) = await self.ask("DBSIZE")
         written = await self.write(name)
@@ -342,6 +352,7 @@ def test_redis_loses_what_it_has_not_synced_by_a_power_cut_and_nothing_by_a_kill
     async def body(server: Redis) -> None:
         await server.start()
         written = await server.write("killed")
+        await server.await_log_write()
         await server.cluster.kill("n1")
         await server.start()
         assert await server.ask("DBSIZE") == [f":{written}"]
