@@ -17,7 +17,9 @@ Crashed operations
     A crashed enqueue may have stored its element or not: it is *recovered* if it is delivered, and never
     lost. A crashed dequeue may have taken one element: that many missing elements do not count as
     lost. One that ends with the value `{"received": x}` got x and no other element: x is not lost, and is no
-    duplicate if it comes again. A crashed drain may have taken any: then nothing is lost for certain.
+    duplicate if it comes again. One with `{"expected": x}` was about to get x: it counts as that if x is
+    missing, and otherwise as any crashed dequeue. A crashed drain may have taken any: then nothing is lost
+    for certain.
     Missing elements make the verdict unknown if the queue was never found empty after them, or if crashed
     dequeues may have taken them.
 Algorithm and source
@@ -80,12 +82,7 @@ class Delivery:
         evidence = [one for queue in queues for one in queue.collect_evidence(self.guarantee)]
         doubts: list[Evidence] = []
         if counts["missing"] and self.guarantee != "at-most-once":
-            reason = (
-                f"{counts['missing']} of {counts['acknowledged']} acknowledged elements are missing, and may "
-                f"be lost: {counts['not looked for']} of them were put in after the queue was last found "
-                f"empty (a final drain is missing), and dequeues of unknown outcome may have taken the rest."
-            )
-            doubts.append(Evidence(kind="may-be-lost", summary=reason))
+            doubts.append(Evidence(kind="may-be-lost", summary=_describe_missing(counts)))
         validities: list[Validity] = ["valid"]
         if evidence:
             validities.append("invalid")
@@ -119,6 +116,17 @@ class Delivery:
                 "order": self.order,
             },
         )
+
+
+def _describe_missing(counts: Counter[str]) -> str:
+    text = (
+        f"{counts['missing']} of {counts['acknowledged']} acknowledged elements are missing, and may be lost"
+    )
+    if not (late := counts["not looked for"]):
+        return f"{text}: dequeues of unknown outcome may have taken them."
+    text += f": {late} of them were put in after the queue was last found empty (a final drain is missing)"
+    is_all = late >= counts["missing"]
+    return f"{text}." if is_all else f"{text}, and dequeues of unknown outcome may have taken the rest."
 
 
 def build_delivery_checker(promises: str) -> Delivery:
@@ -182,6 +190,7 @@ class _QueueHistory:
         """The operations that found the queue empty."""
         doubtful = history.results(operations.take(rows[(f == "dequeue") & (outcome >= INFO)]))
         received = [one["received"] for one in doubtful if isinstance(one, dict) and "received" in one]
+        expected = [one["expected"] for one in doubtful if isinstance(one, dict) and "expected" in one]
         self.crashed = len(doubtful) - len(received)
         """Dequeues that may have taken one unknown element each."""
         self.has_crashed_drain = bool(((f == "drain") & (outcome >= INFO)).any())
@@ -190,16 +199,23 @@ class _QueueHistory:
         values = history.arguments(operations.take(self.put_row))
         values += [element for elements in delivered for element in elements]
         certain = len(values)
-        values += received
+        values += received + expected
         ids = assign_value_ids(values)
         self.elements = int(ids.max(initial=-1)) + 1
         self.values = [values[at] for at in np.unique(ids, return_index=True)[1].tolist()]
         """The value of each element."""
         self.put, self.taken = ids[: len(self.put_row)], ids[len(self.put_row) : certain]
         """The element of each enqueue, and of each delivery. A drain is several deliveries."""
-        self.received = np.bincount(ids[certain:], minlength=self.elements)
+        self.received = np.bincount(ids[certain : certain + len(received)], minlength=self.elements)
         """By element, how often it reached a client whose acknowledgement is in doubt."""
         self.acknowledged = operations.outcome[self.put_row] == OK
+        for element in ids[certain + len(received) :].tolist():
+            if (
+                self.acknowledged_enqueue_counts[element]
+                > self.delivery_counts[element] + self.received[element]
+            ):
+                self.received[element] += 1
+                self.crashed -= 1
 
     # The arrays below are indexed by element.
 

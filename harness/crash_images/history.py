@@ -59,8 +59,21 @@ def cut_history(history: History, time_ns: int, crash: Mapping[str, Any]) -> lis
     add_fault_operation(CRASH_IMAGES.start_operation_name, crash)
     for event in {one.process: one for one in events[:count]}.values():
         if event.type == "invoke":
-            events.append(end_by_crash(event, len(events), time_ns))
+            events.append(_add_expected_element(end_by_crash(event, len(events), time_ns), history, count))
     return events
+
+
+def _add_expected_element(ended: Op, history: History, count: int) -> Op:
+    """Note what an open dequeue went on to get. Otherwise that element's absence leaves a doubt."""
+    if ended.f != "dequeue":
+        return ended
+    later = (event for event in history.ops[count:] if event.process == ended.process)
+    if (completion := next(later, None)) is None or completion.type == "fail":
+        return ended
+    element = completion.value
+    if completion.type == "info":
+        element = element.get("received") if isinstance(element, dict) else None
+    return ended if element is None else replace(ended, value={"expected": element})
 
 
 def end_by_crash(invocation: Op, index: int, time_ns: int) -> Op:

@@ -29,6 +29,9 @@ from splitbrain.harness.verdict import Excuse, Verdict
 UNJUDGED, UNJUDGED_OUTAGES = "reads-unjudged", "outages-unjudged"
 """The codes of the two problems that invoke rule 3. Their `detail` is the reason."""
 
+UNREAD = "unread"
+"""The code of the problem that notes that a run has not judged the data from before the crash."""
+
 _PROTECTED_EXIT = "protected-exit"
 _EARLY_CRASH = Excuse("exemption", "early-crash", "The crash came before each operation had succeeded.")
 
@@ -45,7 +48,14 @@ def find_image_crash(history: History) -> FaultOperation | None:
 
 
 def has_read_earlier_data(history: History, count: int) -> bool:
-    """Return whether an operation after the first `count` events got a value for a key that those have."""
+    """Return whether an operation after the first `count` events got a value for a key that those have.
+
+    An application's check reads all work, so it counts unless none of that was acknowledged before the crash.
+    """
+    if any(op.f == "check" and op.type == "ok" for op in history.ops[count:]):
+        submits = (op for op in history.ops[:count] if op.f == "submit")
+        if "submit" not in history.fs or any(op.type == "ok" for op in submits):
+            return True
     keys = {event.key for event in history.ops[:count] if event.type == "invoke"}
     sent = {}
     for op in history.ops[count:]:
@@ -116,4 +126,4 @@ def _doubt_all(violations: Sequence[Verdict], why: str) -> list[Verdict]:
 
 
 def _note_unread_data(why: str) -> ProblemRecord:
-    return ProblemRecord(kind="untested", message=f"The data after the crash, because {why}.", code="unread")
+    return ProblemRecord(kind="untested", message=f"The data after the crash, because {why}.", code=UNREAD)

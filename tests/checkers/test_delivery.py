@@ -179,3 +179,17 @@ def test_a_dequeue_that_names_what_it_received_excuses_only_that_element(recorde
 def test_the_linearizable_queue_takes_such_a_dequeue_as_one_of_unknown_outcome(recorded):
     rows = enqueue(0, 1) + enqueue(1, 2) + dequeue(2, {"received": 1}, outcome="info") + dequeue(3, 2, 8)
     assert Linearizable("queue").check(recorded(*rows)).valid == "valid"
+
+
+@pytest.mark.parametrize(
+    ("left", "valid"), [((2, 3), "valid"), ((1, 2, 3), "valid"), ((1, 3), "unknown"), ((3,), "invalid")]
+)
+def test_a_crashed_dequeue_explains_only_the_element_that_it_expected(recorded, left, valid):
+    puts = enqueue(0, 1), enqueue(1, 2), enqueue(2, 3)
+    found = verdict(recorded, *puts, dequeue(3, {"expected": 1}, outcome="info"), drain(4, *left))
+    assert found.valid == valid
+    assert "final drain" not in found.summary
+    assert (
+        Linearizable("queue").check(recorded(*puts[0], *dequeue(3, {"expected": 5}, outcome="info"))).valid
+        != "invalid"
+    )
