@@ -2,7 +2,9 @@
 
 recording   follows the run, and decides which of its instants can become images
 homes       polls the files beside each node's `data`
-points      finds the crash points in the journals, and lets their places take turns
+points      finds the crash points in the journals, and groups them by place
+stakes      follows how much of the workload's data each file holds
+risk        orders the places
 image       builds the image of a point, and reads and writes its file
 validation  checks a file before anything runs on it
 history     the history up to the crash, and the reads that show what survived
@@ -15,7 +17,8 @@ signs       what the quick checks have seen
 triage      confirms the failures, and tells them apart
 reduction   finds the losses that a failed power cut needs
 search      spends the budget on the checks
-turns       remembers the checked places between runs
+agenda      hands out the points, so that searches which run at once check different places
+turns       stores the counts of checks that the searches share
 
 second_crashes  chooses the recoveries that are recorded and crashed again
 live_crashes    the live faults that confirm a failure which an image alone cannot prove

@@ -1,4 +1,4 @@
-"""Finds the crash points in a run's journals, and lets their places take turns.
+"""Finds the crash points in a run's journals, and groups them by place.
 
 A *point* is the last instant before a node's next change, when its clients have been told the most. Its
 *place* is the change before it and the next one in the same directory, with generated names masked.
@@ -15,7 +15,7 @@ import re
 from array import array
 from bisect import bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
 from itertools import chain, starmap
 from pathlib import Path
@@ -25,6 +25,8 @@ from typing import NamedTuple
 from splitbrain.harness.crash_images.history import list_interrupted_maintenance
 from splitbrain.harness.crash_images.mapped_pages import Guess
 from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.risk import Effect, Place, Risk, assess_crash, rank_place
+from splitbrain.harness.crash_images.stakes import Holdings
 from splitbrain.harness.faults.kinds import KILL, POWER
 from splitbrain.harness.faults.kinds.images import DamagedFile, DiskChange, LostChange
 from splitbrain.harness.faults.operations import list_fault_operations
@@ -50,6 +52,8 @@ _STARTUP_NS = 1_500_000_000
 _OUTAGE_NS_MIN = 3_000_000_000
 _POINTS_EXAMINED = 8
 """A place belongs to maintenance if so many of its points, or all, interrupt an operation."""
+_RICHER_FACTOR = 4
+"""An instant with so many times the data of a backlog's peak goes before that peak."""
 _THEN = ", then "
 _AFTER_RESPONSE = ", after a response"
 _SYNCS = Kind.SYNC, Kind.SYNCFS
@@ -95,6 +99,9 @@ class Point(NamedTuple):
     """What the unseen pages of mapped files hold, in place of their last recorded contents."""
     recording_file: Path | None = None
     """For a second crash, the recording of the recovery from the first."""
+    risk: Risk = Risk.ORDINARY
+    stake: int = 0
+    """The bytes of the workload's data in the files that `last` and `following` change."""
 
     @property
     def crash(self) -> str:
@@ -135,8 +142,9 @@ class _Syncs:
             and begins[sync] < self._responses[responses - 1]
             for begins, ends in self._spans.values()
         )
-        is_majority = 2 * count > len(self._spans)
-        return point._replace(place=point.place + _AFTER_RESPONSE) if is_majority else point
+        if 2 * count <= len(self._spans):
+            return point
+        return _raise_risk(point._replace(place=point.place + _AFTER_RESPONSE))
 
 
 class Points:
@@ -150,7 +158,7 @@ class Points:
         self._recording = recording
         history = History.read(recording.directory / "history.jsonl")
         stops = (stop for stop in list_fault_operations(history) if stop.is_stop and stop.kind.kills)
-        self._restarts = [recording.zero_ns + stop.begun.time for stop in stops]
+        self._restarts = sorted(recording.zero_ns + stop.begun.time for stop in stops)
         syncs = _Syncs(recording, history)
         services = map_services(recording.record.nodes, recording.record.roles)
         self._outage = _find_outage(history, recording.zero_ns) if any(services.values()) else None
@@ -158,26 +166,39 @@ class Points:
         """Each place's last point in the outage, and its first one afterwards. The backlog peaks there."""
         self._steady: set[str] = set()
         """The places that occur before the outage."""
+        self._richest: dict[str, tuple[tuple[int, int, float], Point]] = {}
+        """Each place's point with the most to lose, after its key for that."""
         for crash in recording.crashes:
             for node in recording.list_victims(crash):
-                for point in iter_points(node, recording.read_journal(node), crash == POWER.name):
+                records = recording.read_journal(node)
+                for point in iter_points(node, records, crash == POWER.name, self._is_serving):
                     if recording.can_rebuild(point.time_ns):
                         place = add_service(syncs.refine_place(point).place, services[node])
                         self._add(point._replace(place=place))
-        self._of_maintenance = {
-            place
-            for place, sample in self._samples.items()
-            if not self._is_in_startup(sample)
-            and all(
-                list_interrupted_maintenance(history, point.time_ns - recording.zero_ns)
-                for point in sample[:_POINTS_EXAMINED]
-            )
-        }
+        labels = random.sample([*self._samples], len(self._samples))
+        self.places = {label: self._describe_place(label, history) for label in labels}
+        """In a random order, which decides between equal ranks."""
+
+    def _describe_place(self, label: str, history: History) -> Place:
+        sample, (_, richest) = self._samples[label], self._richest[label]
+        is_of_maintenance = not self._is_in_startup(sample) and all(
+            list_interrupted_maintenance(history, point.time_ns - self._recording.zero_ns)
+            for point in sample[:_POINTS_EXAMINED]
+        )
+        assert richest.following is not None
+        turn = "turn:" + label.replace(_THEN + _generalize(richest.following), "")
+        is_rare = is_of_maintenance or label not in self._steady
+        return Place(label, turn, richest.risk, richest.stake, is_rare, richest.is_power_cut)
 
     def _is_in_startup(self, sample: Iterable[Point]) -> bool:
-        return all(
-            any(0 <= point.time_ns - restart < _STARTUP_NS for restart in self._restarts) for point in sample
-        )
+        return all(self._follows_restart(point.time_ns) for point in sample)
+
+    def _follows_restart(self, time_ns: int) -> bool:
+        count = bisect_right(self._restarts, time_ns)
+        return count > 0 and time_ns - self._restarts[count - 1] < _STARTUP_NS
+
+    def _is_serving(self, time_ns: int) -> bool:
+        return time_ns >= self._recording.zero_ns and not self._follows_restart(time_ns)
 
     def note_calls(self) -> None:
         """Note the recorded calls as reached places, so that a hunt aims live faults at them too."""
@@ -195,6 +216,9 @@ class Points:
             point = point._replace(place="other:changes")
         self.counts[point.place] += 1
         self._note_backlog(point)
+        key = -point.risk, point.stake.bit_length(), self._random.random()
+        if point.place not in self._richest or key > self._richest[point.place][0]:
+            self._richest[point.place] = key, point
         sample = self._samples[point.place]
         if not sample or (len(sample) < POINTS_PER_PLACE and self._size < _POINTS_MAX):
             sample.append(point)
@@ -213,28 +237,25 @@ class Points:
         assert self._outage is not None
         return abs(point.time_ns - self._outage.stop)
 
-    def _order_points(self, place: str) -> list[Point]:
+    def order_points(self, place: str) -> list[Point]:
+        """Return a place's points. Those with the most to lose go first, and the others by chance."""
         sides = (self._fullest.get((place, is_during)) for is_during in (True, False))
-        fullest = sorted(filter(None, sides), key=self._measure_distance_to_heal)
+        first = sorted(filter(None, sides), key=self._measure_distance_to_heal)
+        _, richest = self._richest[place]
+        is_richer = first and richest.stake > _RICHER_FACTOR * first[0].stake
+        first.insert(0 if is_richer else len(first), richest)
         sample = self._samples[place]
-        return [*fullest, *(one for one in self._random.sample(sample, len(sample)) if one not in fullest)]
+        others = (point for point in self._random.sample(sample, len(sample)) if point not in first)
+        return [*dict.fromkeys(first), *others]
 
     def list_in_turns(self, tries: Mapping[str, int]) -> list[Point]:
-        """Return the points in rounds of one for each place. The least tried places go first in a round.
-
-        Among those, the places of maintenance and of a backlog go first, because other recordings lack them.
-        Then each last change gets a turn before any gets a second, because it shapes the state. A late sync
-        and a torn write skip that queue, since their damage seldom gives a sign.
-        """
-        random, siblings, ranked = self._random, Counter[str](), []
-        for place in sorted(self._samples, key=lambda one: (-tries.get(one, 0), random.random())):
-            siblings[last_change := place.partition(_THEN)[0]] += 1
-            sample = self._samples[place]
-            is_usual = place in self._steady and place not in self._of_maintenance
-            is_power_cut = place.startswith("power:")
-            order = 0 if _is_silent(sample[0]) else siblings[last_change]
-            rank = tries.get(place, 0), is_usual, order, is_power_cut, random.random()
-            ranked += [((turn, rank), point) for turn, point in enumerate(self._order_points(place))]
+        """Return the points in rounds of one for each place. `risk.rank_place` orders a round."""
+        siblings, ranked = Counter[str](), []
+        places = sorted(self.places.values(), key=lambda one: rank_place(one, tries.get(one.label, 0), 0))
+        for place in places:
+            rank = rank_place(place, tries.get(place.label, 0), siblings[place.turn])
+            siblings[place.turn] += 1
+            ranked += [((turn, rank), point) for turn, point in enumerate(self.order_points(place.label))]
         return [point for _, point in sorted(ranked, key=lambda one: one[0])]
 
 
@@ -245,25 +266,35 @@ def _find_outage(history: History, zero_ns: int) -> range | None:
     return max((span for span in spans if len(span) >= _OUTAGE_NS_MIN), key=len, default=None)
 
 
-def _is_silent(point: Point) -> bool:
-    return point.keep is Keep.TORN or _AFTER_RESPONSE in point.place
+def _raise_risk(point: Point) -> Point:
+    """Return the point of a special power cut, whose damage seldom gives a sign."""
+    return point._replace(risk=min(point.risk, Risk.HIGH)) if point.stake else point
 
 
-def iter_points(node: str, records: Iterable[Record], is_power_cut: bool) -> Iterator[Point]:
-    """Yield the point after each change but the last. A sync is a change only for a power cut."""
-    jumps = _Jumps()
-    waiting: dict[str, tuple[int, set[Keep], DiskChange, DiskChange]] = {}
+def iter_points(
+    node: str,
+    records: Iterable[Record],
+    is_power_cut: bool,
+    is_serving: Callable[[int], bool] = lambda time_ns: True,
+) -> Iterator[Point]:
+    """Yield the point after each change but the last. A sync is a change only for a power cut.
+
+    `is_serving` is that of `Holdings`.
+    """
+    jumps, holdings = _Jumps(), Holdings(is_serving)
+    waiting: dict[str, tuple[int, set[Keep], Effect, Effect]] = {}
     """For each directory, its latest point, that point's special power cuts, its change, and the next one."""
 
-    def make_points(
-        time_ns: int, keeps: set[Keep], last: DiskChange, following: DiskChange
-    ) -> Iterator[Point]:
+    def make_points(time_ns: int, keeps: set[Keep], before: Effect, after: Effect) -> Iterator[Point]:
+        last, following = before.change, after.change
         place = f"{'power' if is_power_cut else 'kill'}:{_generalize(last)}{_THEN}{_generalize(following)}"
-        yield Point(node, time_ns, is_power_cut, place, last, following)
+        risk, stake = assess_crash(before, after), max(before.stake, after.stake)
+        yield (point := Point(node, time_ns, is_power_cut, place, last, following, risk=risk, stake=stake))
         if is_power_cut and Keep.NEWEST in keeps:
-            yield Point(node, time_ns, True, f"{place}, out of order", last, following, Keep.NEWEST)
+            yield _raise_risk(point._replace(place=f"{place}, out of order", forced_keep=Keep.NEWEST))
         if is_power_cut and Keep.TORN in keeps:
-            yield Point(node, time_ns, True, f"power:{_generalize(last)}{TORN}", last, following, Keep.TORN)
+            torn = f"power:{_generalize(last)}{TORN}"
+            yield _raise_risk(point._replace(place=torn, forced_keep=Keep.TORN, stake=before.stake))
 
     previous, is_in_snapshot, keeps = None, False, set[Keep]()
     for record in records:
@@ -271,16 +302,16 @@ def iter_points(node: str, records: Iterable[Record], is_power_cut: bool) -> Ite
             yield from chain.from_iterable(starmap(make_points, waiting.values()))
             waiting, previous, is_in_snapshot, jumps = {}, None, record.kind == Kind.RESET, _Jumps()
         elif not is_in_snapshot and (is_power_cut or record.kind not in _SYNCS):
-            change = _to_change(record)
+            effect = holdings.apply(change := _to_change(record), record.time_ns)
             if previous is not None:
-                waiting[_get_directory(previous)] = record.time_ns - 1, keeps, previous, change
+                waiting[_get_directory(previous.change)] = record.time_ns - 1, keeps, previous, effect
             point = waiting.pop(_get_directory(change), None)
-            is_continued = point is not None and _is_one_call(point[2], change)
+            is_continued = point is not None and _is_one_call(point[2].change, change)
             if point and not is_continued:
-                yield from make_points(*point[:3], change)
+                yield from make_points(*point[:3], effect)
             if len(waiting) > PLACES_MAX:
                 yield from make_points(*waiting.pop(next(iter(waiting))))
-            previous, keeps = change, {Keep.NEWEST} if jumps.follow(record) else set()
+            previous, keeps = effect, {Keep.NEWEST} if jumps.follow(record) else set()
             if is_continued or _crosses_page(change):
                 keeps.add(Keep.TORN)
     yield from chain.from_iterable(starmap(make_points, waiting.values()))

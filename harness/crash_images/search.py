@@ -4,12 +4,14 @@ Rules
 -----
 1. Only the thorough check finds a failure. The quick check tells it which images to try first.
 2. A sign that most images have is normal for a lone node. Any other gets a few thorough checks, and more for
-   an exit. Every third thorough check goes to the next place in turn, because a loss may give no sign.
+   an exit. Every third thorough check goes to the `Agenda`, because a loss may give no sign. While that has
+   urgent places, it gets every second one, and signs that other searches have checked wait.
 3. The other checks pause while failures are examined, because they saturate the machine. They go on while
    those checks only wait for a time bound. A search for several failures examines them together after its
    budget, so that it waits for their bounds only once. A live crash takes long, and begins at once.
 4. No check begins after the budget, except for a sign of an exit that has had none, and for the triage.
-   A hunt's cut-off ends those too, unless a failure awaits its live crash. While a thrifty search waits for
+   A hunt may prolong the search for its urgent places, and for all once no other recording would fit.
+   A hunt's cut-off ends all checks, unless a failure awaits its live crash. While a thrifty search waits for
    its last thorough checks, which can take minutes, its quick checks go on with the untried places.
 5. Quick checks get half of the pool's fixed slots. In a thrifty search, they get one once each place has had
    a quick check, in this run or an earlier one. Such a search also ends with its hunt's budget. The places
@@ -24,14 +26,15 @@ import math
 import shutil
 import tempfile
 import time
-from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing, nullcontext
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from random import Random
 
 from splitbrain.harness.crash_images import quick
+from splitbrain.harness.crash_images.agenda import Agenda, EditChecks
 from splitbrain.harness.crash_images.jobs import (
     QUICK_POINTS_MAX,
     ImageJob,
@@ -63,6 +66,9 @@ _FAST_CONTROL_SECONDS = 20.0
 _TRIAGE_SECONDS = 10.0
 """What a thrifty search leaves of its hunt's budget for the last failures, besides the overtime."""
 _PROGRESS_SECONDS = 10.0
+_RECORDING_OVERHEAD_SECONDS = 60.0
+"""What a hunt needs for another recording, besides its main phase and its checks."""
+_SHARED_SIGN_CHECKS = 2
 
 
 class ImageSearch:
@@ -75,6 +81,7 @@ class ImageSearch:
         earlier: Tally,
         read_known: Callable[[], Iterable[str]] = tuple,
         failures_max: int = 1,
+        edit_checks: EditChecks | None = None,
     ) -> None:
         """`earlier` has the checks of earlier runs, and `read_known` returns the latest `Triage.known`."""
         self.points = Points(recording, Random(f"{recording.record.seed}/images"))
@@ -94,7 +101,18 @@ class ImageSearch:
         self._waiting_max = 1 if failures_max == 1 else _WAITING_MAX
         self._earlier: Mapping[str, int] = earlier.thorough
         self._quick = self.points.list_in_turns(earlier.quick)
-        self._turns = deque(self.points.list_in_turns(earlier.thorough))
+        checks = earlier.thorough.copy()
+        self.agenda = Agenda(self.points, checks, edit_checks or partial(nullcontext, checks))
+        self.checked_places: set[str] = set()
+        """The places at which a thorough check has judged the data."""
+        self.read_known_losses: Callable[[], Mapping[str, int]] = dict
+        """Returns the latest `Triage.known_losses`."""
+        self._blind_checks = 0
+        self._may_prolong: Callable[[], bool] | None = None
+        self._is_prolonged = False
+        self._main_seconds = (recording.end_ns - recording.zero_ns) / 1e9
+        self._last_stretch = math.inf
+        """The time from which the hunt cannot begin another recording."""
         self._second = SecondCrashes(recording, earlier, is_hunt=failures_max > 1)
         self._has_tried_posix = False
         self.waited_seconds = 0.0
@@ -108,18 +126,32 @@ class ImageSearch:
         self._slots_min, self._is_thrifty, self._is_triage_waiting = 0, False, False
 
     def run(
-        self, pool: LocalPool, seconds: float, print_line: Callable[[str], None], *, is_thrifty: bool = False
+        self,
+        pool: LocalPool,
+        seconds: float,
+        print_line: Callable[[str], None],
+        *,
+        is_thrifty: bool = False,
+        may_prolong: Callable[[], bool] | None = None,
     ) -> None:
-        """Fill `triage.confirmed`, and close the pool. Raises NoImages."""
+        """Fill `triage.confirmed`, and close the pool. Raises NoImages.
+
+        `may_prolong` returns whether the hunt can spare more than `seconds` for this recording.
+        """
         triage, printed = self.triage, time.monotonic()
         self._deadline, self._slots_min, self._is_thrifty = printed + seconds, pool.least, is_thrifty
         self._quick_deadline = triage.deadline - _TRIAGE_SECONDS if is_thrifty else self._deadline
+        self._last_stretch = triage.deadline - self._main_seconds - seconds - _RECORDING_OVERHEAD_SECONDS
+        self._may_prolong = may_prolong
+        self._ask_hunt()
         if is_thrifty:
             self._deadline = min(self._deadline, self._quick_deadline)
             triage.known_findings = {
                 label.removeprefix(_FINDING) for label in self._earlier if label.startswith(_FINDING)
             }
-        with closing(JobGroup[ImageJob](pool)) as group:
+        with ExitStack() as stack:
+            stack.callback(self._give_back_running_checks)
+            group = stack.enter_context(closing(JobGroup[ImageJob](pool)))
             while not triage.is_full():
                 if cutoff.has_passed() and not self._may_finish_live_crashes():
                     abandoned = sum(check.role == "first" for check in self._checks.values())
@@ -147,8 +179,18 @@ class ImageSearch:
                 self._remove_unneeded_directories(one.job for one in group.running.values())
                 if time.monotonic() - printed > _PROGRESS_SECONDS:
                     printed = time.monotonic()
-                    triage.known.update(self._read_known())
+                    self._ask_hunt()
                     print_line(self._describe_progress())
+
+    def _ask_hunt(self) -> None:
+        self.triage.known.update(self._read_known())
+        self.triage.known_losses = self.read_known_losses()
+        self._is_prolonged = self._may_prolong is not None and self._may_prolong()
+
+    def _give_back_running_checks(self) -> None:
+        for check in self._checks.values():
+            if check.role == "first":
+                self.agenda.give_back(check.point.place)
 
     def _may_finish_live_crashes(self) -> bool:
         """Return whether the search outlasts the cut-off, as a trial does that sees missing work."""
@@ -233,24 +275,46 @@ class ImageSearch:
         if signs and signs[0].startswith(quick.EXIT) and not self.tally.thorough[signs[0]]:
             return self._check_suspect(signs[0])
         is_over = time.monotonic() >= self._deadline and self._started
-        if is_over and not self._may_use_wait():
+        if not is_over or self._may_use_wait():
+            free = self._count_quick_slots() - sum(isinstance(one, QuickJob) for one in running)
+            if self._is_second_batch_due() and free > 0:
+                return self._make_quick_job(self._second.quick_batches.popleft())
+            if self._quick and free > 0:
+                return self._make_quick_job(self._take_quick_points(free))
+        if is_over and not self._may_go_on():
             return None
-        free = self._count_quick_slots() - sum(isinstance(one, QuickJob) for one in running)
-        if self._is_second_batch_due() and free > 0:
-            return self._make_quick_job(self._second.quick_batches.popleft())
-        if self._quick and free > 0:
-            return self._make_quick_job(self._take_quick_points(free))
-        if is_over:
-            return None
-        if second := self._second.take_point(len(self._started)):
-            return self._make_job(Check("first", second))
-        if signs and len(self._started) % 3:
+        return self._choose_new_image(signs, only_urgent=bool(is_over) and not self._is_last_recording())
+
+    def _may_go_on(self) -> bool:
+        """Return whether another image is worth a check after the search's own budget.
+
+        A confirmed failure ends the search, because it is reported only then.
+        """
+        usual = self._control_seconds if math.isfinite(self._control_seconds) else 0.0
+        has_time = time.monotonic() + max(usual, _TRIAGE_SECONDS) < self.triage.deadline
+        is_useful = not self.triage.confirmed and self._blind_checks <= len(self.checked_places)
+        has_work = self._is_last_recording() or self.agenda.has_urgent_place()
+        return self._is_prolonged and has_time and is_useful and has_work
+
+    def _is_last_recording(self) -> bool:
+        return time.monotonic() >= self._last_stretch
+
+    def _choose_new_image(self, signs: list[str], *, only_urgent: bool) -> ImageJob | None:
+        started, is_urgent = len(self._started), self.agenda.has_urgent_place()
+        if second := self._second.take_point(started // 3 if is_urgent else started):
+            return self._check_again(second)
+        if is_urgent:
+            signs = [sign for sign in signs if self.agenda.checks[sign] < _SHARED_SIGN_CHECKS]
+        if signs and started % (2 if is_urgent else 3):
             return self._check_suspect(signs[0])
-        while self._turns:
-            if (point := self._turns.popleft()) not in self._started:
-                return self._make_job(Check("first", self._choose_file_system(point)))
-        second = self._second.take_point(math.inf)
-        return self._make_job(Check("first", second)) if second else None
+        if point := self.agenda.take_point(self._started, only_urgent=only_urgent):
+            return self._make_job(Check("first", self._choose_file_system(point)))
+        second = None if only_urgent else self._second.take_point(math.inf)
+        return self._check_again(second) if second else None
+
+    def _check_again(self, point: Point) -> ImageJob:
+        self.agenda.count_check([point.place])
+        return self._make_job(Check("first", point))
 
     def _choose_file_system(self, point: Point) -> Point:
         triage = self.triage
@@ -272,8 +336,10 @@ class ImageSearch:
 
     def _check_suspect(self, sign: str) -> ImageJob:
         suspects = self._signs.suspects
-        point = next(one for one in suspects[sign] if one not in self._started)
-        self.tally.thorough.update(name for name, points in suspects.items() if point in points)
+        waiting = (one for one in suspects[sign] if one not in self._started)
+        point = min(waiting, key=lambda one: (one.is_power_cut, self.agenda.checks[one.place]))
+        self.tally.thorough.update(names := [name for name, points in suspects.items() if point in points])
+        self.agenda.count_check([point.place, *names])
         self._started.add(point)
         return self._make_job(Check("first", point))
 
@@ -345,9 +411,16 @@ class ImageSearch:
                 self._control_seconds = seen.seconds
             if not any(loss.is_posix_only for _, loss in seen.losses):
                 self._keep_logged_errors(check.point, seen)
+            if check.role == "first" and seen.has_judged_data():
+                self.checked_places.add(check.point.place)
+            elif check.role == "first":
+                self._blind_checks += 1
+                self.agenda.give_back(check.point.place)
             self.triage.learn(check, seen._replace(error=str(error)))
         for finding in self.triage.portability_findings[:1]:
-            self.tally.thorough[_FINDING + finding.symptom] = 1
+            if not self.tally.thorough[label := _FINDING + finding.symptom]:
+                self.tally.thorough[label] = 1
+                self.agenda.count_check([label])
         self._kept_directories.add(job.directory)
 
     def _remove_unneeded_directories(self, running: Iterable[ImageJob]) -> None:

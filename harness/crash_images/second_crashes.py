@@ -9,7 +9,8 @@ Rules
 3. A recovery has far more places than that. Each gets a quick check, unless an earlier run has given it one.
 4. The image of a kill may lack pages of mapped files, and no later check could tell whether that mattered.
    Its recovery is not recorded.
-5. Second crashes without a sign get at most half of the thorough checks, while first ones are left.
+5. Second crashes without a sign get at most half of the thorough checks while first ones are left, and a
+   quarter while those are urgent.
 """
 
 from __future__ import annotations
@@ -32,6 +33,8 @@ AGAIN = "again:"
 
 _SHARE, _HUNT_SHARE = 0.4, 0.125
 _PLACES_PER_RECORDING = 2
+_WAITING_MAX = 24
+"""No recovery is recorded while so many points wait, because each keeps its files."""
 
 
 def list_second_points(recovery: Recording, file: Path) -> list[Point]:
@@ -63,7 +66,7 @@ class SecondCrashes:
 
     def take_turn(self, point: Point, unusual_signs: Iterable[str]) -> bool:
         """Return whether the recovery from this point's image is to be recorded."""
-        if point.recording_file or point.is_posix:
+        if point.recording_file or point.is_posix or len(self.waiting) >= _WAITING_MAX:
             return False
         if self._recording.has_mapped_writes and not point.is_power_cut:
             return False

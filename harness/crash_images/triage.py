@@ -8,7 +8,8 @@ Rules
 2. Files elsewhere may also outlive the run, and then fit only its last state. So a failure needs an earlier
    image without a loss that passes too, or again a real restart that fails.
 3. Many bugs share a symptom, such as a lost write. So a failure is also new if its *sign* is: an unusual
-   warning in its logs. The sign counts only if the nearest image without it lacks the symptom.
+   warning in its logs. The sign counts only if the nearest image without it lacks the symptom. A far larger
+   loss is new too.
 4. A failed image is run again. A failure that depends on a time bound, or is new only by its sign, counts
    only if it repeats each time. An exit without a stack trace counts if it repeats at all.
 5. An image with only open failures gets no further check, and is the duplicate of no other image.
@@ -29,7 +30,7 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal, NamedTuple
@@ -45,7 +46,8 @@ from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.faults.kinds import KILL
 from splitbrain.harness.judge.doubts import has_missed_time_bound
 from splitbrain.harness.judge.images import is_portability_required
-from splitbrain.harness.judge.losses import list_lost_writes
+from splitbrain.harness.judge.losses import count_losses, is_far_larger, list_lost_writes
+from splitbrain.harness.judge.resumed import UNREAD
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, list_deciding_verdicts
@@ -156,6 +158,12 @@ class Observation(NamedTuple):
     def has_recovered(self) -> bool:
         return self.results is not None and thorough.has_recovered(self.results)
 
+    def has_judged_data(self) -> bool:
+        """Return whether the check has failed, or could have shown a loss."""
+        problems = self.results.problems if self.results else []
+        is_read = all(problem.code != UNREAD for problem in problems)
+        return self.outcome in store.FAILED or (self.outcome in store.KEPT and is_read)
+
     def judge(self, symptom: str) -> RerunResult:
         """Return what the check says about a symptom. A recovery passes, however short its history is."""
         outcome = self.outcome if self.symptoms else "valid" if self.has_recovered() else None
@@ -204,6 +212,8 @@ class Triage:
     def __init__(self, recording: Recording, signs: Signs, tally: Tally, failures_max: int = 1) -> None:
         self.known: set[str] = set()
         """The symptoms and signs of the failures that the hunt has."""
+        self.known_losses: Mapping[str, int] = {}
+        """The most writes that the hunt has seen lost with each symptom."""
         self.waiting: list[Failure] = []
         self.examined: list[Failure] = []
         self.confirmed: list[Failure] = []
@@ -247,9 +257,8 @@ class Triage:
 
     def select_new(self, failures: Iterable[Failure]) -> list[Failure]:
         """Return the failures that would be new and red if they were confirmed, the largest loss first."""
-        names = self._list_names()
         red = (one for one in failures if self.would_be_red(one) and not one.results.is_open)
-        new = (one for one in red if not (one.is_among(names) or self._is_inevitable(one)))
+        new = (one for one in red if not (self._is_duplicate(one) or self._is_inevitable(one)))
         return sorted(new, key=Failure.count_lost_writes, reverse=True)
 
     def _is_inevitable(self, failure: Failure) -> bool:
@@ -287,16 +296,15 @@ class Triage:
                 self.examined.append(failure)
 
     def _rank(self, failure: Failure) -> tuple[bool, int, int]:
-        """More symptoms show more of a bug. A protected service's buffer explains only a small loss."""
-        lost = failure.count_lost_writes() if self._may_need_memory(failure) else 0
-        return failure.is_posix_only, -len(list_keys(failure.results)), -lost
+        """More symptoms and a larger loss show more of a bug."""
+        return failure.is_posix_only, -len(list_keys(failure.results)), -failure.count_lost_writes()
 
     def _has_original(self, failure: Failure) -> bool:
         """Return whether the examined failures decide this one too. A live crash tests only its own place."""
         alike = [one for one in self.examined if one.symptom == failure.symptom]
         if alike and all(map(self._may_need_memory, [failure, *alike])):
             return not _deserves_live_crash(failure, [*alike, *self.doubted])
-        return failure.is_among(self._list_names(self.examined))
+        return self._is_duplicate(failure, self.examined)
 
     def _has_usual_doubt(self, failure: Failure) -> bool:
         """Return whether the failure would only end in the doubt that an earlier one has raised."""
@@ -399,6 +407,18 @@ class Triage:
         failures = *self.confirmed, *others
         return self.known.union(*([one.sign, *one.list_red_keys()] for one in failures))
 
+    def _is_duplicate(self, failure: Failure, others: Sequence[Failure] = ()) -> bool:
+        """Return whether the known and the confirmed failures, and these others, show all that it shows."""
+        is_named = failure.is_among(self._list_names(others))
+        return is_named and not self._has_far_larger_loss(failure, others)
+
+    def _has_far_larger_loss(self, failure: Failure, others: Sequence[Failure] = ()) -> bool:
+        def count(one: Failure) -> int:
+            return count_losses(one.results).get(failure.symptom, 0)
+
+        known = [self.known_losses.get(failure.symptom, 0), *map(count, (*self.confirmed, *others))]
+        return is_far_larger(count(failure), max(known))
+
     def _build_failure(self, point: Point, seen: Observation) -> Failure:
         failure = seen.to_failure(point)
         failure.results.standings = self.list_standings(failure)
@@ -414,7 +434,7 @@ class Triage:
             if any(standing.name not in noted for standing in failure.results.standings):
                 self.open.append(failure)
             return True
-        if failure.symptom and not failure.is_among(self._list_names()):
+        if failure.symptom and not self._is_duplicate(failure):
             return False
         self._tally.known |= self.known.intersection(list_keys(failure.results))
         return True
@@ -611,7 +631,9 @@ class Triage:
         self.examined.remove(failure)
         if self.list_protected(failure.point):
             names = failure.symptom, failure.sign
-            self.examined = [one for one in self.examined if not one.is_among(names)]
+            self.examined = [
+                one for one in self.examined if not one.is_among(names) or self._has_far_larger_loss(one)
+            ]
 
     def _drop(self, failure: Failure, why: str) -> None:
         self.examined.remove(failure)

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import shlex
 import shutil
+import time
+import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -34,6 +36,7 @@ from splitbrain.harness.judge.images import note_portability_finding
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.kernels import dispatch
 from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.results import write_results_and_report
 from splitbrain.harness.run.disk_limits import UNSEEN_SYNCS
 from splitbrain.harness.runner import CheckedRun
@@ -125,10 +128,12 @@ def check_images(
         with TemporaryDirectory(prefix=IMAGE_SCRATCH, dir=directory, ignore_cleanup_errors=True) as scratch:
             recording = recorder.build_recording(checked, directory)
             recording.continues_workload = continues_workload
-            table = PlaceMemory(directory.parents[1], recording.record, say)
+            table = PlaceMemory(directory.parents[1], recording.record, say, supervisor.shared_counts)
+            failures_max = _FAILURES_MAX if on_further else 1
             search = ImageSearch(
-                recording, Path(scratch), table.earlier, read_known, _FAILURES_MAX if on_further else 1
+                recording, Path(scratch), table.earlier, read_known, failures_max, table.edit_checks
             )
+            search.read_known_losses = supervisor.read_known_losses
             if recording.doubt:
                 search.tally.doubts[""] = recording.doubt
             search.triage.list_standings = partial(_list_standings, checked, supervisor)
@@ -139,8 +144,11 @@ def check_images(
             # Only a hunt's own trials may end early, with its budget.
             is_thrifty = supervisor.is_one_of_many and wish.is_optional
             failures, unconfirmed = search.triage.confirmed, list[Failure]()
+            began = time.monotonic()
             try:
-                search.run(pool, seconds, say, is_thrifty=is_thrifty)
+                search.run(
+                    pool, seconds, say, is_thrifty=is_thrifty, may_prolong=supervisor.may_prolong_images
+                )
                 unconfirmed = search.triage.select_new(
                     [*search.triage.doubted, *search.triage.list_overdue()]
                 )
@@ -159,8 +167,10 @@ def check_images(
                 else:
                     failures[0].results.untested.append(f"Further crash images: {error}.")
             statistics = _count_checks(search, table.earlier, unconfirmed)
+            statistics.seconds = round(time.monotonic() - began, 1)
+            _add_coverage(statistics, search, table.earlier, len(recording.record.nodes))
             if not (failures or unconfirmed) and results.outcome in store.KEPT:
-                failures += search.triage.open[: _FAILURES_MAX if on_further else 1]
+                failures += search.triage.open[:failures_max]
             with defer_ctrl_c():
                 if failures:
                     checked = _store_failures(checked, failures, directory, on_further)
@@ -189,6 +199,8 @@ def check_images(
         return replace(checked, results=_add_interrupt(checked.results))
     finally:
         remove_scratch_files(directory)
+        if supervisor.shared_counts:
+            supervisor.shared_counts.close()
     return checked
 
 
@@ -259,6 +271,15 @@ def _count_checks(search: ImageSearch, earlier: Tally, unconfirmed: list[Failure
     )
 
 
+def _add_coverage(statistics: ImageStatistics, search: ImageSearch, earlier: Tally, nodes: int) -> None:
+    checked = search.checked_places
+    statistics.checked_places = len(checked)
+    for label in sorted(place.label for place in search.points.places.values() if place.is_risky):
+        others = statistics.risky_earlier if earlier.thorough[label] else statistics.risky_untried
+        checksum = zlib.crc32(f"{nodes} {label}".encode())
+        (statistics.risky_checked if label in checked else others).append(checksum)
+
+
 def _add_summary(results: Results, search: ImageSearch, statistics: ImageStatistics) -> Results:
     """Say what was checked and what was not. Raises NoImages if that is too little for a pass."""
     tally, counts = search.tally, search.points.counts
@@ -279,11 +300,13 @@ def _add_summary(results: Results, search: ImageSearch, statistics: ImageStatist
     results.tested.append(summary)
     if results.outcome in store.FAILED:
         return results
+    if coverage := describe_image_coverage([statistics]):
+        results.tested.append(coverage)
     if not any(place.startswith(AGAIN) for place in tally.thorough):
         results.untested.append("A second crash, during or after the recovery from an image.")
-    if unread := len(counts.keys() - tally.thorough.keys()):
+    if unread := len(counts.keys() - search.checked_places):
         results.untested.append(
-            f"Silent losses at {unread:,} of {len(counts):,} places, where the cluster was not started; "
+            f"Silent losses at {unread:,} of {len(counts):,} places, where no cluster's data was read; "
             "a longer crash-images[duration=...] or another run in this store goes on with them."
         )
     if tally.allowed:

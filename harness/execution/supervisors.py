@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -23,6 +23,7 @@ from splitbrain.harness.secrecy import HidingStream
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.standings import Standing
 from splitbrain.harness.test import get_online_checkers
+from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.worlds import Cluster, ConfigurableWorld
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -54,6 +55,12 @@ class TerminalSupervisor(Supervisor):
     """Whether the run is one of a number of parallel jobs that the user has chosen."""
     read_known_failures: Callable[[], Sequence[str]] = field(default=tuple, kw_only=True)
     """Returns the symptoms and signs of the failures that the run's hunt has found by now."""
+    read_known_losses: Callable[[], Mapping[str, int]] = field(default=dict, kw_only=True)
+    """Returns the most writes that the hunt has seen lost with each symptom."""
+    may_prolong_images: Callable[[], bool] | None = field(default=None, kw_only=True)
+    """Returns whether the hunt can spare more time for the run's crash images than their duration."""
+    shared_counts: SharedCounts | None = field(default=None, kw_only=True)
+    """The connection to the runs of the same night on other machines."""
     on_further_failure: Callable[[Path, Results], None] | None = field(default=None, kw_only=True)
     """If set, crash images go on after a failure. It gets each further one's run, and writes its results."""
     list_standings: Callable[[TestRecord, History, Results, ImageOrigin | None], list[Standing]] | None = (

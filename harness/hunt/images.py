@@ -22,6 +22,7 @@ from splitbrain.harness.crash_images.recording import is_undone_by_restart
 from splitbrain.harness.faults.kinds import KILL, MAINTENANCE, PARTITION, get_fault_kind
 from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.plan import FaultPlan, NemesisError, PlannedFault
+from splitbrain.harness.faults.plan_files import load_plan
 from splitbrain.harness.faults.plan_text import parse_plan
 from splitbrain.harness.hunt.backlogs import list_outages, plan_outage
 from splitbrain.harness.hunt.draw import Settings, draw_in_space, fix_trial, follow_route
@@ -65,6 +66,8 @@ class ImageShare:
         self._applies = (
             "nemesis" not in space.given.given and get_world_traits(space.given.world).has_processes
         )
+        self.is_everything = "nemesis" in space.given.given and bool(load_plan(space.given.nemesis).images)
+        """Whether the user's own faults record every trial."""
         self._outages = list_outages(space) if self._applies else []
         self._followed: list[Route] = []
         self._has_drawn = bool(self.list_trials())

@@ -89,7 +89,8 @@ def run_hunt(
         raise PlanError(f"no cell of the checklist can be tested: {hunt.checklist.cells[0].reason}")
     with ExitStack() as stack:
         if isinstance(machines, LocalPool):
-            machines = stack.enter_context(closing(create_trial_pool(space.workloads, machines.jobs)))
+            pool = create_trial_pool(space.workloads, machines.jobs, has_only_recordings=images.is_everything)
+            machines = stack.enter_context(closing(pool))
             stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
         places = PlaceSearch(space, record, root, print_line)
         drawn = trials.generate_trials(space, record, places, images) if hunt.has_search else None

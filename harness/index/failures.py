@@ -13,6 +13,7 @@ from typing import get_args
 import msgspec
 
 from splitbrain.harness.confirmation import count_repeats, judge_control
+from splitbrain.harness.judge.losses import is_far_larger
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import FAILED, KEPT
@@ -172,6 +173,16 @@ class FailureGroup:
             "passed": "Without faults, the trial passed.",
             "no verdict": f"Without faults, the trial had no verdict: {control.trial.first_symptom}.",
         }[self.without_faults]
+
+    def describe_largest_loss(self) -> str:
+        """Name the run that has lost the most writes, or return "" if the example's loss is similar."""
+        losses = [(trial.losses.get(self.name, 0), run, trial) for run, trial in _iter_runs(self.trials)]
+        shown = next((lost for lost, run, _ in losses if run.folder == self.smallest_run_directory), 0)
+        if not losses or not is_far_larger(max(lost for lost, *_ in losses), shown):
+            return ""
+        lost, run, trial = max(losses, key=lambda loss: loss[0])
+        place = f", in a crash image at “{trial.images.place}”" if trial.images and trial.images.place else ""
+        return f"The largest loss is {pluralize(lost, 'write')}{place} (run {run.folder})."
 
     @property
     def reruns(self) -> int:

@@ -29,6 +29,7 @@ from splitbrain.harness.index.problems import list_problems
 from splitbrain.harness.index.remarks import list_findings
 from splitbrain.harness.judge.hunts import HuntJudgement, find_trial_outcome, judge_hunt, list_counted_trials
 from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import FAILED, KEPT, Outcome
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.kept_tally import KeptTally, tally_kept_failures
@@ -190,6 +191,8 @@ class HuntSummary:
             gaps.append(f"Not tried: {untried}.")
         if self.untried_pairs and not self.checklist:
             gaps.append(f"Not tried on one service alone: {_join_first(self.untried_pairs)}.")
+        if not self.red_failures and (coverage := describe_image_coverage(self.images)):
+            gaps.append(coverage)
         return [counts, *gaps]
 
     def format_head(self) -> terminal.Note:

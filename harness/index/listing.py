@@ -77,7 +77,8 @@ class ListedFailure:
             return f"In {pluralize(len(self.runs), 'run')} of {'; '.join(tested)}."
         if self.status == "open":
             return self.group.description
-        return f"{self.group.description} {self.group.describe_control()}"
+        group = self.group
+        return f"{group.description} {group.describe_control()} {group.describe_largest_loss()}".rstrip()
 
     def describe_standing(self, kept: Sequence[KeptRecord]) -> str:
         """Say what the kept failures have to do with this one, or return ""."""

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.store import Results
+from splitbrain.harness.store.signatures import list_red_failures
 from splitbrain.harness.verdict import Evidence
 
 
@@ -21,6 +24,19 @@ def list_lost_writes(evidence: Evidence) -> Sequence[int]:
     """Return the indices of the acknowledgements whose loss would explain all of the evidence."""
     lost = evidence.details.get("affected", ()) if evidence.kind == "lost" else ()
     return [*evidence.details.get("undone", lost)]
+
+
+def count_losses(results: Results) -> dict[str, int]:
+    """Return the number of lost writes for each failure key that has any."""
+    lost: defaultdict[str, set[int]] = defaultdict(set)
+    for failure in list_red_failures(results):
+        lost[failure.key].update(list_lost_writes(failure.evidence) if failure.evidence else ())
+    return {key: len(writes) for key, writes in lost.items() if writes}
+
+
+def is_far_larger(lost: int, known: int) -> bool:
+    """Return whether a loss may have another cause than the largest known one with its key."""
+    return lost > 2 * max(known, 1)
 
 
 def find_lost_writes(history: History, evidence: Iterable[Evidence]) -> LostWrites | None:

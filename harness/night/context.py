@@ -29,6 +29,9 @@ class TrialContext(msgspec.Struct, kw_only=True):
     """Those causes, and their consequences."""
     known_signs: list[str] = []
     """The `ImageStatistics.sign` of each failed crash image."""
+    known_losses: dict[str, int] = {}
+    """The most writes that a trial has lost with each of the symptoms."""
+    has_untried_cells: bool = False
     log_findings: dict[str, int] = {}
     """How many trials had each error in their logs."""
     findings: dict[str, int] = {}
@@ -53,19 +56,24 @@ class TrialContext(msgspec.Struct, kw_only=True):
         runs = record.list_first_runs(before)
         trials = [run.trial for run in runs if run.trial is not None]
         workloads = {run.folder: entry.workload for entry in record.entries for run in entry.runs}
-        known_causes, symptoms = set[str](), set[str]()
+        known_causes, symptoms, losses = set[str](), set[str](), Counter[str]()
         for run in runs:
             if run.trial is not None:
                 foreign = {*run.trial.workload_symptoms} if workloads[run.folder] != workload else set()
                 foreign |= run.open_keys  # the same key with other faults is no repeat
                 known_causes |= {*run.trial.causes} - foreign
                 symptoms |= {*run.trial.symptoms} - foreign
+                losses |= Counter({key: lost for key, lost in run.trial.losses.items() if key not in foreign})
+        planned = record.hunt.checklist.cells if record.hunt and record.hunt.checklist else []
+        begun = {entry.cell for entry in record.entries}
         return cls(
             known_causes=sorted(known_causes),
             events=record.hunt.events if record.hunt else {},
             night=directory,
             known_symptoms=sorted(symptoms),
             known_signs=sorted({one.images.sign for one in trials if one.images and one.images.sign}),
+            known_losses=dict(losses),
+            has_untried_cells=any(not one.reason and one.cell not in begun for one in planned),
             log_findings=dict(Counter(error.name for one in trials for error in one.log_findings)),
             findings=dict(Counter(title for one in trials for title in one.findings)),
             has_started_system=record.has_started_system(),

@@ -55,6 +55,7 @@ from splitbrain.harness.store.signatures import (
 from splitbrain.harness.terminal import make_printable
 from splitbrain.harness.test import Test
 from splitbrain.harness.workers import cutoff
+from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
 _REPEATS_MIN = 3
@@ -87,6 +88,7 @@ class EntryRuns:
     send_update: Callable[[EntryRecord], None]
     gate: Gate = dataclasses.field(default_factory=Gate)
     has_fixed_jobs: bool = False
+    shared_counts: SharedCounts | None = None
 
     def __post_init__(self) -> None:
         self.is_stopped = False
@@ -181,6 +183,7 @@ class EntryRuns:
             destination = dataclasses.replace(destination, second_try=second_try)
         supervisor = self._create_supervisor()
         supervisor.has_fixed_jobs, supervisor.deadline = self.has_fixed_jobs, self._deadline
+        supervisor.shared_counts = self.shared_counts
         supervisor.list_standings = self.gate.list_standings if self.gate.kept else None
         run = Run(record, self._adapt_test(test, record), resolve.build_world(self.options))
         try:

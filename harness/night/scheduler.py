@@ -51,6 +51,7 @@ from splitbrain.harness.store.night import (
     STOPPED,
     EntryRecord,
     NightRecordWriter,
+    RunRecord,
     read_plan,
 )
 from splitbrain.harness.workers.cutoff import compute_overtime_seconds
@@ -95,6 +96,10 @@ def is_resumable(entry: EntryRecord) -> bool:
     """Return whether a resumed night may run the entry, or reruns that have not begun."""
     has_deferred_reruns = bool(entry.unfinished_causes) and len(entry.trial_runs) <= 1
     return entry.state not in ("done", "skipped") or has_deferred_reruns
+
+
+def _get_image_seconds(run: RunRecord) -> float:
+    return run.trial.images.seconds if run.trial and run.trial.images else 0.0
 
 
 class Scheduler:
@@ -267,6 +272,7 @@ class Scheduler:
                 # A night's other entries would take a saturated machine for a system's failure.
                 has_fixed_jobs=self.record.hunt is None or getattr(self._machines, "jobs", None) is not None,
                 image_turns=turns and turns.read_changes(self._root),
+                shared_counts=getattr(self._machines, "shared_counts", None),
                 kept=[kept for kept in self.record.kept if kept.system == entry.system],
             )
             try:
@@ -353,7 +359,7 @@ class Scheduler:
     def _estimate_overhead_seconds(self) -> float:
         """Return what the latest passing trials took beyond their plan, since some clusters start slowly."""
         overheads = [
-            run.seconds - demand.planned_seconds
+            run.seconds - demand.main_seconds - _get_image_seconds(run)
             for number, demand in itertools.islice(reversed(self._demands.items()), _RECENT_TRIALS)
             for run in self.record.entries[number].trial_runs[:1]
             if run.seconds and run.outcome in store.KEPT
@@ -475,8 +481,8 @@ class _EntryRequirements:
     places: frozenset[str]
     """The hosts that serve as the entry's nodes, if the plan names any."""
     image_turns: SharedTable | None = None
-    planned_seconds: float = 0.0
-    """The part of `seconds` that is the main phase and the crash images."""
+    main_seconds: float = 0.0
+    """The part of `seconds` that is the main phase."""
 
     @classmethod
     def from_entry(
@@ -489,7 +495,7 @@ class _EntryRequirements:
         images = read_plan(entry).images
         checks = (images.duration or DEFAULT_SECONDS) + _OVERHEAD_SECONDS if images else 0.0
         turns = SharedTable(run.system, len(run.nodes)) if images else None
-        planned = run.time_limit / run.speed + checks
+        main = run.time_limit / run.speed
         is_elastic = images is not None and images.is_optional and bool(entry.plan_names)
         spare = checks - _CHECK_SECONDS_MIN if is_elastic else 0.0
-        return cls(options, planned - spare + overhead, places, turns, planned)
+        return cls(options, main + checks - spare + overhead, places, turns, main)

@@ -17,6 +17,7 @@ from splitbrain.harness.faults.places import add_service, read_notes
 from splitbrain.harness.faults.timeline import list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.exercise import find_exercise, is_idle, name_fault
+from splitbrain.harness.judge.losses import count_losses
 from splitbrain.harness.night.log_templates import read_templates
 from splitbrain.harness.store import Results, StoreError, read, read_test_record, setup_record
 from splitbrain.harness.store.coverage import collect_passing_findings
@@ -83,6 +84,7 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
         has_files=_find_whether_nodes_wrote(directory, history) if results.operations else None,
         idle=sorted({name.partition(":")[0] for name in faults} - met),
         images=find_image_statistics(results),
+        losses=count_losses(results),
         load=_read_measured_load(directory),
         late_checks=[name for one in results.verdicts for name in one.details.get(LATE, ())],
         was_unserved=results.outcome == "unknown"

@@ -29,6 +29,7 @@ from splitbrain.harness.execution import (
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.advisory import demote_failures
+from splitbrain.harness.judge.losses import count_losses, is_far_larger
 from splitbrain.harness.night import causes, plan, trial
 from splitbrain.harness.night.context import TrialContext
 from splitbrain.harness.night.runs import EntryRuns, RunRequest
@@ -38,7 +39,7 @@ from splitbrain.harness.secrecy.process import hide_recent_secrets
 from splitbrain.harness.store import Results, TestRecord, calls
 from splitbrain.harness.store.coverage import collect_passing_findings
 from splitbrain.harness.store.former_names import add_former_names
-from splitbrain.harness.store.night import RunRecord
+from splitbrain.harness.store.night import RunRecord, read_plan
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.store.signatures import (
     NOT_SET_UP,
@@ -163,9 +164,14 @@ class TrialRuns(EntryRuns):
         if not self.is_simulated:
             supervisor.create_load_monitor = CpuLoadMonitor
             supervisor.read_known_failures = self.context.read_known_failures
+            supervisor.read_known_losses = lambda: self.context.read_latest().known_losses
             supervisor.on_further_failure = (
                 None if self.entry.trial_runs else self._further_images.__setitem__
             )
+            images = read_plan(self.entry).images
+            # A duration is the user's, unless the hunt has drawn the plan.
+            if images and (self.entry.plan_names or not images.duration) and not self.entry.trial_runs:
+                supervisor.may_prolong_images = lambda: not self.context.read_latest().has_untried_cells
         return supervisor
 
     def _adapt_test(self, test: Test, record: TestRecord) -> Test:
@@ -221,6 +227,9 @@ class TrialRuns(EntryRuns):
             reasons = list_keys(results)[:1]
             results.failures = [FailureRecord(symptom=reason, evidence=evidence) for reason in reasons]
         own = self._list_own_symptoms() | open_keys
+        losses = (item for item in count_losses(results).items() if item[0] not in own)
+        if any(is_far_larger(lost, known.known_losses.get(key, 0)) for key, lost in losses):
+            return True
         return done.role == "control" or not (
             own.union(known.known_symptoms).issuperset(list_keys(results))
             and open_keys.issubset(known.reported_open_keys)

@@ -41,6 +41,7 @@ from splitbrain.harness.store import night
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 from splitbrain.harness.store.standings import KeptRecord
 from splitbrain.harness.workers import capacity, cutoff, pool
+from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.worlds.catalogue import get_world_traits
 
@@ -75,6 +76,7 @@ class EntryJob(pool.Job[EntryRecord], kw_only=True):
     is_remote: bool = False
     has_fixed_jobs: bool = False
     image_turns: transfer.SharedTable | None = None
+    shared_counts: SharedCounts | None = None
     kept: Sequence[KeptRecord] = ()
     """The kept failures of the entry's system."""
     defers_reruns: bool = False
@@ -156,6 +158,7 @@ class EntryRunner:
             send_update=send_update,
             gate=Gate(job.kept),
             has_fixed_jobs=job.has_fixed_jobs or job.is_remote,
+            shared_counts=job.shared_counts,
         )
 
     def run(self) -> None:
@@ -209,12 +212,15 @@ class EntryRunner:
         return reruns.RerunBudget(share, runs.seconds_left, known.budget_seconds)
 
 
-def create_trial_pool(workloads: Sequence[str], jobs: int | None = None) -> LocalPool:
+def create_trial_pool(
+    workloads: Sequence[str], jobs: int | None = None, *, has_only_recordings: bool = False
+) -> LocalPool:
     """Return the local pool for a hunt. Unless `jobs` is given, it admits trials as the load allows.
 
-    A trial mostly waits for timeouts, so one for each core would leave the machine idle.
+    A trial mostly waits for timeouts, so one for each core would leave the machine idle. A recording is
+    light at first too, but the checks of its crash images fill a core and its memory.
     """
-    most = jobs or TRIALS_PER_CORE_MAX * capacity.count_usable_cores()
+    most = jobs or (1 if has_only_recordings else TRIALS_PER_CORE_MAX) * capacity.count_usable_cores()
     return LocalPool(
         jobs,
         most=most,

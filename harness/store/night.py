@@ -120,6 +120,16 @@ class ImageStatistics(msgspec.Struct, kw_only=True):
     """Which failed images are unconfirmed, and why."""
     doubted: list[str] = []
     """The keys of their failures."""
+    seconds: float = 0.0
+    """How long the checks took."""
+    checked_places: int = 0
+    """At how many places a thorough check has judged the data."""
+    risky_checked: list[int] = []
+    """The checksums of the risky ones among them. Labels would make a hunt's record many times as large."""
+    risky_earlier: list[int] = []
+    """The same for the other risky places that earlier runs of the store had checked."""
+    risky_untried: list[int] = []
+    """The same for the rest of the risky places."""
 
 
 class TrialRecord(msgspec.Struct, kw_only=True):
@@ -163,6 +173,8 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     symptom_names: dict[str, list[str]] = {}
     """The names that release 0.4.0 has for each key. Empty if the keys were translated from such names."""
     images: ImageStatistics | None = None
+    losses: dict[str, int] = {}
+    """The number of lost writes for each of the `symptoms` that has any."""
     exercise: Exercise | None = None
     """None if release 0.5.0 or an earlier one recorded the run."""
     impact: Impact | None = None

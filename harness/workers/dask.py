@@ -21,8 +21,10 @@ from contextlib import closing, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
+from uuid import uuid4
 
 from splitbrain.harness import remedies
+from splitbrain.harness.workers.dask_counts import SharedCounts
 from splitbrain.harness.workers.dask_monitor import ClusterMonitor
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import INTERRUPTED, Job, JobGroup, RejectedResult
@@ -70,6 +72,8 @@ class DaskWorkerPool:
         self._address = address
         self._client = connect(address)
         self._monitor = ClusterMonitor(self._client)
+        # The user's address may be that of a tunnel, which the workers cannot reach.
+        self.shared_counts = SharedCounts(self._client.scheduler_info()["address"], f"splitbrain-{uuid4()}")
 
     def get_concurrency_limit(self) -> int:
         """Return at least 1, so that a task is queued even before any worker has joined."""

@@ -278,3 +278,23 @@ def test_a_live_crash_confirms_an_exit_once_although_a_repeat_has_ended_meanwhil
     triage.learn(repeated, exited)
     triage.learn(live, exited)
     assert triage.confirmed == [live.failure]
+
+
+@pytest.mark.parametrize(
+    ("known", "losses", "confirmed"),
+    [({}, [1, 190, 2, 150], [190]), ({"lost-write": 1}, [2, 190], [190]), ({"lost-write": 100}, [190], [])],
+)
+def test_a_small_loss_hides_no_far_larger_one(known, losses, confirmed):
+    triage = Triage(
+        Recording(Path(), SimpleNamespace(nodes=["n1"]), 0, 100), Signs(), Tally(), failures_max=6
+    )
+    triage.known, triage.known_losses = {*known}, known
+    triage.learn(triage.choose_check(()), observe_loss(0))
+    for lost in losses:
+        triage.learn(Check("first", Point("n1", 50, place=str(lost))), observe_loss(lost))
+    for _ in range(20):
+        triage.examine_waiting()
+        if check := triage.choose_check(()):
+            triage.learn(check, observe_loss(int(check.point.place or 0)))
+    assert [failure.count_lost_writes() for failure in triage.confirmed] == confirmed
+    assert not triage.list_unconfirmed()

@@ -120,3 +120,12 @@ def test_any_number_of_notes_fits_one_screen():
     assert len(lines) < 20 and max(map(len, lines)) <= 100
     for start in ("Not tried:", "OPEN:", "No verdict", "The page has"):
         assert any(line.startswith(start) for line in lines)
+
+
+@pytest.mark.parametrize(("lost", "is_named"), [(190, True), (2, False)])
+def test_a_problem_names_its_largest_loss(lost, is_named):
+    live, place = make_run(LOST), "kill:empty spool, then write spool"
+    image = make_run(LOST, images=night.ImageStatistics(symptom=LOST, place=place))
+    live.trial.losses, image.trial.losses = {LOST: 1}, {LOST: lost}
+    sentence = f"The largest loss is {lost} writes, in a crash image at “{place}” (run {image.folder})."
+    assert (sentence in read_summary(make_hunt([live], [image]))) == is_named

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import json
 import os
+import pickle
 import signal
 import socket
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 
 import psutil
@@ -22,6 +25,8 @@ from splitbrain.harness.store import list_runs
 from splitbrain.harness.store import night as record
 from splitbrain.harness.workers import dask
 from splitbrain.harness.workers.pool import JobGroup, Stall
+from tests.harness.crash_images.test_agenda import COMPACTION, open_shared_agenda, take_places
+from tests.harness.crash_images.test_agenda import record as record_changes
 from tests.harness.workers.jobs import ReportPid
 from tests.support.night_command import begin, last, plan
 
@@ -197,3 +202,16 @@ def test_a_cluster_that_is_not_there_is_one_clear_error(tmp_path, monkeypatch, c
         assert main(["night", plan(tmp_path, NIGHT), option]) == 64
     assert capsys.readouterr().err.startswith(f"splitbrain night: {option}: there is no scheduler: ")
     assert not (tmp_path / "store").exists()
+
+
+def test_trials_on_different_machines_check_different_places(tmp_path, cluster):
+    recording, warnings = record_changes(tmp_path / "run", COMPACTION), []
+    with ExitStack() as stack:
+        pool = stack.enter_context(closing(dask.DaskWorkerPool(cluster[0])))
+        agendas = []
+        for machine in ("one", "other"):
+            counts = stack.enter_context(closing(pickle.loads(pickle.dumps(pool.shared_counts))))
+            agendas.append(open_shared_agenda(recording, tmp_path / machine, warnings, counts))
+        with ThreadPoolExecutor() as threads:
+            taken = [*threads.map(partial(take_places, count=4), agendas)]
+    assert (len({*taken[0], *taken[1]}), warnings) == (8, [])

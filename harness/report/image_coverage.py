@@ -1,0 +1,25 @@
+"""Says how many of the risky places the crash images of a run or a hunt have covered."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from splitbrain.harness.report.formatting import pluralize
+from splitbrain.harness.store.night import ImageStatistics
+
+
+def describe_image_coverage(searches: Sequence[ImageStatistics]) -> str:
+    """Return one line, or "" if no search has found a risky place."""
+    checked = {place for search in searches for place in search.risky_checked}
+    earlier = {place for search in searches for place in search.risky_earlier} - checked
+    untried = {place for search in searches for place in search.risky_untried} - checked - earlier
+    if not (total := len(checked) + len(earlier) + len(untried)):
+        return ""
+    text = f"Crash images: {len(checked):,} of {pluralize(total, 'risky place')} checked"
+    if earlier:
+        text += f", and {len(earlier):,} in earlier runs"
+    if untried and (places := sum(search.checked_places for search in searches)):
+        seconds = len(untried) * sum(search.seconds for search in searches) / places
+        text += f"; the other {len(untried):,} would take about {max(1, math.ceil(seconds / 60)):,} min"
+    return f"{text}."

@@ -1,0 +1,225 @@
+"""The order of the thorough checks, and how searches share it."""
+
+import math
+import time
+from collections import Counter
+from contextlib import nullcontext
+from functools import partial
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain.harness.crash_images.agenda import Agenda
+from splitbrain.harness.crash_images.history import cut_history
+from splitbrain.harness.crash_images.points import Points
+from splitbrain.harness.crash_images.recording import Recording
+from splitbrain.harness.crash_images.risk import Risk
+from splitbrain.harness.crash_images.search import ImageSearch
+from splitbrain.harness.crash_images.triage import Tally
+from splitbrain.harness.crash_images.turns import PlaceMemory
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.judge.resumed import UNREAD, has_read_earlier_data
+from splitbrain.harness.report.image_coverage import describe_image_coverage
+from splitbrain.harness.store import ProblemRecord, places
+from splitbrain.harness.store.night import ImageStatistics
+from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.worlds.disk import journal
+from splitbrain.harness.worlds.disk.journal import Kind
+from tests.harness.crash_images.test_triage import build_results
+
+ZERO_NS = 100
+RECORD = SimpleNamespace(nodes=["n1"], roles=Roles(), seed=1, system="store")
+
+
+def write(path, size=100, offset=0):
+    return Kind.WRITE, offset, path, bytes(size)
+
+
+def replace(path, to):
+    return Kind.RENAME, 1, path, to.encode()
+
+
+def remove(path):
+    return Kind.REMOVE, 0, path, b""
+
+
+def empty(path):
+    return Kind.RESIZE, 0, path, b""
+
+
+def record(directory, changes, setup=()):
+    (directory / "nodes/n1").mkdir(parents=True)
+    (directory / "history.jsonl").touch()
+    timed = [*enumerate(setup, 1), *enumerate(changes, ZERO_NS + 1)]
+    encoded = (journal.encode(kind, at, 2, *rest) for at, (kind, *rest) in timed)
+    (directory / "nodes/n1" / journal.FILE).write_bytes(b"".join(encoded))
+    return Recording(directory, RECORD, ZERO_NS, 10_000, crashes=("kill",))
+
+
+def open_agenda(recording, checks=None, seed=0):
+    checks = Counter() if checks is None else checks
+    return Agenda(Points(recording, Random(seed)), checks, partial(nullcontext, checks))
+
+
+def take_places(agenda, count):
+    return [agenda.take_point(()).place.removeprefix("kill:") for _ in range(count)]
+
+
+COMPACTION = [
+    write("log"),
+    write("log", offset=100),
+    write("new", 200),
+    replace("new", "table"),
+    remove("log"),
+    write("journal"),
+    empty("unused"),
+    remove("unused"),
+    remove("lock"),
+]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_half_done_commit_goes_first_and_unused_files_last(tmp_path, seed):
+    agenda = open_agenda(record(tmp_path, COMPACTION, setup=[write("unused", 9000)]), seed=seed)
+    order = take_places(agenda, 9)
+    assert order[0] == "replace table, then remove log"
+    assert {*order[1:3]} == {"write new, then replace table", "remove log, then write journal"}
+    assert {*order[-2:]} == {"empty unused, then remove unused", "remove unused, then remove lock"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "risk"),
+    [
+        ([write("a"), empty("a"), write("a")], Risk.HALFWAY),
+        ([write("a"), remove("a"), (Kind.CREATE, 0, "a", b"")], Risk.HALFWAY),
+        ([write("d/a"), replace("d", "old"), remove("other")], Risk.HALFWAY),
+        ([write("a"), (Kind.RESIZE, 40, "a", b""), write("b")], Risk.HIGH),
+        ([write("a"), replace("a", "b"), (Kind.CREATE, 0, "a", b"")], Risk.HIGH),
+        ([write("a"), (Kind.RESIZE, 4000, "a", b""), write("a")], Risk.ORDINARY),
+    ],
+)
+def test_the_risk_follows_from_what_a_change_does_to_data(tmp_path, changes, risk):
+    points = Points(record(tmp_path, changes), Random(0)).list_in_turns({})
+    assert next(point.risk for point in points if point.time_ns == ZERO_NS + 2) is risk
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_place_is_first_checked_when_it_has_the_most_to_lose(tmp_path, seed):
+    changes = [change for size in (1, 3, 900, 2, 5) for change in (write("spool", size), empty("spool"))]
+    point = open_agenda(record(tmp_path, [*changes, write("spool", 1)]), seed=seed).take_point(())
+    assert (point.place, point.stake) == ("kill:empty spool, then write spool", 900)
+
+
+def test_places_that_differ_by_another_threads_change_share_a_turn(tmp_path):
+    noise = [change for name in "abcdef" for change in (write("x"), remove("x"), write(name))]
+    agenda = open_agenda(record(tmp_path, [*noise, write("y", 10), remove("y"), write("y/z", 10)]))
+    order = take_places(agenda, 4)
+    assert {place.partition(",")[0] for place in order} == {"write x", "remove x", "write y", "remove y"}
+    assert not agenda.has_urgent_place()
+
+
+def test_every_place_gets_its_turn_over_several_runs(tmp_path):
+    recording, checks = record(tmp_path, COMPACTION), Counter()
+    taken = [place for run in range(4) for place in take_places(open_agenda(recording, checks, run), 2)]
+    assert len({*taken}) == len(Points(recording, Random(0)).places) == 8
+
+
+def open_shared_agenda(recording, root, warnings, shared=None):
+    table = PlaceMemory(root, RECORD, warnings.append, shared)
+    return Agenda(Points(recording, Random(0)), table.earlier.thorough.copy(), table.edit_checks)
+
+
+def test_searches_that_run_at_once_check_different_places(tmp_path):
+    recording, warnings = record(tmp_path / "run", COMPACTION), []
+    first, second = (open_shared_agenda(recording, tmp_path / "store", warnings) for _ in range(2))
+    taken = [place for _ in range(4) for agenda in (first, second) for place in take_places(agenda, 1)]
+    assert (len({*taken}), warnings) == (8, [])
+    first.give_back(f"kill:{taken[0]}")
+    assert take_places(open_shared_agenda(recording, tmp_path / "store", warnings), 1) == taken[:1]
+
+
+def test_a_damaged_table_stays_and_costs_no_check(tmp_path):
+    path = places.get_image_table_path(tmp_path / "store", "store", 1)
+    with places.edit_table(path):
+        pass
+    path.write_text("{")
+    agenda = open_shared_agenda(record(tmp_path / "run", COMPACTION), tmp_path / "store", warnings := [])
+    assert len({*take_places(agenda, 8)}) == 8
+    assert (len(warnings), path.read_text()) == (2, "{")
+
+
+@pytest.fixture
+def search(tmp_path, monkeypatch):
+    search = ImageSearch(record(tmp_path, COMPACTION), tmp_path, Tally())
+    monkeypatch.setattr(search.triage, "choose_check", lambda running: None)
+    return search
+
+
+def finish(search, job, results):
+    search._learn(SimpleNamespace(job=job, updates=[results, frozenset()], death=None, began=0.0))
+
+
+@pytest.mark.parametrize(("outcome", "counts"), [("valid", True), ("unknown", False), ("unread", False)])
+def test_only_a_check_that_has_judged_the_data_counts(search, outcome, counts):
+    job, results = search._choose_job([]), build_results("unknown" if outcome == "unknown" else "")
+    if outcome == "unread":
+        results.problems.append(ProblemRecord(kind="untested", message="", code=UNREAD))
+    finish(search, job, results)
+    assert (job.point.place in search.checked_places, search.agenda.checks[job.point.place]) == (
+        counts,
+        counts,
+    )
+
+
+@pytest.mark.parametrize(
+    ("is_prolonged", "is_last", "seconds_left", "checks"),
+    [(False, True, 600, 1), (True, False, 600, 3), (True, True, 600, 8), (True, True, 5, 1)],
+)
+def test_a_hunt_prolongs_a_recording_for_its_best_places(search, is_prolonged, is_last, seconds_left, checks):
+    job = search._choose_job([])
+    search._deadline = search._quick_deadline = -math.inf
+    search._is_prolonged, search._last_stretch = is_prolonged, -math.inf if is_last else math.inf
+    search.triage.deadline = time.monotonic() + seconds_left
+    while job:
+        finish(search, job, build_results(""))
+        job = search._choose_job([])
+    assert len(search.checked_places) == checks
+
+
+def test_the_coverage_of_a_hunt_counts_each_place_once():
+    first = ImageStatistics(seconds=90, checked_places=2, risky_checked=[1, 2], risky_untried=[3, 4, 5, 6, 7])
+    second = ImageStatistics(seconds=30, checked_places=1, risky_checked=[3], risky_earlier=[1, 9])
+    assert describe_image_coverage([first, second]) == (
+        "Crash images: 3 of 8 risky places checked, and 1 in earlier runs; "
+        "the other 4 would take about 3 min."
+    )
+    assert describe_image_coverage([ImageStatistics(places=4)]) == ""
+
+
+def build_history(*events):
+    return History(
+        [Op(at, at, kind, 0, f, key=key, value=value) for at, (kind, f, key, value) in enumerate(events)]
+    )
+
+
+@pytest.mark.parametrize(("submit", "is_read"), [("ok", True), ("fail", False)])
+def test_an_applications_check_reads_the_work_from_before_the_crash(submit, is_read):
+    work = [("invoke", "submit", "add", 1), (submit, "submit", "add", 1)]
+    check = [("invoke", "check", "stored", {}), ("ok", "check", "stored", {"ids": [[1]]})]
+    assert has_read_earlier_data(build_history(*work, *check), 2) == is_read
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "noted"),
+    [
+        ("ok", 7, {"expected": 7}),
+        ("info", {"received": 7}, {"expected": 7}),
+        ("ok", None, None),
+        ("fail", 7, None),
+    ],
+)
+def test_an_open_dequeue_notes_the_element_that_it_was_about_to_get(kind, value, noted):
+    history = build_history(("invoke", "dequeue", "q", None), (kind, "dequeue", "q", value))
+    ended = cut_history(history, 0, {"nodes": ["n1"]})[-1]
+    assert (ended.type, ended.value) == ("info", noted)
