@@ -19,6 +19,7 @@ from typing import Any
 from splitbrain.harness import remedies
 from splitbrain.harness.history import VersionedValue
 from splitbrain.harness.systems import Exemption, Options, Promise, System
+from splitbrain.harness.systems.availability import AvailabilityPromise
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import KnownResult, describe_missing_dependency
 from splitbrain.harness.systems.leadership import Leadership
@@ -120,6 +121,10 @@ class Postgres(System):
     operations: Sequence[str] = (*STATEMENTS, "backup")
     search_space = postgres_search.SEARCH_SPACE
     ports: Sequence[int] = (postgres_login.PORT,)
+
+    def get_availability_promise(self, options: Options, workload: str) -> AvailabilityPromise | None:
+        """Declare that the standbys never take over. A subclass may add a failover."""
+        return AvailabilityPromise(without=()) if type(self) is Postgres and options.nodes[1:] else None
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         level = get_setting(options, "isolation")

@@ -13,7 +13,7 @@ from splitbrain.harness.judge.advisory import demote_failures
 from splitbrain.harness.night.scheduler import Scheduler
 from splitbrain.harness.store import ProblemRecord, night
 from splitbrain.harness.store.coverage import collect_findings
-from tests.support.commands import SPLITBRAIN, run, run_test
+from tests.support.commands import SPLITBRAIN, require_programs, run, run_test
 from tests.support.night_command import last
 
 pytestmark = pytest.mark.timeout(600)
@@ -103,3 +103,15 @@ def test_the_first_trial_of_a_short_night_kills_the_database(tmp_path, bug, code
     assert done.returncode == code, done.stderr
     cells = json.loads(done.stdout)["hunts"][0]["checklist"]["cells"]
     assert [(cell["row"], cell["column"]) for cell in cells if cell["run"]] == [("db", "crash")]
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("real_processes")
+def test_a_primary_without_a_failover_passes_its_crash(tmp_path):
+    require_programs("pg_config")
+    done = run(
+        [*SPLITBRAIN, "hunt", "--system=postgres", "--checklist=only", "--trials=1", "--json"], tmp_path
+    )
+    assert done.returncode == 0, done.stderr
+    cells = json.loads(done.stdout)["hunts"][0]["checklist"]["cells"]
+    assert [(cell["row"], cell["column"]) for cell in cells if cell["run"]] == [("leader", "crash")]
