@@ -28,7 +28,6 @@ import tempfile
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import ExitStack, closing, nullcontext
-from functools import partial
 from itertools import chain
 from pathlib import Path
 from random import Random
@@ -102,7 +101,7 @@ class ImageSearch:
         self._earlier: Mapping[str, int] = earlier.thorough
         self._quick = self.points.list_in_turns(earlier.quick)
         checks = earlier.thorough.copy()
-        self.agenda = Agenda(self.points, checks, edit_checks or partial(nullcontext, checks))
+        self.agenda = Agenda(self.points, checks, edit_checks or (lambda: nullcontext(checks)))
         self.checked_places: set[str] = set()
         """The places at which a thorough check has judged the data."""
         self.read_known_losses: Callable[[], Mapping[str, int]] = dict
