@@ -92,6 +92,8 @@ def create_system(name: str) -> System:
             raise UnknownName(str(error)) from error
     if name.endswith((".yml", ".yaml")):
         raise UnknownName(f"--system={name}: this looks like a Compose file; use --compose={name}")
+    if "." in name and ":" not in name:
+        raise UnknownName(f"no system {name!r}; the name of a system file must end in .toml")
     made: System = instantiate_class_by_name("system", name, SYSTEMS, System)
     return made
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import signal
+import sys
 import time
 from contextlib import closing
 from dataclasses import replace
@@ -71,6 +72,8 @@ def add_hunt_command(commands: Any) -> None:
 def _run_hunt_command(options: argparse.Namespace) -> int:
     began = time.monotonic()
     root = Path(read_options(options).store)
+    if sys.stdout.isatty():
+        print_line("Preparing the hunt. Its budget begins once the system and its world are checked.")
     with night.open_worker_pool(options) as machines:
         try:
             writer, space = (

@@ -35,6 +35,7 @@ _MEANINGS: Mapping[Status, str] = {
     "no verdict": "the run proves neither a pass nor a failure",
 }
 _UNSUPERVISED = "Compose would not restart it"
+_KEPT_DISKS = "lost writes not tested"
 _DAMAGE_MAX = 2
 
 
@@ -124,6 +125,8 @@ class ChecklistTable:
             yield "requests", "if several nodes serve clients, those to nodes without the fault"
         if any(impact.unsupervised for impact in impacts):
             yield _UNSUPERVISED, "only the test did; add `restart: unless-stopped`"
+        if any(impact.has_kept_disks for impact in impacts):
+            yield _KEPT_DISKS, "the disks kept all unsynced data; the cell's report says why"
 
 
 def build_checklist_table(record: NightRecord) -> ChecklistTable | None:
@@ -145,7 +148,12 @@ def build_checklist_table(record: NightRecord) -> ChecklistTable | None:
 
 
 def _build_cell(plan: PlannedCell, entries: Sequence[EntryRecord]) -> CellResult:
-    attempts = [entry for entry in entries if judge_cell(entry) != "not tried"]
+    # A cell that Ctrl-C has stopped is tried again, but an outage that it had seen must not vanish.
+    attempts = [
+        entry
+        for entry in entries
+        if judge_cell(entry) != "not tried" or any(run.missing for run in entry.runs)
+    ]
     if not attempts:
         return CellResult(plan.row, plan.column, "not tested" if plan.reason else "not tried", plan.reason)
     entry = min(reversed(attempts), key=_rank_attempt)
@@ -190,4 +198,6 @@ def _describe_run(run: RunRecord, judged: CellStatus) -> tuple[Status, str]:
         parts += [f"the work for “{check}” was late" for check in trial.late_checks]
     if impact.unsupervised:
         parts.append(_UNSUPERVISED)
+    if impact.has_kept_disks:
+        parts.append(_KEPT_DISKS)
     return status, "; ".join(dict.fromkeys(parts))

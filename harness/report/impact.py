@@ -20,6 +20,7 @@ from splitbrain.checkers._invariant.stalls import STALL
 from splitbrain.checkers.service_account import DECLINE, DOUBTED, ERROR, UNSENT, Attempts
 from splitbrain.checkers.service_record import read_periods, select_requests
 from splitbrain.harness.errors import ErrorCode
+from splitbrain.harness.faults.kinds.processes import PowerRecord
 from splitbrain.harness.faults.kinds.traps import RequestRecord
 from splitbrain.harness.faults.timeline import Fault, list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
@@ -80,6 +81,7 @@ def measure_impact(history: History, results: Results, project: SetupRecord | No
         damage=damage,
         restarted=tuple(sorted({*filter(None, exits)})),
         unsupervised=tuple(_list_unsupervised(first, project)) if project else (),
+        has_kept_disks=isinstance(first.record, PowerRecord) and first.record.kept_disks,
     )
 
 

@@ -66,3 +66,5 @@ class Impact(msgspec.Struct, frozen=True, kw_only=True):
     """The nodes that exited by themselves, and that their restart policy started again."""
     unsupervised: tuple[str, ...] = ()
     """The services that the fault crashed, and that their Compose project would have left down."""
+    has_kept_disks: bool = False
+    """Whether a power cut could lose no write, because the world had no faulty disks."""

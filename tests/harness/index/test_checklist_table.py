@@ -148,3 +148,25 @@ def test_ten_services_fit_into_eighty_columns():
     lines = [*format_checklist(build_checklist_table(build_hunt(*trials)), Path())]
     assert all(len(line) <= 80 and line.isprintable() for line in lines)
     assert sum(line.endswith("passed: no outage") for line in lines) == len(rows)
+
+
+def test_a_stopped_cell_shows_the_outage_that_it_had_seen():
+    entry, missing = (
+        build_trial("unknown", "kill db", cell=("db", "crash")),
+        "No request was served for 101 s.",
+    )
+    entry.state, entry.reason_code = "interrupted", night.STOPPED
+    entry.runs = [night.RunRecord(folder="set/1", missing=missing)]
+    [cell] = build_checklist_table(build_hunt(entry)).cells
+    assert (cell.status, cell.text, cell.run) == ("no verdict", missing, "set/1")
+    entry.runs[0].missing = ""
+    assert build_checklist_table(build_hunt(entry)).cells[0].status == "not tried"
+
+
+def test_a_power_cut_without_faulty_disks_is_no_pass_for_durability():
+    impact = Impact(requests=50, has_kept_disks=True)
+    table = build_checklist_table(
+        build_hunt(build_trial("valid", "power db", cell=("db", "power cut"), impact=impact))
+    )
+    assert table.cells[0].text == "no outage; lost writes not tested"
+    assert "lost writes not tested" in dict(table.explain_terms())
