@@ -58,7 +58,7 @@ from splitbrain.impl.gossip import formulas
 from splitbrain.impl.gossip.effects import Address, Effect, Member, MemberChanged, UserEvent
 from splitbrain.impl.gossip.serf import Gossip
 from splitbrain.impl.gossip.suspicion import Suspicion
-from splitbrain.impl.gossip.wire import SUSPECT, Suspect
+from splitbrain.impl.gossip.wire import DEAD, SUSPECT, Suspect
 
 Core = TypeVar("Core", bound=Gossip)
 
@@ -89,6 +89,8 @@ class _ReportedMemberState:
     incarnation: int
     address: Address
     changed_ns: int
+    is_dead: bool
+    """Whether memberlist has it as dead. Serf reports such a member as left if it knows of an intent."""
 
 
 @dataclass(slots=True, eq=False)
@@ -255,8 +257,10 @@ class GossipInvariants:
             probes = self._probes[core.name]
             probes.last[member.name] = probes.count
         status = "suspect" if member.suspect and member.status == "alive" else member.status
+        node = core._table.get(member.name)
+        is_dead = status == "failed" or (status == "left" and node is not None and node.state is DEAD)
         reported_states[member.name] = _ReportedMemberState(
-            status, member.incarnation, member.address, member.changed_ns
+            status, member.incarnation, member.address, member.changed_ns, is_dead
         )
 
     def _check_member_change(self, core: Gossip, before: _ReportedMemberState, effect: MemberChanged) -> None:
@@ -294,7 +298,7 @@ class GossipInvariants:
         agent would then accept any incarnation for it. `reported` is the state that the agent last reported
         for the member.
         """
-        if reported.status == "failed":
+        if reported.is_dead:
             return now_ns - reported.changed_ns > core.config.gossip_to_the_dead_ns
         return reported.status == "left" and now_ns - reported.changed_ns > core.config.tombstone_timeout_ns
 

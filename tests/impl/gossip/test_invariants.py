@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from random import Random
 from types import SimpleNamespace
 from typing import Any
@@ -13,6 +14,8 @@ from splitbrain.impl.gossip import LAN, Gossip, Member, MemberChanged, UserEvent
 from splitbrain.impl.gossip.config import SECOND
 from splitbrain.impl.gossip.effects import Change
 from splitbrain.impl.gossip.suspicion import Suspicion
+from splitbrain.impl.gossip.table import Node
+from splitbrain.impl.gossip.wire import DEAD, LEFT
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants, PropertyViolated
 from splitbrain.impl.simulation.gossip.pool import Pool
 
@@ -101,6 +104,18 @@ def test_a_change_that_may_be_is_no_violation(
 ) -> None:
     invariants.check_core_state(core, changes)
     assert invariants.violation is None
+
+
+@pytest.mark.parametrize(
+    ("state", "seconds", "is_forgotten"), [(DEAD, 31, True), (DEAD, 29, False), (LEFT, 31, False)]
+)
+def test_a_member_that_died_while_it_left_is_forgotten_like_a_failed_one(
+    core, invariants, state, seconds, is_forgotten
+):
+    core._table.add(Node("n2", bytes([10, 0, 0, 2]), 7946, ADDRESS, b"", (1, 5, 2, 2, 5, 5), 1, state, 0))
+    with suppress(PropertyViolated):
+        invariants.check_core_state(core, [change("left"), change("joined", seconds=seconds)])
+    assert (invariants.violation is None) == is_forgotten
 
 
 def test_a_suspicion_lasts_as_long_as_it_was_given_whoever_is_forgotten_meanwhile() -> None:
