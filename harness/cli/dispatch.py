@@ -7,8 +7,9 @@ import sys
 import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from difflib import get_close_matches
 from pathlib import Path
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from splitbrain import __version__
 from splitbrain._pipes import stop_when_output_closes
@@ -142,6 +143,14 @@ class _ArgumentParser(CommandParser):
     def error(self, message: str) -> NoReturn:
         self.print_usage(sys.stderr)
         self.exit(USAGE_ERROR, f"{self.prog}: {make_printable(message)}\n")
+
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> tuple[Any, list[str]]:
+        """Reject a misspelled option here. argparse would leave that to a parser that lacks our options."""
+        options, unknown = super().parse_known_args(args, namespace)
+        for name in (word.partition("=")[0] for word in unknown if word.startswith("--")):
+            for near in get_close_matches(name, self._option_string_actions, 1, 0.7):
+                self.error(f"unrecognized arguments: {' '.join(unknown)}; did you mean {near}?")
+        return options, unknown
 
 
 def _build_parser(*, is_check: bool = False) -> argparse.ArgumentParser:

@@ -59,3 +59,12 @@ def test_the_usual_options_come_first(capsys):
         "usual options",
         "--system",
     )
+
+
+@pytest.mark.parametrize(
+    ("word", "end"), [("--checklist-only", "; did you mean --checklist?"), ("--zzz", "arguments: --zzz")]
+)
+def test_an_unknown_option_gets_the_nearest_one_of_its_command(word, end, capsys):
+    with pytest.raises(SystemExit):
+        cli.main(["hunt", word])
+    assert capsys.readouterr().err.endswith(f"{end}\n")
