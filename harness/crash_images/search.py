@@ -357,7 +357,8 @@ class ImageSearch:
             recording_file=file,
             directory=directory,
             point=check.point,
-            records_recovery=check.role == "first" and self._second.take_turn(check.point, signs),
+            records_recovery=check.role == "first"
+            and self._second.take_turn(check.point, signs, self.agenda.has_urgent_place()),
             is_patient=check.role in ("control", "earlier") or (check.role == "repeat" and is_slow),
         )
 

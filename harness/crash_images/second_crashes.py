@@ -35,6 +35,8 @@ _SHARE, _HUNT_SHARE = 0.4, 0.125
 _PLACES_PER_RECORDING = 2
 _WAITING_MAX = 24
 """No recovery is recorded while so many points wait, because each keeps its files."""
+_WAITING_MAX_IF_URGENT = 6
+"""The same beside urgent first crashes, which leave the others few checks. A recorded check is slower."""
 
 
 def list_second_points(recovery: Recording, file: Path) -> list[Point]:
@@ -64,13 +66,14 @@ class SecondCrashes:
         self._reasons: set[str] = set()
         self._taken = 0
 
-    def take_turn(self, point: Point, unusual_signs: Iterable[str]) -> bool:
+    def take_turn(self, point: Point, unusual_signs: Iterable[str], is_urgent: bool = False) -> bool:
         """Return whether the recovery from this point's image is to be recorded."""
-        if point.recording_file or point.is_posix or len(self.waiting) >= _WAITING_MAX:
+        reasons = {"first", *unusual_signs}
+        limit = _WAITING_MAX_IF_URGENT if is_urgent and reasons <= self._reasons else _WAITING_MAX
+        if point.recording_file or point.is_posix or len(self.waiting) >= limit:
             return False
         if self._recording.has_mapped_writes and not point.is_power_cut:
             return False
-        reasons = {"first", *unusual_signs}
         interrupted = list_interrupted_maintenance(self._history, point.time_ns - self._recording.zero_ns)
         if interrupted or point.keep is Keep.TORN:
             reasons.add(point.place)

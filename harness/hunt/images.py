@@ -100,6 +100,17 @@ class ImageShare:
         """Return whether the next recording is so long that it should begin before other trials."""
         return bool(self._outages) and not self._backlog_turns
 
+    def is_overdue(self) -> bool:
+        """Return whether lost recordings have left the hunt without images, or risky places wait in vain."""
+        results, running = self._list_results(), sum(one.state == "running" for one in self.list_trials())
+        if not results or self._record.has_untried_cells():
+            return False
+        if not any(one.places or one.obstacle for one in results):
+            return len(results) <= _FUTILE_TRIALS and running < 2  # the other one may be lost too
+        tried = {place for one in results for place in (*one.risky_checked, *one.risky_earlier)}
+        is_productive = results[-1].checked_places > 0
+        return not running and is_productive and any({*one.risky_untried} - tried for one in results)
+
     def has_untried_recording(self) -> bool:
         """Return whether a recording may begin that is the first, or the first with a service's outage."""
         return (self._lacks_backlog() or not self._has_drawn) and self.may_record()

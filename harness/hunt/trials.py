@@ -127,7 +127,8 @@ def generate_trials(
             goals.append(Goal(AIMED, _PLACES, places.draw_trial, places.has_fresh_places()))
         if images and settings == "some" and images.may_record(has_files=experience.has_files):
             # One that has lost its turn, as for lack of time, must leave room for other trials.
-            is_urgent = images.is_urgent() and (number, CRASH_IMAGES.name) not in lost_turns
+            is_due = images.is_urgent() or images.is_overdue()
+            is_urgent = is_due and (number, CRASH_IMAGES.name) not in lost_turns
             pace = _URGENT if is_urgent else _IMAGES
             goals.append(Goal(CRASH_IMAGES.name, pace, partial(images.draw_trial, places)))
         if late_faults := list_late_faults(usable):

@@ -11,6 +11,7 @@ from typing import Self
 import msgspec
 
 from splitbrain.harness import store
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.store import night
 from splitbrain.harness.store.needed_share import SHARING_IN_VAIN, find_needed_share
 from splitbrain.harness.store.night import NightRecord, RunRecord
@@ -32,6 +33,8 @@ class TrialContext(msgspec.Struct, kw_only=True):
     known_losses: dict[str, int] = {}
     """The most writes that a trial has lost with each of the symptoms."""
     has_untried_cells: bool = False
+    newest_recording: int | None = None
+    """The seed of the latest running trial that the hunt has drawn for its crash images."""
     log_findings: dict[str, int] = {}
     """How many trials had each error in their logs."""
     findings: dict[str, int] = {}
@@ -64,8 +67,7 @@ class TrialContext(msgspec.Struct, kw_only=True):
                 known_causes |= {*run.trial.causes} - foreign
                 symptoms |= {*run.trial.symptoms} - foreign
                 losses |= Counter({key: lost for key, lost in run.trial.losses.items() if key not in foreign})
-        planned = record.hunt.checklist.cells if record.hunt and record.hunt.checklist else []
-        begun = {entry.cell for entry in record.entries}
+        running = (entry for entry in reversed(record.entries) if entry.state == "running")
         return cls(
             known_causes=sorted(known_causes),
             events=record.hunt.events if record.hunt else {},
@@ -73,7 +75,8 @@ class TrialContext(msgspec.Struct, kw_only=True):
             known_symptoms=sorted(symptoms),
             known_signs=sorted({one.images.sign for one in trials if one.images and one.images.sign}),
             known_losses=dict(losses),
-            has_untried_cells=any(not one.reason and one.cell not in begun for one in planned),
+            has_untried_cells=record.has_untried_cells(),
+            newest_recording=next((one.seed for one in running if CRASH_IMAGES.name in one.plan_names), None),
             log_findings=dict(Counter(error.name for one in trials for error in one.log_findings)),
             findings=dict(Counter(title for one in trials for title in one.findings)),
             has_started_system=record.has_started_system(),
@@ -98,6 +101,11 @@ class TrialContext(msgspec.Struct, kw_only=True):
                     record.rename_crashes(run)
                 return self.from_record(record, self.night, before, workload=self.workload)
         return self
+
+    def may_prolong_images(self, seed: int) -> bool:
+        """Return whether a recording may outlast its duration. Two such would keep all other trials out."""
+        latest = self.read_latest()
+        return not latest.has_untried_cells and latest.newest_recording in (None, seed)
 
     def read_known_failures(self) -> list[str]:
         latest = self.read_latest()

@@ -171,7 +171,7 @@ class TrialRuns(EntryRuns):
             images = read_plan(self.entry).images
             # A duration is the user's, unless the hunt has drawn the plan.
             if images and (self.entry.plan_names or not images.duration) and not self.entry.trial_runs:
-                supervisor.may_prolong_images = lambda: not self.context.read_latest().has_untried_cells
+                supervisor.may_prolong_images = lambda: self.context.may_prolong_images(self.entry.seed)
         return supervisor
 
     def _adapt_test(self, test: Test, record: TestRecord) -> Test:

@@ -486,6 +486,12 @@ class NightRecord(msgspec.Struct, kw_only=True):
         """Return the `fallback` of the hunt, or else of each entry."""
         return [self.hunt.fallback] if self.hunt else [entry.fallback for entry in self.entries]
 
+    def has_untried_cells(self) -> bool:
+        """Return whether a possible cell of the hunt's checklist has had no trial."""
+        planned = self.hunt.checklist.cells if self.hunt and self.hunt.checklist else []
+        begun = {entry.cell for entry in self.entries}
+        return any(not one.reason and one.cell not in begun for one in planned)
+
     def has_started_system(self) -> bool:
         """Return whether the set-up of any trial has succeeded."""
         return any(entry.outcome not in (None, "setup failed") for entry in self.entries)

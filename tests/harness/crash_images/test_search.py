@@ -26,6 +26,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems.described.forms import KnownForms, compute_form
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.disk import journal
+from splitbrain.harness.worlds.disk.writeback import Keep
 from splitbrain.workloads.ids import UniqueIdsWorkload
 
 
@@ -66,6 +67,16 @@ def test_a_torn_write_goes_first_and_its_recovery_is_recorded(tmp_path):
         assert torn.place == "power:write log, torn"
         second = SecondCrashes(recording, Tally(), is_hunt=True)
         assert second.take_turn(other, ()) and second.take_turn(torn, ())
+
+
+def test_urgent_places_are_not_slowed_down_by_recoveries_that_would_only_wait(tmp_path):
+    second = SecondCrashes(record_writes(tmp_path, []), Tally(), is_hunt=True)
+    torn = [Point("n1", 1, True, place, forced_keep=Keep.TORN) for place in "abc"]
+    assert second.take_turn(torn[0], (), is_urgent=True)
+    second.waiting += [Point("n1", 1)] * 6
+    assert not second.take_turn(torn[1], (), is_urgent=True)
+    assert second.take_turn(torn[1], ["warning:new"], is_urgent=True)
+    assert second.take_turn(torn[2], ())
 
 
 def test_second_crashes_get_half_of_the_thorough_checks_and_each_new_place_gets_some_check(tmp_path):

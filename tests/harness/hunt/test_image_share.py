@@ -83,6 +83,44 @@ def test_recordings_do_not_pile_up(space):
     assert turns == [False, False, True]
 
 
+COVERED = ImageStatistics(places=9, checked_places=2, risky_checked=[1, 2])
+UNCOVERED = ImageStatistics(places=9, checked_places=1, risky_checked=[1], risky_untried=[2])
+RUNNING = "running"
+
+
+def build_record(space, *recordings):
+    """Each recording is RUNNING, or has ended with these statistics, or with None if its run has failed."""
+    record = session.create_hunt_record(space, 600, 1, None)
+    for seed, found in enumerate(recordings):
+        record.entries.append(entry := make_entry(COVERED))
+        entry.seed, entry.state = seed, RUNNING if found is RUNNING else "done"
+        entry.runs = [] if found is RUNNING else make_entry(found).runs
+    return record
+
+
+@pytest.mark.parametrize(
+    ("recordings", "is_overdue"),
+    [
+        ([RUNNING], False),
+        ([None, RUNNING], True),
+        ([None, RUNNING, RUNNING], False),
+        ([None] * 4, False),
+        ([ImageStatistics(obstacle="no files")], False),
+        ([UNCOVERED], True),
+        ([UNCOVERED, RUNNING], False),
+        ([UNCOVERED, COVERED], False),
+        ([UNCOVERED, None], False),
+    ],
+)
+def test_a_recording_is_overdue_after_a_lost_one_or_while_risky_places_wait(space, recordings, is_overdue):
+    assert images.ImageShare(space, build_record(space, *recordings)).is_overdue() == is_overdue
+
+
+def test_only_the_newest_recording_outlasts_its_duration(space):
+    context = TrialContext.from_record(build_record(space, RUNNING, RUNNING, COVERED), "")
+    assert [context.may_prolong_images(seed) for seed in (0, 1)] == [False, True]
+
+
 def test_a_hunt_says_why_it_has_no_images(space):
     share = hunt(space, lambda workload: ImageStatistics(obstacle="no files"))
     assert (len(share.list_trials()), share.explain_absence()) == (3, {"crash-images": "no files"})
