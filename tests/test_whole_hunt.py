@@ -12,5 +12,6 @@ def test_a_place_counts_once_and_only_if_it_was_hit():
         "kill:write db, then sync db": PlaceRecord(tries={"quick": 3, "thorough": 0}),
         "power:write db, then sync db": PlaceRecord(tries={"quick": 0, "thorough": 1}),
         "warning:no peers": PlaceRecord(tries={"thorough": 1}),
+        "turn:power:write db": PlaceRecord(tries={"thorough": 1}),
     }
     assert [*count_places([PlaceTable(places=rows)] * 2).values()] == [3, 1, 1, 1, 0]
