@@ -10,7 +10,7 @@ Rules
 4. The image of a kill may lack pages of mapped files, and no later check could tell whether that mattered.
    Its recovery is not recorded.
 5. Second crashes without a sign get at most half of the thorough checks while first ones are left, and a
-   quarter while those are urgent.
+   quarter while those are urgent. At most every third of those is recorded then, except for a new sign.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ _SHARE, _HUNT_SHARE = 0.4, 0.125
 _PLACES_PER_RECORDING = 2
 _WAITING_MAX = 24
 """No recovery is recorded while so many points wait, because each keeps its files."""
-_WAITING_MAX_IF_URGENT = 6
-"""The same beside urgent first crashes, which leave the others few checks. A recorded check is slower."""
+_URGENT_GAP = 2
+"""How many checks of urgent places follow a recorded one without a recording, which would slow them down."""
 
 
 def list_second_points(recovery: Recording, file: Path) -> list[Point]:
@@ -64,22 +64,26 @@ class SecondCrashes:
         self._random = Random(f"{recording.record.seed}/second crashes")
         self._earlier, self._tries = earlier.thorough, Counter[str]()
         self._reasons: set[str] = set()
-        self._taken = 0
+        self._taken = self._gap = 0
 
     def take_turn(self, point: Point, unusual_signs: Iterable[str], is_urgent: bool = False) -> bool:
         """Return whether the recovery from this point's image is to be recorded."""
-        reasons = {"first", *unusual_signs}
-        limit = _WAITING_MAX_IF_URGENT if is_urgent and reasons <= self._reasons else _WAITING_MAX
-        if point.recording_file or point.is_posix or len(self.waiting) >= limit:
+        if point.recording_file or point.is_posix or len(self.waiting) >= _WAITING_MAX:
             return False
         if self._recording.has_mapped_writes and not point.is_power_cut:
+            return False
+        reasons = {"first", *unusual_signs}
+        self._gap -= 1
+        if is_urgent and self._gap >= 0 and reasons <= self._reasons:
             return False
         interrupted = list_interrupted_maintenance(self._history, point.time_ns - self._recording.zero_ns)
         if interrupted or point.keep is Keep.TORN:
             reasons.add(point.place)
         is_new = not reasons <= self._reasons
         self._reasons |= reasons
-        return is_new or (not self.waiting and self._random.random() < self._share)
+        if is_recorded := is_new or (not self.waiting and self._random.random() < self._share):
+            self._gap = _URGENT_GAP
+        return is_recorded
 
     def take_point(self, first_crashes: float) -> Point | None:
         """Return the next point for a thorough check, unless second crashes have had their half."""

@@ -71,12 +71,10 @@ def test_a_torn_write_goes_first_and_its_recovery_is_recorded(tmp_path):
 
 def test_urgent_places_are_not_slowed_down_by_recoveries_that_would_only_wait(tmp_path):
     second = SecondCrashes(record_writes(tmp_path, []), Tally(), is_hunt=True)
-    torn = [Point("n1", 1, True, place, forced_keep=Keep.TORN) for place in "abc"]
-    assert second.take_turn(torn[0], (), is_urgent=True)
-    second.waiting += [Point("n1", 1)] * 6
-    assert not second.take_turn(torn[1], (), is_urgent=True)
-    assert second.take_turn(torn[1], ["warning:new"], is_urgent=True)
-    assert second.take_turn(torn[2], ())
+    torn = (Point("n1", 1, True, place, forced_keep=Keep.TORN) for place in "abcdef")
+    assert [second.take_turn(next(torn), (), is_urgent=True) for _ in range(4)] == [True, False, False, True]
+    assert second.take_turn(next(torn), ["warning:new"], is_urgent=True)
+    assert second.take_turn(next(torn), ())
 
 
 def test_second_crashes_get_half_of_the_thorough_checks_and_each_new_place_gets_some_check(tmp_path):
