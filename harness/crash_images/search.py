@@ -106,7 +106,8 @@ class ImageSearch:
         """The places at which a thorough check has judged the data."""
         self.read_known_losses: Callable[[], Mapping[str, int]] = dict
         """Returns the latest `Triage.known_losses`."""
-        self._blind_checks = 0
+        self._useful_checks = 0
+        """The checks that could show a new failure, minus those without a verdict or with a known one."""
         self._may_prolong: Callable[[], bool] | None = None
         self._is_prolonged = False
         self._main_seconds = (recording.end_ns - recording.zero_ns) / 1e9
@@ -291,7 +292,7 @@ class ImageSearch:
         """
         usual = self._control_seconds if math.isfinite(self._control_seconds) else 0.0
         has_time = time.monotonic() + max(usual, _TRIAGE_SECONDS) < self.triage.deadline
-        is_useful = not self.triage.confirmed and self._blind_checks <= len(self.checked_places)
+        is_useful = not self.triage.confirmed and self._useful_checks >= 0
         has_work = self._is_last_recording() or self.agenda.has_urgent_place()
         return self._is_prolonged and has_time and is_useful and has_work
 
@@ -413,8 +414,9 @@ class ImageSearch:
                 self._keep_logged_errors(check.point, seen)
             if check.role == "first" and seen.has_judged_data():
                 self.checked_places.add(check.point.place)
+                self._useful_checks += -1 if self.triage.known.intersection(seen.symptoms) else 1
             elif check.role == "first":
-                self._blind_checks += 1
+                self._useful_checks -= 1
                 self.agenda.give_back(check.point.place)
             self.triage.learn(check, seen._replace(error=str(error)))
         for finding in self.triage.portability_findings[:1]:

@@ -31,6 +31,7 @@ from splitbrain.harness.hunt.places import AIMED, PlaceSearch
 from splitbrain.harness.hunt.space import TrialSpace, fill_in_options
 from splitbrain.harness.night.plan import PlanError, Trial
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.night import EntryRecord, ImageStatistics, NightRecord
 from splitbrain.harness.store.places import Route
 from splitbrain.harness.test import get_traits
@@ -52,6 +53,8 @@ _OPERATIONS_MAX = 4
 _OPERATION_ROUNDS = 4
 _ALL_SETTINGS_CHANCE = 3 / 4
 """Most settings lower a threshold, and so add writes that a short run would lack."""
+_FAILING_WEIGHT = 1 / 16
+"""That of a workload that fails without faults. Most of its images would only repeat that failure."""
 _FUTILE_TRIALS = 3
 _REFUSALS_MAX = 3
 _TRIALS_PER_RECORDING = 3
@@ -235,12 +238,19 @@ class ImageShare:
             for found in (run.trial.images for run in entry.runs if run.trial and run.trial.images):
                 places[entry.workload] = max(places.get(entry.workload, 1), found.places)
         most = max(places.values(), default=1)
+        failing = {
+            entry.workload
+            for entry in self._record.entries
+            if any(run.role == "control" and run.outcome in FAILED for run in entry.runs)
+        }
 
         def compute_rank(name: str) -> tuple[bool, float, float]:
             traits = get_traits(assembly.find_workload(name))
             weight = math.sqrt(places.get(name, most)) * (4 if "lost write" in traits.detects else 1)
             if subject == MAINTENANCE.name and traits.removes_data:
                 weight *= 6 if traits.writes_steadily else 3
+            if name in failing:
+                weight *= _FAILING_WEIGHT
             return traits.needs_true_clocks, (counts[name] + 0.5) / weight, random.random()
 
         return min(space.workloads, key=compute_rank)

@@ -23,6 +23,7 @@ from splitbrain.harness.judge.resumed import UNREAD, has_read_earlier_data
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import ProblemRecord, places
 from splitbrain.harness.store.night import ImageStatistics
+from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind
@@ -185,6 +186,15 @@ def test_a_hunt_prolongs_a_recording_for_its_best_places(search, is_prolonged, i
         finish(search, job, build_results(""))
         job = search._choose_job([])
     assert len(search.checked_places) == checks
+
+
+def test_a_recording_that_only_repeats_a_known_failure_is_not_prolonged(search):
+    job, results = search._choose_job([]), build_results("lost")
+    search.triage.known.update(list_keys(results))
+    search._deadline = search._quick_deadline = -math.inf
+    search._is_prolonged = True
+    finish(search, job, results)
+    assert search.agenda.has_urgent_place() and search._choose_job([]) is None
 
 
 def test_the_coverage_of_a_hunt_counts_each_place_once():

@@ -73,6 +73,15 @@ def test_a_system_with_few_workloads_records_them_all(space):
     assert (names[0], sorted({*names})) == ("set", space.workloads)
 
 
+@pytest.mark.parametrize(("control", "is_first"), [("valid", True), ("invalid", False)])
+def test_a_workload_that_fails_without_faults_is_recorded_later(space, control, is_first):
+    record = session.create_hunt_record(space, 600, 1, None)
+    record.entries.append(make_entry(None, "lifecycle", "invalid"))
+    record.entries[0].runs.append(RunRecord(role="control", outcome=control))
+    trial = images.ImageShare(space, record).draw_trial(None, space, 1, "some", TrialStatistics())
+    assert (trial.entry.workload == "lifecycle") == is_first
+
+
 def test_recordings_do_not_pile_up(space):
     record = session.create_hunt_record(space, 600, 1, None)
     record.entries += [make_entry(ImageStatistics()), make_entry(None), make_entry(None)]
