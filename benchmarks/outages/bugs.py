@@ -95,7 +95,8 @@ BUGS = (
         requirements=("celery==5.3.6", "redis==5.0.8"),
         keys=("not-empty:waiting",),
         service="redis",
-        faults=_STOPS,
+        # If Redis vanishes silently, the fixed release hangs too: `Channel.close` waits for its BRPOP.
+        faults=("kill", "terminate"),
         nemesis="kill:redis[start=2 duration=10]",
         seconds=25,
         rate=15,  # the bug waits for a garbage collection
