@@ -3,8 +3,8 @@
 Rules
 -----
 1. An acknowledgement must have all fields of one that the set-up learned, at any depth, and no new word in a
-   text, status or message. Numbers, IDs, times and the usual words for a success do not count. The form of a
-   redirect is that of its target.
+   text, status or message. Numbers, IDs, times and the usual words for a success do not count. A field with a
+   single value must not become a list or an object. The form of a redirect is that of its target.
 2. An empty result (a missing key, an empty queue, a failed comparison) may look like an error, and an error
    like an empty result. So the set-up asks for empty results, and later ones must have no new trait.
 3. A field reports an error for certain if it is at the top, on the way to the value, or in a response without
@@ -42,6 +42,8 @@ _MESSAGE_FIELDS = ("message", "msg", "reason", "detail")
 _FLAG_FIELDS = ("ok", "success")
 _VARIABLE_WORD = re.compile(r"\S*[0-9]\S*|\b(?:null|nil|None)\b")
 _EMPTY, _NEGATIVE = "(empty)", "(negative)"
+_SINGLE = "="
+"""After a path in `Form.fields`, the mark that its content is neither a list nor an object."""
 _DEPTH_MAX = 16
 _ITEMS_MAX = 100
 """How many items of each list are examined."""
@@ -143,7 +145,7 @@ class _FieldWalk:
         for name, content in islice(body.items(), _TRAITS_MAX):
             place = prefix + ("#" if name == self._key else mask_variables(name).lower())
             if name != self._key and (content or type(content) in (int, float)):
-                self._fields.add(place)
+                self._fields.update([place] if isinstance(content, dict | list) else [place, place + _SINGLE])
             is_status = _STATUS_FIELD.fullmatch(name) or name.lower() in _MESSAGE_FIELDS
             if path and name == path[0]:
                 if path[1:]:
@@ -253,7 +255,7 @@ class KnownForms:
         if known.has_fields_of(form) and len(new) <= free_words:
             return None
         fields = (form.fields or frozenset()).difference(*filter(None, known.fields))
-        return new | {one.rpartition(".")[2] for one in fields}
+        return new | {one.rpartition(".")[2] for one in fields if not one.endswith(_SINGLE)}
 
     def learn_empty_result(self, place: str, samples: Sequence[Form]) -> None:
         """Learn an empty result from several responses, some of which may be errors."""

@@ -153,6 +153,7 @@ def test_harmless_variation_is_believed(after_set_up, acknowledge):
         ('{"id": 1}', '{"wait": 3}', UNFAMILIAR, 'fail = "200 wait"'),
         ('{"status": "fine"}', '{"status": "frozen"}', UNFAMILIAR, 'fail = "200 frozen"'),
         ('{"id": 1, "kept": true}', '{"id": 1, "kept": false}', UNFAMILIAR, "ok = "),
+        ('{"RPUSH": 1}', '{"RPUSH": [false, "LOADING the dataset"]}', UNFAMILIAR, "ok = "),
         ('{"a": {"b": {"id": 1}}}', '{"a": {"b": null}}', UNFAMILIAR, "ok = "),
         (
             '{"a": {"id": 1, "state": "open"}}',
