@@ -12,6 +12,7 @@ from splitbrain.harness.index.cell_words import describe_damage, describe_servic
 from splitbrain.harness.index.failures import describe_run_without_verdict
 from splitbrain.harness.index.hunt_doubts import explain_missing_verdict
 from splitbrain.harness.judge.cells import CellStatus, judge_cell
+from splitbrain.harness.judge.doubts import SATURATION
 from splitbrain.harness.report.formatting import Tone, pluralize
 from splitbrain.harness.store.checklist import Cell, PlannedCell
 from splitbrain.harness.store.failure_kinds import NOT_RECOVERED
@@ -126,7 +127,7 @@ class ChecklistTable:
         if any(impact.unsupervised for impact in impacts):
             yield _UNSUPERVISED, "only the test did; add `restart: unless-stopped`"
         if any(impact.has_kept_disks for impact in impacts):
-            yield _KEPT_DISKS, "the disks kept all unsynced data; the cell's report says why"
+            yield _KEPT_DISKS, "the disks kept all unsynced data, as on Compose or without /dev/fuse"
 
 
 def build_checklist_table(record: NightRecord) -> ChecklistTable | None:
@@ -179,6 +180,8 @@ def _describe_run(run: RunRecord, judged: CellStatus) -> tuple[Status, str]:
     impact = trial.impact or Impact()
     if judged == "missed":
         return "not tested", impact.miss or describe_run_without_verdict(run) or "the fault hit nothing"
+    if judged == "no verdict" and not impact.has_returned and SATURATION.code in trial.problems:
+        return judged, f"{describe_service(impact)}, but the processors were saturated; run it again alone"
     if judged == "no verdict":
         return judged, explain_missing_verdict(run)
     status: Status = judged

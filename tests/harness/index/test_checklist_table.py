@@ -170,3 +170,11 @@ def test_a_power_cut_without_faulty_disks_is_no_pass_for_durability():
     )
     assert table.cells[0].text == "no outage; lost writes not tested"
     assert "lost writes not tested" in dict(table.explain_terms())
+
+
+@pytest.mark.parametrize("has_returned", [False, True])
+def test_saturation_does_not_hide_that_a_service_never_returned(has_returned):
+    entry = build_trial("unknown", "kill db", cell=("db", "crash"), impact=Impact(has_returned=has_returned))
+    entry.runs[0].trial.problems = ["saturated"]
+    [cell] = build_checklist_table(build_hunt(entry)).cells
+    assert (cell.status, cell.text.startswith("service did not return")) == ("no verdict", not has_returned)
