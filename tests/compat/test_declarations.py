@@ -70,6 +70,14 @@ def test_a_renamed_adapter_behaves_like_the_original(name, define):
         assert describe_run(renamed, *run) == describe_run(name, *run), run
 
 
+def test_a_subclass_that_starts_postgresql_itself_may_have_a_failover(define):
+    system = registry.create_system("postgres")
+    own = registry.create_system(define(type(system), start=lambda *arguments: None))
+    options = SweepPlan(workloads=(), system="postgres").build_system_options(["n1", "n2", "n3"])
+    assert system.get_availability_promise(options, "set").without == ()
+    assert own.get_availability_promise(options, "set") is None
+
+
 def test_only_an_adapter_with_features_gets_their_setting(define):
     workload = define(Register, features=frozenset({"acl"}))
     for system, features in (("proconsul", "acl"), ("memory", "")):

@@ -123,8 +123,9 @@ class Postgres(System):
     ports: Sequence[int] = (postgres_login.PORT,)
 
     def get_availability_promise(self, options: Options, workload: str) -> AvailabilityPromise | None:
-        """Declare that the standbys never take over. A subclass may add a failover."""
-        return AvailabilityPromise(without=()) if type(self) is Postgres and options.nodes[1:] else None
+        """Declare that the standbys never take over. A subclass with its own `start` may add a failover."""
+        is_own = type(self).start is Postgres.start
+        return AvailabilityPromise(without=()) if is_own and options.nodes[1:] else None
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         level = get_setting(options, "isolation")
