@@ -3,81 +3,36 @@
 import math
 import time
 from collections import Counter
-from contextlib import nullcontext
-from functools import partial
 from random import Random
 from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.crash_images.agenda import Agenda
 from splitbrain.harness.crash_images.history import cut_history
 from splitbrain.harness.crash_images.points import Points
-from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.risk import Risk
 from splitbrain.harness.crash_images.search import ImageSearch
 from splitbrain.harness.crash_images.triage import Tally
-from splitbrain.harness.crash_images.turns import PlaceMemory
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.judge.resumed import UNREAD, has_read_earlier_data
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import ProblemRecord, places
 from splitbrain.harness.store.night import ImageStatistics
 from splitbrain.harness.store.signatures import list_keys
-from splitbrain.harness.systems.options import Roles
-from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind
-from tests.harness.crash_images.test_triage import build_results
-
-ZERO_NS = 100
-RECORD = SimpleNamespace(nodes=["n1"], roles=Roles(), seed=1, system="store")
-
-
-def write(path, size=100, offset=0):
-    return Kind.WRITE, offset, path, bytes(size)
-
-
-def replace(path, to):
-    return Kind.RENAME, 1, path, to.encode()
-
-
-def remove(path):
-    return Kind.REMOVE, 0, path, b""
-
-
-def empty(path):
-    return Kind.RESIZE, 0, path, b""
-
-
-def record(directory, changes, setup=()):
-    (directory / "nodes/n1").mkdir(parents=True)
-    (directory / "history.jsonl").touch()
-    timed = [*enumerate(setup, 1), *enumerate(changes, ZERO_NS + 1)]
-    encoded = (journal.encode(kind, at, 2, *rest) for at, (kind, *rest) in timed)
-    (directory / "nodes/n1" / journal.FILE).write_bytes(b"".join(encoded))
-    return Recording(directory, RECORD, ZERO_NS, 10_000, crashes=("kill",))
-
-
-def open_agenda(recording, checks=None, seed=0):
-    checks = Counter() if checks is None else checks
-    return Agenda(Points(recording, Random(seed)), checks, partial(nullcontext, checks))
-
-
-def take_places(agenda, count):
-    return [agenda.take_point(()).place.removeprefix("kill:") for _ in range(count)]
-
-
-COMPACTION = [
-    write("log"),
-    write("log", offset=100),
-    write("new", 200),
-    replace("new", "table"),
-    remove("log"),
-    write("journal"),
-    empty("unused"),
-    remove("unused"),
-    remove("lock"),
-]
+from tests.harness.crash_images.builders import (
+    COMPACTION,
+    ZERO_NS,
+    build_results,
+    empty,
+    open_agenda,
+    open_shared_agenda,
+    record,
+    remove,
+    replace,
+    take_places,
+    write,
+)
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -124,11 +79,6 @@ def test_every_place_gets_its_turn_over_several_runs(tmp_path):
     recording, checks = record(tmp_path, COMPACTION), Counter()
     taken = [place for run in range(4) for place in take_places(open_agenda(recording, checks, run), 2)]
     assert len({*taken}) == len(Points(recording, Random(0)).places) == 8
-
-
-def open_shared_agenda(recording, root, warnings, shared=None):
-    table = PlaceMemory(root, RECORD, warnings.append, shared)
-    return Agenda(Points(recording, Random(0)), table.earlier.thorough.copy(), table.edit_checks)
 
 
 def test_searches_that_run_at_once_check_different_places(tmp_path):

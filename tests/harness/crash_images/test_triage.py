@@ -12,31 +12,14 @@ from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.signs import Signs
 from splitbrain.harness.crash_images.triage import Check, Observation, Tally, Triage
 from splitbrain.harness.faults.plan_text import parse_plan
-from splitbrain.harness.history import History
 from splitbrain.harness.night.causes import put_cause_first
-from splitbrain.harness.run.checking import check_history_and_decide_outcome, decide_outcome
-from splitbrain.harness.store import ProblemRecord
 from splitbrain.harness.store.records import FailureRecord
 from splitbrain.harness.verdict import Evidence, Verdict
 from splitbrain.harness.worlds.disk.cuts import Loss
 from splitbrain.harness.worlds.disk.journal import Kind
+from tests.harness.crash_images.builders import build_results
 
 KEY, SUM, USUAL = "warning:no key", "warning:bad sum", "warning:no peers"
-PROBLEMS = {
-    "lost": ProblemRecord(kind="violation", message="lost", code="anomaly", detail="Lost write"),
-    "stale": ProblemRecord(kind="violation", message="stale", code="anomaly", detail="Stale read"),
-    "hang": ProblemRecord(kind="recovery", message="hang"),
-    "exit": ProblemRecord(kind="crash", message="exit", status="status"),
-    "unknown": ProblemRecord(kind="harness", message="unknown"),
-}
-
-
-def build_results(names):
-    problems = [PROBLEMS[name] for name in names.split()]
-    results = check_history_and_decide_outcome(History([]), (), problems)
-    results.verdicts = [Verdict(checker="own", valid="valid", summary="")]
-    results.outcome, _ = decide_outcome(results.verdicts, results.problems, safety_only=False)
-    return results
 
 
 def examine(failing, signs_by_time, known=(), first=None, restart="", **fields):

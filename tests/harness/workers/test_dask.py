@@ -25,8 +25,8 @@ from splitbrain.harness.store import list_runs
 from splitbrain.harness.store import night as record
 from splitbrain.harness.workers import dask
 from splitbrain.harness.workers.pool import JobGroup, Stall
-from tests.harness.crash_images.test_agenda import COMPACTION, open_shared_agenda, take_places
-from tests.harness.crash_images.test_agenda import record as record_changes
+from tests.harness.crash_images.builders import COMPACTION, open_shared_agenda, take_places
+from tests.harness.crash_images.builders import record as record_changes
 from tests.harness.workers.jobs import ReportPid
 from tests.support.night_command import begin, last, plan
 
