@@ -11,7 +11,8 @@ experience  what earlier trials mean for a draw
 places      learns the places that trials reach, and chooses those at which the next trial aims
 requests    the trials with faults at requests
 images      the trials that record crash images
-session     runs the trials and shows their progress
+session     runs the trials
+progress    prints their progress
 nightly     the hunts of a night's plan
 obstacles   when a hunt stops because its trials do not start
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from splitbrain.harness import index, limits, report, store
+from splitbrain.harness import index, report, store
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.execution.warmup import CheckerWarmUpProcess
 from splitbrain.harness.faults.kinds import KINDS
@@ -17,6 +17,7 @@ from splitbrain.harness.hunt.checklist import Checklist, create_checklist_record
 from splitbrain.harness.hunt.images import ImageShare
 from splitbrain.harness.hunt.obstacles import StartFailureDetector
 from splitbrain.harness.hunt.places import PlaceSearch, drop_places
+from splitbrain.harness.hunt.progress import ProgressPrinter
 from splitbrain.harness.hunt.space import TrialSpace
 from splitbrain.harness.index import hunt as result
 from splitbrain.harness.index.failures import FailureGroup
@@ -94,7 +95,7 @@ def run_hunt(
             stack.enter_context(closing(CheckerWarmUpProcess(space.workloads)))
         places = PlaceSearch(space, record, root, print_line)
         drawn = trials.generate_trials(space, record, places, images) if hunt.has_search else None
-        progress = _ProgressPrinter(record, print_line)
+        progress = ProgressPrinter(record, print_line)
         scheduler = Scheduler(
             writer,
             root,
@@ -102,6 +103,7 @@ def run_hunt(
             drawn=drawn,
             agenda=checklist,
             on_change=progress.print_new_verdicts,
+            on_wait=progress.end_silence,
             began=began,
         )
         budget = result.format_duration(scheduler.compute_remaining_seconds())
@@ -192,34 +194,3 @@ def format_hunt_summary(record: NightRecord, root: Path) -> Sequence[str]:
     flags = stored.suggest_trust_flag(root, record.hunt.options if record.hunt else [])
     headline, *rest = result.format_summary(result.summarize(record), root, flags)
     return ["", headline, *format_fallback_notices(record.list_fallbacks()), *rest, ""]
-
-
-class _ProgressPrinter:
-    """A printer of a hunt's progress. It prints a line for each run as soon as the run has a verdict."""
-
-    def __init__(self, record: NightRecord, print_line: Callable[[str], None]) -> None:
-        self._record = record
-        self._say = print_line
-        self._shown = {number: len(entry.runs) for number, entry in enumerate(record.entries)}
-        self._waiting: set[int] = set()
-
-    def print_new_verdicts(self, trial_index: int) -> None:
-        entry = self._record.entries[trial_index]
-        if trial_index == 0 and entry.state == "running":  # the other trials would repeat its set-up's errors
-            for line in entry.reason.splitlines():
-                self._say(line)
-        for position in range(self._shown.get(trial_index, 0), len(entry.runs)):
-            run = entry.runs[position]
-            if run.missing and run.seconds is None and trial_index not in self._waiting:
-                self._waiting.add(trial_index)
-                self._say(
-                    f"The budget is over, but trial {trial_index + 1} finishes its wait, for up to "
-                    f"{limits.WAIT.value} s (--limit={limits.WAIT.name}=SECONDS). {run.missing}"
-                )
-            if run.trial is None:
-                continue
-            is_last = entry.state == "running" and run is entry.runs[-1]
-            if run.outcome == "setup failed" and run.role != "failed start" and is_last:
-                return  # the worker has yet to decide whether it tries again
-            self._say(result.format_run_line(self._record, trial_index, run))
-            self._shown[trial_index] = position + 1

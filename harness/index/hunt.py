@@ -191,7 +191,7 @@ class HuntSummary:
             gaps.append(f"Not tried: {untried}.")
         if self.untried_pairs and not self.checklist:
             gaps.append(f"Not tried on one service alone: {_join_first(self.untried_pairs)}.")
-        if not self.red_failures and (coverage := describe_image_coverage(self.images)):
+        if not self.red_failures and (coverage := describe_image_coverage(self.images, self.seconds)):
             gaps.append(coverage)
         return [counts, *gaps]
 

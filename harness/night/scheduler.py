@@ -119,18 +119,20 @@ class Scheduler:
         drawn: Iterator[plan.Trial] | None = None,
         agenda: Agenda | None = None,
         on_change: Callable[[int], None] = lambda number: None,
+        on_wait: Callable[[float], None] = lambda spent_seconds: None,
         began: float | None = None,
     ) -> None:
         """Prepare to run the night whose record `writer` holds, in the store at `root`.
 
         For a hunt, `drawn` supplies the random trials. `on_change` is called with an entry's index whenever
-        that entry changes. `began` is when the command started, by `time.monotonic`.
+        that entry changes, and `on_wait` with the spent seconds before each wait for the workers. `began` is
+        when the command started, by `time.monotonic`.
         """
         self._drawn, self._agenda = drawn, agenda
         self._deferring: set[int] = set()
         """The trials whose worker leaves the reruns for later, until those begin."""
         self._confirming: set[int] = set()
-        self._on_change = on_change
+        self._on_change, self._on_wait = on_change, on_wait
         self.record = writer.record
         if writer.is_resumed and self.record.hunt is None:
             self.record.kept = read_kept_failures(entry.system for entry in self.record.entries)
@@ -175,6 +177,7 @@ class Scheduler:
         terminal: TextIO = sys.stdout
         try:
             while self._start_entries():
+                self._on_wait(self._compute_spent_seconds())
                 yield from self._process_updates()
             for entry in self.record.entries:
                 if entry.state == "planned":

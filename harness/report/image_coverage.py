@@ -9,8 +9,11 @@ from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.night import ImageStatistics
 
 
-def describe_image_coverage(searches: Sequence[ImageStatistics]) -> str:
-    """Return one line, or "" if no search has found a risky place."""
+def describe_image_coverage(searches: Sequence[ImageStatistics], elapsed_seconds: float = math.inf) -> str:
+    """Return one line, or "" if no search has found a risky place.
+
+    Searches run side by side, so together they have taken at most the `elapsed_seconds` of their hunt.
+    """
     checked = {place for search in searches for place in search.risky_checked}
     earlier = {place for search in searches for place in search.risky_earlier} - checked
     untried = {place for search in searches for place in search.risky_untried} - checked - earlier
@@ -20,6 +23,6 @@ def describe_image_coverage(searches: Sequence[ImageStatistics]) -> str:
     if earlier:
         text += f", and {len(earlier):,} in earlier runs"
     if untried and (places := sum(search.checked_places for search in searches)):
-        seconds = len(untried) * sum(search.seconds for search in searches) / places
+        seconds = len(untried) * min(elapsed_seconds, sum(search.seconds for search in searches)) / places
         text += f"; the other {len(untried):,} would take about {max(1, math.ceil(seconds / 60)):,} min"
     return f"{text}."

@@ -154,6 +154,7 @@ def test_the_coverage_of_a_hunt_counts_each_place_once():
         "Crash images: 3 of 8 risky places checked, and 1 in earlier runs; "
         "the other 4 would take about 3 min."
     )
+    assert describe_image_coverage([first, second], elapsed_seconds=90).endswith("about 2 min.")
     assert describe_image_coverage([ImageStatistics(places=4)]) == ""
 
 
