@@ -55,6 +55,7 @@ def _repeat(fault: str, start: float = 3.0) -> str:
 _KNOWN = {row.number: row for row in known.ROWS}
 _RECOVERY = {row.number: row for row in recovery.ROWS}
 _RESTART = "kill:one[start=8 every=15 duration=0.5]"
+_ENCRYPTED = ["--workload=lifecycle", "--setting=sync_interval=always", "--setting=jetstream.key=splitbrain"]
 
 SUBJECTS = (
     Subject(
@@ -68,7 +69,7 @@ SUBJECTS = (
         "etcd-compaction",
         _KNOWN[6].affected,
         _repeat("maintenance:compaction"),
-        ["--workload=revisions"],
+        ["--workload=revisions", "--setting=experimental-compaction-batch-limit=1"],
         [_from_row(_KNOWN[6])],
     ),
     Subject(
@@ -82,7 +83,7 @@ SUBJECTS = (
         "nats-streams",
         Release("nats", "2.15.3"),
         _RESTART,
-        ["--workload=lifecycle", "--setting=sync_interval=always", "--setting=jetstream.key=splitbrain"],
+        _ENCRYPTED,
         [  # docs/found describes them
             Bug("A stream vanishes after a kill during its update", logged="checksums do not match"),
             Bug("A kill in a stream's deletion leaves its directory", logged=r"Missing stream metafile"),
@@ -99,7 +100,7 @@ SUBJECTS = (
         "nats-purge",
         _RECOVERY[4].affected,
         _RESTART,
-        ["--workload=lifecycle", "--setting=sync_interval=always", "--setting=jetstream.key=splitbrain"],
+        [*_ENCRYPTED, "--seed=5"],  # the first seed with which the workload purges whole streams
         [_from_row(_RECOVERY[4], is_set_aside=True)],
     ),
     Subject(
