@@ -231,14 +231,22 @@ class Triage:
         self._failed_control: Failure | None = None
         self._background: set[str] = set()
         """The symptoms to look past, because any restart has them."""
+        self._control_losses: Mapping[str, int] = {}
+        """How many writes a failed control has lost with each of those."""
         self._forgotten: set[str] = set()
-        """Those among them that only images have. A live crash at a place can still show them."""
+        """The background's symptoms that only images have. A live crash at a place can still show them."""
 
     def is_full(self) -> bool:
         # If no restart leaves a cluster that serves, the images can show nothing else.
-        is_blind = any(one.symptom in self._background for one in self.confirmed)
+        is_blind = any(one.symptom in self._list_usual(one) for one in self.confirmed)
         is_late = bool(self.confirmed) and time.monotonic() > self.deadline
         return is_blind or is_late or len(self.confirmed) >= self._failures_max
+
+    def _list_usual(self, failure: Failure) -> set[str]:
+        """Return the symptoms of any restart, without those with which this failure has lost far more."""
+        losses = count_losses(failure.results)
+        usual = self._control_losses.items()
+        return self._background - {key for key, lost in usual if is_far_larger(losses.get(key, 0), lost)}
 
     def would_be_red(self, failure: Failure) -> bool:
         return not failure.is_posix_only or is_portability_required(self._recording.record.plan)
@@ -310,7 +318,8 @@ class Triage:
         """Return whether the failure would only end in the doubt that an earlier one has raised."""
         if self._may_need_memory(failure):
             return not _deserves_live_crash(failure, self.doubted)
-        return failure.symptom in self._tally.doubts and self._may_need_unseen_pages(failure)
+        is_doubted = failure.symptom in self._tally.doubts and self._may_need_unseen_pages(failure)
+        return is_doubted and not self._has_far_larger_loss(failure, self.doubted)
 
     def examine_failed_control(self) -> None:
         """Examine the failure that any restart has, unless the images have shown another."""
@@ -390,7 +399,7 @@ class Triage:
 
     def _choose_symptom(self, failure: Failure, shared: Collection[str] = ()) -> str:
         """Return the most telling symptom that neither the control nor the neighbor shares, or ""."""
-        names, foreign = self._list_names(), (self._background - self._forgotten).union(shared)
+        names, foreign = self._list_names(), (self._list_usual(failure) - self._forgotten).union(shared)
         own = (one for one in failure.list_red_keys() if one not in foreign)
         return min(
             own,
@@ -467,9 +476,7 @@ class Triage:
         elif check.role == "real restart":
             self._learn_real_restart(failure, seen)
         elif check.role == "earlier":
-            others = self._background | self._list_names() if self._background or failure.sign else set()
-            has_other_bug = seen.outcome == "invalid" and {*seen.symptoms} <= others - {failure.symptom}
-            failure.is_genuine = seen.has_recovered() or has_other_bug
+            failure.is_genuine = seen.has_recovered() or self._has_only_other_bugs(seen, failure)
             failure.earlier_tries += 1
         else:
             failure.repeats.results.append(seen.judge(failure.symptom))
@@ -478,6 +485,16 @@ class Triage:
         is_examined = failure in self.examined  # a live crash may just have confirmed it
         if failure and is_examined and failure.is_genuine and failure.repeats.attempts == REPEATS:
             self._conclude(failure)
+
+    def _has_only_other_bugs(self, seen: Observation, failure: Failure) -> bool:
+        """Return whether an earlier image has failed only in ways that do not explain the failure."""
+        if seen.results is None or seen.outcome != "invalid":
+            return False
+        others = self._background | self._list_names() if self._background or failure.sign else set()
+        earlier, own = (count_losses(one).get(failure.symptom, 0) for one in (seen.results, failure.results))
+        if not (earlier and failure.symptom in self._control_losses and is_far_larger(own, earlier)):
+            others -= {failure.symptom}
+        return {*seen.symptoms} <= others
 
     def _learn_first(self, point: Point, seen: Observation) -> None:
         tally = self._tally
@@ -605,6 +622,7 @@ class Triage:
     def _accept_failed_control(self, control: Failure, symptoms: Collection[str]) -> None:
         """Go on with the images, although any restart gives these symptoms."""
         self._are_images_sound, self._background, control.is_genuine = True, {*symptoms}, True
+        self._control_losses = count_losses(control.results)
         self._signs.refuted |= control.logged
         self._tally.outcomes[control.results.outcome] += 1
         if control.results.outcome != "invalid":
