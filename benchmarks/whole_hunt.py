@@ -37,7 +37,7 @@ from splitbrain.harness.worlds.file_calls import classify_file
 _SAMPLE_SECONDS = 2.0
 _FILE_PLACES = ("call", "kill", "power")
 """The kinds of place whose labels have the names of files."""
-_NO_PLACES = (*SIGNS, "posix", "turn")
+_NO_PLACES = (*SIGNS, "posix", "turn", "unjudged")
 """The other rows in the tables of crash images."""
 
 

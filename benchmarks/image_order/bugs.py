@@ -75,7 +75,7 @@ SUBJECTS = (
     Subject(
         "etcd-defragmentation",
         _RECOVERY[2].affected,
-        _repeat("maintenance:defragmentation"),
+        f"{_repeat('maintenance:compaction', start=2)},{_repeat('maintenance:defragmentation')}",
         ["--workload=lifecycle"],
         [_from_row(_RECOVERY[2], is_set_aside=True)],
     ),

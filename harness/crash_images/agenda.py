@@ -1,7 +1,8 @@
 """Hands out one recording's points for thorough checks, in agreement with all other searches of the store.
 
 A check counts from its start, so that a search beside this one takes another place. If the check cannot judge
-the data, its place is untried again. Its turn stays counted, so that such a place does not block the others.
+the data, its place is untried again. But every second such check counts for the order, so that a place that
+never gets a verdict does not block the others.
 """
 
 from __future__ import annotations
@@ -12,6 +13,9 @@ from contextlib import AbstractContextManager
 
 from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.risk import Rank, rank_place
+
+_UNJUDGED = "unjudged:"
+"""With a place, this is the label under which its checks without a verdict are counted."""
 
 EditChecks = Callable[[], AbstractContextManager[Counter[str]]]
 """Locks the shared counts of thorough checks, by place, turn and sign, and stores the caller's changes."""
@@ -56,7 +60,8 @@ class Agenda:
         """Undo the count of a place whose check has had no verdict on the data."""
         with self._edit_checks() as self.checks:
             self.checks[label] = max(0, self.checks[label] - 1)
+            self.checks[_UNJUDGED + label] += 1
 
     def _rank(self, label: str) -> Rank:
-        place = self._places[label]
-        return rank_place(place, self.checks[label], self.checks[place.turn])
+        place, checks = self._places[label], self.checks[label] + self.checks[_UNJUDGED + label] // 2
+        return rank_place(place, checks, self.checks[place.turn])

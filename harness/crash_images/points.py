@@ -16,7 +16,7 @@ from array import array
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import chain, starmap
 from pathlib import Path
 from random import Random
@@ -25,7 +25,14 @@ from typing import NamedTuple
 from splitbrain.harness.crash_images.history import list_interrupted_maintenance
 from splitbrain.harness.crash_images.mapped_pages import Guess
 from splitbrain.harness.crash_images.recording import Recording
-from splitbrain.harness.crash_images.risk import Effect, Place, Risk, assess_crash, rank_place
+from splitbrain.harness.crash_images.risk import (
+    Effect,
+    Place,
+    Risk,
+    assess_crash,
+    measure_halfway_stake,
+    rank_place,
+)
 from splitbrain.harness.crash_images.stakes import Holdings
 from splitbrain.harness.faults.kinds import KILL, POWER
 from splitbrain.harness.faults.kinds.images import DamagedFile, DiskChange, LostChange
@@ -157,8 +164,10 @@ class Points:
         self._random, self._size = random, 0
         self._recording = recording
         history = History.read(recording.directory / "history.jsonl")
-        stops = (stop for stop in list_fault_operations(history) if stop.is_stop and stop.kind.kills)
-        self._restarts = sorted(recording.zero_ns + stop.begun.time for stop in stops)
+        self._restarts: defaultdict[str, list[int]] = defaultdict(list)
+        for stop in (one for one in list_fault_operations(history) if one.is_stop and one.kind.kills):
+            for node in stop.record.nodes or ():
+                self._restarts[node].append(recording.zero_ns + stop.begun.time)
         syncs = _Syncs(recording, history)
         services = map_services(recording.record.nodes, recording.record.roles)
         self._outage = _find_outage(history, recording.zero_ns) if any(services.values()) else None
@@ -170,8 +179,8 @@ class Points:
         """Each place's point with the most to lose, after its key for that."""
         for crash in recording.crashes:
             for node in recording.list_victims(crash):
-                records = recording.read_journal(node)
-                for point in iter_points(node, records, crash == POWER.name, self._is_serving):
+                records, is_serving = recording.read_journal(node), partial(self._is_serving, node)
+                for point in iter_points(node, records, crash == POWER.name, is_serving):
                     if recording.can_rebuild(point.time_ns):
                         place = add_service(syncs.refine_place(point).place, services[node])
                         self._add(point._replace(place=place))
@@ -185,20 +194,19 @@ class Points:
             list_interrupted_maintenance(history, point.time_ns - self._recording.zero_ns)
             for point in sample[:_POINTS_EXAMINED]
         )
-        assert richest.following is not None
-        turn = "turn:" + label.replace(_THEN + _generalize(richest.following), "")
         is_rare = is_of_maintenance or label not in self._steady
-        return Place(label, turn, richest.risk, richest.stake, is_rare, richest.is_power_cut)
+        is_silent = richest.keep is Keep.TORN or _AFTER_RESPONSE in label
+        return Place(label, _name_turn(richest), richest.risk, is_silent, is_rare, richest.is_power_cut)
 
     def _is_in_startup(self, sample: Iterable[Point]) -> bool:
-        return all(self._follows_restart(point.time_ns) for point in sample)
+        return all(self._follows_restart(point.node, point.time_ns) for point in sample)
 
-    def _follows_restart(self, time_ns: int) -> bool:
-        count = bisect_right(self._restarts, time_ns)
-        return count > 0 and time_ns - self._restarts[count - 1] < _STARTUP_NS
+    def _follows_restart(self, node: str, time_ns: int) -> bool:
+        count = bisect_right(restarts := self._restarts[node], time_ns)
+        return count > 0 and time_ns - restarts[count - 1] < _STARTUP_NS
 
-    def _is_serving(self, time_ns: int) -> bool:
-        return time_ns >= self._recording.zero_ns and not self._follows_restart(time_ns)
+    def _is_serving(self, node: str, time_ns: int) -> bool:
+        return time_ns >= self._recording.zero_ns and not self._follows_restart(node, time_ns)
 
     def note_calls(self) -> None:
         """Note the recorded calls as reached places, so that a hunt aims live faults at them too."""
@@ -259,6 +267,16 @@ class Points:
         return [point for _, point in sorted(ranked, key=lambda one: one[0])]
 
 
+def _name_turn(point: Point) -> str:
+    """Return the point's place without the next change, and with only the last name of the file's path."""
+    assert point.last is not None and point.following is not None
+    call, _, path = (last := _generalize(point.last)).partition(" ")
+    # A name that is generated altogether says nothing without its directory.
+    name = re.sub(r"^.*/(?=[^/]*[A-Za-z])", "", path)
+    place = point.place.replace(_THEN + _generalize(point.following), "")
+    return "turn:" + place.replace(last, f"{call} {name}", 1)
+
+
 def _find_outage(history: History, zero_ns: int) -> range | None:
     """Return the times of the longest fault that took a node away, if it was long enough for a backlog."""
     faults = (fault for fault in list_effective_faults(history) if fault.kind_definition.isolates_nodes)
@@ -267,8 +285,8 @@ def _find_outage(history: History, zero_ns: int) -> range | None:
 
 
 def _raise_risk(point: Point) -> Point:
-    """Return the point of a special power cut, whose damage seldom gives a sign."""
-    return point._replace(risk=min(point.risk, Risk.HIGH)) if point.stake else point
+    """Make a special power cut of data risky. The ordinary cut at its instant covers a halfway operation."""
+    return point._replace(risk=Risk.HIGH) if point.stake else point
 
 
 def iter_points(
@@ -282,13 +300,17 @@ def iter_points(
     `is_serving` is that of `Holdings`.
     """
     jumps, holdings = _Jumps(), Holdings(is_serving)
-    waiting: dict[str, tuple[int, set[Keep], Effect, Effect]] = {}
-    """For each directory, its latest point, that point's special power cuts, its change, and the next one."""
+    waiting: dict[str, tuple[int, set[Keep], int, Effect, Effect]] = {}
+    """For each directory: its latest point, that point's special power cuts, its `measure_halfway_stake` on
+    the whole node, its change, and the next one."""
 
-    def make_points(time_ns: int, keeps: set[Keep], before: Effect, after: Effect) -> Iterator[Point]:
+    def make_points(
+        time_ns: int, keeps: set[Keep], halfway_stake: int, before: Effect, after: Effect
+    ) -> Iterator[Point]:
         last, following = before.change, after.change
         place = f"{'power' if is_power_cut else 'kill'}:{_generalize(last)}{_THEN}{_generalize(following)}"
-        risk, stake = assess_crash(before, after), max(before.stake, after.stake)
+        risk = Risk.HALFWAY if halfway_stake else assess_crash(before, after)
+        stake = max(before.stake, after.stake, halfway_stake)
         yield (point := Point(node, time_ns, is_power_cut, place, last, following, risk=risk, stake=stake))
         if is_power_cut and Keep.NEWEST in keeps:
             yield _raise_risk(point._replace(place=f"{place}, out of order", forced_keep=Keep.NEWEST))
@@ -297,18 +319,26 @@ def iter_points(
             yield _raise_risk(point._replace(place=torn, forced_keep=Keep.TORN, stake=before.stake))
 
     previous, is_in_snapshot, keeps = None, False, set[Keep]()
+    last_step: Effect | None = None
+    """The latest change, if only its directory was synced since. Its next step may be in another one."""
     for record in records:
         if record.kind in (Kind.RESET, Kind.DURABLE):
             yield from chain.from_iterable(starmap(make_points, waiting.values()))
             waiting, previous, is_in_snapshot, jumps = {}, None, record.kind == Kind.RESET, _Jumps()
+            last_step = None
         elif not is_in_snapshot and (is_power_cut or record.kind not in _SYNCS):
-            effect = holdings.apply(change := _to_change(record), record.time_ns)
+            effect = holdings.apply(change := _to_change(record), record.time_ns, record.file)
             if previous is not None:
-                waiting[_get_directory(previous.change)] = record.time_ns - 1, keeps, previous, effect
+                stake = measure_halfway_stake(last_step, effect) if last_step else 0
+                waiting[_get_directory(previous.change)] = record.time_ns - 1, keeps, stake, previous, effect
+            if record.kind not in _SYNCS:
+                last_step = effect
+            elif last_step and change.path not in (_get_directory(last_step.change), "."):
+                last_step = None
             point = waiting.pop(_get_directory(change), None)
-            is_continued = point is not None and _is_one_call(point[2].change, change)
+            is_continued = point is not None and _is_one_call(point[3].change, change)
             if point and not is_continued:
-                yield from make_points(*point[:3], effect)
+                yield from make_points(*point[:4], effect)
             if len(waiting) > PLACES_MAX:
                 yield from make_points(*waiting.pop(next(iter(waiting))))
             previous, keeps = effect, {Keep.NEWEST} if jumps.follow(record) else set()

@@ -7,9 +7,6 @@ from typing import NamedTuple
 
 from splitbrain.harness.faults.kinds.images import DiskChange
 
-_STAKE_BITS = 3
-"""Stakes count as equal within a factor of two to this power, so that chance varies the order."""
-
 
 class Risk(IntEnum):
     """How likely a crash is to lose acknowledged data. The smallest value is the highest risk."""
@@ -38,9 +35,10 @@ class Place(NamedTuple):
 
     label: str
     turn: str
-    """The label that it shares with the places that have the same last change, which shapes the state."""
+    """The label of all places whose last change, which shapes the state, is the same in any directory."""
     risk: Risk
-    stake: int = 0
+    is_silent: bool = False
+    """Whether a write is torn, or a response has overtaken a sync. Such damage seldom gives a sign."""
     is_rare: bool = False
     """Whether it needs maintenance or a backlog, which other recordings lack."""
     is_power_cut: bool = False
@@ -57,8 +55,8 @@ class Rank(NamedTuple):
     is_idle: bool
     level: int
     risk: Risk
+    may_give_sign: bool
     is_usual: bool
-    negated_stake: int
     is_power_cut: bool
 
     @property
@@ -67,12 +65,20 @@ class Rank(NamedTuple):
         return not self.repeats and self.level <= Risk.HIGH
 
 
+def measure_halfway_stake(last: Effect, following: Effect) -> int:
+    """Return the data at stake if these changes are two steps of one destructive operation, or else 0."""
+    is_refilled = last.change.call != "replace" and last.change.path == following.change.path
+    is_halfway = last.is_destructive and (following.is_destructive or is_refilled)
+    return max(last.stake, following.stake) if is_halfway else 0
+
+
 def assess_crash(last: Effect, following: Effect) -> Risk:
     """Return the risk of a crash between two changes in one directory."""
     if not (last.stake or following.stake):
         return Risk.IDLE
-    is_refilled = last.change.call != "replace" and last.change.path == following.change.path
-    if last.is_destructive and (following.is_destructive or is_refilled):
+    is_published = last.stake and last.change.call in ("rename", "replace")
+    begins_other_file = following.change.call == "create" and following.change.path != last.change.path
+    if measure_halfway_stake(last, following) or (is_published and begins_other_file):
         return Risk.HALFWAY
     if any(effect.is_destructive and effect.stake for effect in (last, following)):
         return Risk.HIGH
@@ -80,17 +86,18 @@ def assess_crash(last: Effect, following: Effect) -> Risk:
 
 
 def rank_place(place: Place, checks: int, checks_of_turn: int) -> Rank:
-    """Return the rank of a place that has had `checks`, while all places of its turn had `checks_of_turn`.
+    """Return a place's rank, given the number of checks at that place and at all places of its turn.
 
     Each untried place precedes every repeat, and a riskier one is repeated more often. A check of any place
     of the turn lowers the others by one level, since they may differ only by another thread's change.
+    The size of the files plays no part, because a small one often decides whether the large ones are found.
     """
     return Rank(
         repeats=checks * (1 + place.risk),
         is_idle=place.risk is Risk.IDLE,
         level=place.risk + checks_of_turn,
         risk=place.risk,
+        may_give_sign=not place.is_silent,
         is_usual=not place.is_rare,
-        negated_stake=-(place.stake.bit_length() // _STAKE_BITS),
         is_power_cut=place.is_power_cut,
     )

@@ -50,6 +50,7 @@ class PlaceMemory:
                     stored = {label: row.tries.get("thorough", 0) for label, row in table.places.items()}
                     dict.update(self._checks, stored)
                 if self._shared:
+                    stack.enter_context(self._report_errors())  # the table would take them for its own
                     shared = stack.enter_context(self._shared.edit(self._path.stem))
                     dict.update(self._checks, shared)
             before = self._checks.copy()

@@ -31,6 +31,7 @@ from splitbrain.harness.hunt.places import AIMED, PlaceSearch
 from splitbrain.harness.hunt.space import TrialSpace, fill_in_options
 from splitbrain.harness.night.plan import PlanError, Trial
 from splitbrain.harness.options import WrongOption
+from splitbrain.harness.report.image_coverage import list_untried_places
 from splitbrain.harness.store import FAILED
 from splitbrain.harness.store.night import EntryRecord, ImageStatistics, NightRecord
 from splitbrain.harness.store.places import Route
@@ -110,9 +111,8 @@ class ImageShare:
             return False
         if not any(one.places or one.obstacle for one in results):
             return len(results) <= _FUTILE_TRIALS and running < 2  # the other one may be lost too
-        tried = {place for one in results for place in (*one.risky_checked, *one.risky_earlier)}
         is_productive = results[-1].checked_places > 0
-        return not running and is_productive and any({*one.risky_untried} - tried for one in results)
+        return not running and is_productive and bool(list_untried_places(results))
 
     def has_untried_recording(self) -> bool:
         """Return whether a recording may begin that is the first, or the first with a service's outage."""

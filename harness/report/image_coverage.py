@@ -9,14 +9,20 @@ from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store.night import ImageStatistics
 
 
+def list_untried_places(searches: Sequence[ImageStatistics]) -> set[int]:
+    """Return the risky places without a verdict. An "earlier" check may only have been running."""
+    untried = {place for search in searches for place in search.risky_untried}
+    return untried.difference(*(search.risky_checked for search in searches))
+
+
 def describe_image_coverage(searches: Sequence[ImageStatistics], elapsed_seconds: float = math.inf) -> str:
     """Return one line, or "" if no search has found a risky place.
 
     Searches run side by side, so together they have taken at most the `elapsed_seconds` of their hunt.
     """
     checked = {place for search in searches for place in search.risky_checked}
-    earlier = {place for search in searches for place in search.risky_earlier} - checked
-    untried = {place for search in searches for place in search.risky_untried} - checked - earlier
+    untried = list_untried_places(searches)
+    earlier = {place for search in searches for place in search.risky_earlier} - checked - untried
     if not (total := len(checked) + len(earlier) + len(untried)):
         return ""
     text = f"Crash images: {len(checked):,} of {pluralize(total, 'risky place')} checked"

@@ -30,6 +30,10 @@ def replace(path, to):
     return Kind.RENAME, 1, path, to.encode()
 
 
+def create(path):
+    return Kind.CREATE, 0, path, b""
+
+
 def remove(path):
     return Kind.REMOVE, 0, path, b""
 

@@ -24,6 +24,7 @@ from tests.harness.crash_images.builders import (
     COMPACTION,
     ZERO_NS,
     build_results,
+    create,
     empty,
     open_agenda,
     open_shared_agenda,
