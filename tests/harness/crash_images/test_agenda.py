@@ -3,6 +3,7 @@
 import math
 import time
 from collections import Counter
+from contextlib import contextmanager
 from random import Random
 from types import SimpleNamespace
 
@@ -10,15 +11,18 @@ import pytest
 
 from splitbrain.harness.crash_images.history import cut_history
 from splitbrain.harness.crash_images.points import Points
+from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.risk import Risk
 from splitbrain.harness.crash_images.search import ImageSearch
 from splitbrain.harness.crash_images.triage import Tally
-from splitbrain.harness.history import History, Op
+from splitbrain.harness.history import History, Op, encode
 from splitbrain.harness.judge.resumed import UNREAD, has_read_earlier_data
 from splitbrain.harness.report.image_coverage import describe_image_coverage
 from splitbrain.harness.store import ProblemRecord, places
 from splitbrain.harness.store.night import ImageStatistics
 from splitbrain.harness.store.signatures import list_keys
+from splitbrain.harness.systems.options import Roles
+from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.journal import Kind
 from tests.harness.crash_images.builders import (
     COMPACTION,
@@ -51,6 +55,9 @@ def test_a_half_done_commit_goes_first_and_unused_files_last(tmp_path, seed):
         ([write("a"), empty("a"), write("a")], Risk.HALFWAY),
         ([write("a"), remove("a"), (Kind.CREATE, 0, "a", b"")], Risk.HALFWAY),
         ([write("d/a"), replace("d", "old"), remove("other")], Risk.HALFWAY),
+        ([write("wal/a"), remove("wal/a"), replace("tables/new", "tables/b"), write("wal/c")], Risk.HALFWAY),
+        ([write("a"), replace("a", "meta"), create("sum.tmp")], Risk.HALFWAY),
+        ([write("a", offset=4096), (Kind.RESIZE, 4096, "a", b""), write("a", offset=4096)], Risk.HALFWAY),
         ([write("a"), (Kind.RESIZE, 40, "a", b""), write("b")], Risk.HIGH),
         ([write("a"), replace("a", "b"), (Kind.CREATE, 0, "a", b"")], Risk.HIGH),
         ([write("a"), (Kind.RESIZE, 4000, "a", b""), write("a")], Risk.ORDINARY),
@@ -59,6 +66,52 @@ def test_a_half_done_commit_goes_first_and_unused_files_last(tmp_path, seed):
 def test_the_risk_follows_from_what_a_change_does_to_data(tmp_path, changes, risk):
     points = Points(record(tmp_path, changes), Random(0)).list_in_turns({})
     assert next(point.risk for point in points if point.time_ns == ZERO_NS + 2) is risk
+
+
+def assess_places(recording):
+    return {label.partition(":")[2]: one.risk for label, one in Points(recording, Random(0)).places.items()}
+
+
+@pytest.mark.parametrize(("synced", "risk"), [("d", Risk.HALFWAY), ("d/other", Risk.HIGH)])
+def test_a_sync_of_the_directory_does_not_separate_two_steps(tmp_path, synced, risk):
+    steps = [remove("d/log"), (Kind.SYNC, 0, synced, b""), replace("d/new", "d/table")]
+    recording = record(tmp_path, [write("d/log"), write("d/new"), *steps, write("x"), write("d/x")])
+    recording.crashes = ("power",)
+    points = Points(recording, Random(0)).list_in_turns({})
+    assert next(point.risk for point in points if point.time_ns == ZERO_NS + 4) is risk
+
+
+def test_data_that_is_published_by_a_link_is_data(tmp_path):
+    changes = [write("tmp/m"), (Kind.LINK, 0, "new/m", b""), remove("tmp/m"), write("tmp/n")]
+    risks = assess_places(record(tmp_path, [*changes, empty("new/m"), create("new/other")]))
+    assert risks["empty new/m, then create new/other"] is Risk.HIGH
+
+
+def record_restart(directory, changes, restarted):
+    """Return a recording in which a node restarts after five seconds. The changes are those of n1."""
+    for node, own in (("n1", changes), ("n2", [])):
+        (directory / "nodes" / node).mkdir(parents=True)
+        encoded = (journal.encode(kind, int(at * 1e9), 2, *rest) for at, (kind, *rest) in own)
+        (directory / "nodes" / node / journal.FILE).write_bytes(b"".join(encoded))
+    names = enumerate(["start-kill", "start-kill", "stop-kill", "stop-kill"])
+    ops = [Op(n, 5 * 10**9 + n, "info", "nemesis", f, value={"nodes": [restarted]}) for n, f in names]
+    (directory / "history.jsonl").write_bytes(b"".join(map(encode, ops)))
+    test = SimpleNamespace(nodes=["n1", "n2"], roles=Roles())
+    return Recording(directory, test, 0, 60 * 10**9, crashes=("kill",))
+
+
+@pytest.mark.parametrize(("restarted", "risk"), [("n1", Risk.IDLE), ("n2", Risk.HALFWAY)])
+def test_only_a_nodes_own_restart_explains_its_writes(tmp_path, restarted, risk):
+    changes = [(5.1, write("spool", 9000)), (9, empty("spool")), (9.1, create("spool"))]
+    risks = assess_places(record_restart(tmp_path, changes, restarted))
+    assert risks["empty spool, then create spool"] is risk
+
+
+@pytest.mark.parametrize(("size", "risk"), [(4000, Risk.HALFWAY), (40, Risk.IDLE)])
+def test_data_that_a_recovery_has_copied_is_still_data(tmp_path, size, risk):
+    recovery = [(5.1, write("new", size)), (5.2, replace("new", "table")), (5.3, remove("wal"))]
+    changes = [(1, write("wal", 9000)), *recovery, (20, remove("table")), (20.1, create("table"))]
+    assert assess_places(record_restart(tmp_path, changes, "n1"))["remove table, then create table"] is risk
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -74,6 +127,25 @@ def test_places_that_differ_by_another_threads_change_share_a_turn(tmp_path):
     order = take_places(agenda, 4)
     assert {place.partition(",")[0] for place in order} == {"write x", "remove x", "write y", "remove y"}
     assert not agenda.has_urgent_place()
+
+
+def test_one_step_shares_its_turn_in_all_directories(tmp_path):
+    paths = ["orders/index", "users/index", "wal/1", "tables/1"]
+    changes = [change for path in paths for change in (write(path), empty(path), write(path))]
+    turns = {one.turn for one in Points(record(tmp_path, changes), Random(0)).places.values()}
+    assert {turn for turn in turns if "empty" in turn} == {
+        f"turn:kill:empty {name}" for name in ("index", "wal/#", "tables/#")
+    }
+
+
+def test_a_place_that_never_gets_a_verdict_does_not_block_the_others(tmp_path):
+    changes = [*(write("wal/x", offset=100 * n) for n in range(300)), *COMPACTION]
+    agenda, taken = open_agenda(record(tmp_path, changes)), Counter()
+    for _ in range(11):
+        taken[place := agenda.take_point(()).place] += 1
+        if place == "kill:write wal/x, then write wal/x":
+            agenda.give_back(place)
+    assert (taken["kill:write wal/x, then write wal/x"], len(taken)) == (2, 10)
 
 
 def test_every_place_gets_its_turn_over_several_runs(tmp_path):
@@ -99,6 +171,19 @@ def test_a_damaged_table_stays_and_costs_no_check(tmp_path):
     agenda = open_shared_agenda(record(tmp_path / "run", COMPACTION), tmp_path / "store", warnings := [])
     assert len({*take_places(agenda, 8)}) == 8
     assert (len(warnings), path.read_text()) == (2, "{")
+
+
+def test_a_lost_scheduler_does_not_cost_the_table(tmp_path):
+    @contextmanager
+    def edit(key):
+        yield {}
+        raise ConnectionError("closed")
+
+    recording, shared = record(tmp_path / "run", COMPACTION), SimpleNamespace(edit=edit)
+    take_places(open_shared_agenda(recording, tmp_path / "store", warnings := [], shared), 3)
+    table = places.read_table(places.get_image_table_path(tmp_path / "store", "store", 1))
+    assert sum(label.startswith("kill:") for label in table.places) == 3
+    assert warnings == ["other trials may check the same places: closed"]
 
 
 @pytest.fixture
@@ -150,7 +235,7 @@ def test_a_recording_that_only_repeats_a_known_failure_is_not_prolonged(search):
 
 def test_the_coverage_of_a_hunt_counts_each_place_once():
     first = ImageStatistics(seconds=90, checked_places=2, risky_checked=[1, 2], risky_untried=[3, 4, 5, 6, 7])
-    second = ImageStatistics(seconds=30, checked_places=1, risky_checked=[3], risky_earlier=[1, 9])
+    second = ImageStatistics(seconds=30, checked_places=1, risky_checked=[3], risky_earlier=[1, 4, 9])
     assert describe_image_coverage([first, second]) == (
         "Crash images: 3 of 8 risky places checked, and 1 in earlier runs; "
         "the other 4 would take about 3 min."

@@ -192,6 +192,42 @@ def observe_loss(count):
     return Observation(Path(), results)
 
 
+def drain(triage, count_lost):
+    for _ in range(40):
+        triage.examine_waiting()
+        if check := triage.choose_check(()):
+            triage.learn(check, observe_loss(count_lost(check.point)))
+        else:
+            triage.examine_failed_control()
+
+
+def open_triage(**fields):
+    return Triage(Recording(Path(), SimpleNamespace(nodes=["n1"]), 0, 100, **fields), Signs(), Tally(), 6)
+
+
+@pytest.mark.parametrize(
+    ("known", "lost", "confirmed"),
+    [({}, 190, [190]), ({}, 2, [1]), ({"lost-write": 1}, 190, [190]), ({"lost-write": 1}, 2, [])],
+)
+def test_a_control_that_loses_one_write_hides_no_backlog(known, lost, confirmed):
+    triage = open_triage()
+    triage.known, triage.known_losses = {*known}, known
+    for _ in range(1 if known else 2):  # the control, and a real restart
+        triage.learn(triage.choose_check(()), observe_loss(1))
+    triage.learn(Check("first", Point("n1", 50, place="spool")), observe_loss(lost))
+    drain(triage, lambda point: lost if point.place else 1)
+    assert [one.count_lost_writes() for one in triage.confirmed] == confirmed
+
+
+def test_a_small_loss_that_may_be_due_to_mmap_hides_no_backlog():
+    triage = open_triage(has_mapped_writes=True)
+    triage.learn(triage.choose_check(()), observe_loss(0))
+    for place, lost in (("small", 1), ("spool", 190)):
+        triage.learn(Check("first", Point("n1", 50, place=place)), observe_loss(lost))
+        drain(triage, lambda point: 190 if point.place == "spool" else 0)
+    assert {one.count_lost_writes() for one in (*triage.confirmed, *triage.doubted)} == {1, 190}
+
+
 def crash_live(losses, failing_place=None, control_loss=0, **fields):
     """Return the triage of images with these losses by place, and the places of each round of live runs."""
     record = SimpleNamespace(nodes=["n1"])
