@@ -33,6 +33,10 @@ class Agenda:
     def has_urgent_place(self) -> bool:
         return any(self._rank(label).is_urgent for label in self._waiting)
 
+    def has_untried_data(self) -> bool:
+        """Return whether an untried place waits whose files the workload changes."""
+        return any(not (rank.repeats or rank.is_idle) for rank in map(self._rank, self._waiting))
+
     def take_point(self, skipped: Container[Point], *, only_urgent: bool = False) -> Point | None:
         """Return the best point that is not among the `skipped`, and count its check."""
         if not self._waiting:

@@ -301,7 +301,7 @@ class ImageSearch:
 
     def _choose_new_image(self, signs: list[str], *, only_urgent: bool) -> ImageJob | None:
         started, is_urgent = len(self._started), self.agenda.has_urgent_place()
-        if second := self._second.take_point(started // 3 if is_urgent else started):
+        if second := self._second.take_point(started // 3 if self.agenda.has_untried_data() else started):
             return self._check_again(second)
         if is_urgent:
             signs = [sign for sign in signs if self.agenda.checks[sign] < _SHARED_SIGN_CHECKS]

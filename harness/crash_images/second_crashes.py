@@ -10,7 +10,8 @@ Rules
 4. The image of a kill may lack pages of mapped files, and no later check could tell whether that mattered.
    Its recovery is not recorded.
 5. Second crashes without a sign get at most half of the thorough checks while first ones are left, and a
-   quarter while those are urgent. At most every third of those is recorded then, except for a new sign.
+   quarter while places with data are untried. Of the urgent checks, at most every third is recorded, except
+   for a new sign.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.crash_images.history import cut_history
-from splitbrain.harness.crash_images.points import Points
+from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.recording import Recording
 from splitbrain.harness.crash_images.risk import Risk
 from splitbrain.harness.crash_images.search import ImageSearch
@@ -222,6 +222,13 @@ def test_a_hunt_prolongs_a_recording_for_its_best_places(search, is_prolonged, i
         finish(search, job, build_results(""))
         job = search._choose_job([])
     assert len(search.checked_places) == checks
+
+
+def test_second_crashes_get_a_quarter_of_the_checks_while_data_is_untried(tmp_path):
+    search = ImageSearch(record(tmp_path, [write(name) for name in "abcdefghijk"]), tmp_path, Tally())
+    search._second.waiting += (Point("n1", at, place="again:", recording_file=tmp_path) for at in range(9))
+    checks = [search._choose_new_image([], only_urgent=False).point.place for _ in range(12)]
+    assert checks.count("again:") == 3
 
 
 def test_a_recording_that_only_repeats_a_known_failure_is_not_prolonged(search):
