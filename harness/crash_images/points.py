@@ -185,8 +185,11 @@ class Points:
                         place = add_service(syncs.refine_place(point).place, services[node])
                         self._add(point._replace(place=place))
         labels = random.sample([*self._samples], len(self._samples))
-        self.places = {label: self._describe_place(label, history) for label in labels}
-        """In a random order, which decides between equal ranks."""
+        places = [self._describe_place(label, history) for label in labels]
+        lots = {place.turn: random.random() for place in places}
+        places.sort(key=lambda one: (lots[one.turn], -self._richest[one.label][1].stake.bit_length()))
+        self.places = {place.label: place for place in places}
+        """The order that decides between equal ranks: the turns by chance, and their places by their data."""
 
     def _describe_place(self, label: str, history: History) -> Place:
         sample, (_, richest) = self._samples[label], self._richest[label]
@@ -274,7 +277,7 @@ def _name_turn(point: Point) -> str:
     # A name that is generated altogether says nothing without its directory.
     name = re.sub(r"^.*/(?=[^/]*[A-Za-z])", "", path)
     place = point.place.replace(_THEN + _generalize(point.following), "")
-    return "turn:" + place.replace(last, f"{call} {name}", 1)
+    return "turn:" + place.replace(last, f"{'rename' if call == 'replace' else call} {name}", 1)
 
 
 def _find_outage(history: History, zero_ns: int) -> range | None:

@@ -138,6 +138,14 @@ def test_one_step_shares_its_turn_in_all_directories(tmp_path):
     }
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_a_turn_begins_with_the_place_that_has_the_most_to_lose(tmp_path, seed):
+    sizes = {"a": 1, "b": 20, "c": 900}
+    steps = ((write("new", size), replace("new", "head"), remove(name)) for name, size in sizes.items())
+    agenda = open_agenda(record(tmp_path, [change for step in steps for change in step]), seed=seed)
+    assert take_places(agenda, 1) == ["replace head, then remove c"]
+
+
 def test_a_place_that_never_gets_a_verdict_does_not_block_the_others(tmp_path):
     changes = [*(write("wal/x", offset=100 * n) for n in range(300)), *COMPACTION]
     agenda, taken = open_agenda(record(tmp_path, changes)), Counter()
