@@ -16,19 +16,20 @@ def list_untried_places(searches: Sequence[ImageStatistics]) -> set[int]:
 
 
 def describe_image_coverage(searches: Sequence[ImageStatistics], elapsed_seconds: float = math.inf) -> str:
-    """Return one line, or "" if no search has found a risky place.
+    """Return one line, or "" if no search has found a risky place or checked another one.
 
     Searches run side by side, so together they have taken at most the `elapsed_seconds` of their hunt.
     """
     checked = {place for search in searches for place in search.risky_checked}
     untried = list_untried_places(searches)
     earlier = {place for search in searches for place in search.risky_earlier} - checked - untried
+    places = sum(search.checked_places for search in searches)
     if not (total := len(checked) + len(earlier) + len(untried)):
-        return ""
+        return "Crash images: no recorded place is risky." if places else ""
     text = f"Crash images: {len(checked):,} of {pluralize(total, 'risky place')} checked"
     if earlier:
         text += f", and {len(earlier):,} in earlier runs"
-    if untried and (places := sum(search.checked_places for search in searches)):
+    if untried and places:
         seconds = len(untried) * min(elapsed_seconds, sum(search.seconds for search in searches)) / places
         text += f"; the other {len(untried):,} would take about {max(1, math.ceil(seconds / 60)):,} min"
     return f"{text}."

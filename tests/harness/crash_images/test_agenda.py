@@ -257,6 +257,7 @@ def test_the_coverage_of_a_hunt_counts_each_place_once():
     )
     assert describe_image_coverage([first, second], elapsed_seconds=90).endswith("about 2 min.")
     assert describe_image_coverage([ImageStatistics(places=4)]) == ""
+    assert "no recorded place is risky" in describe_image_coverage([ImageStatistics(checked_places=4)])
 
 
 def build_history(*events):
