@@ -46,8 +46,9 @@ _DEFRAGMENTED_AFTER_INTERRUPTION = (
     r'"defragmenting".*\n(?:(?!.*"(?:defragmented|starting an etcd server)").*\n)*'
     r'.*"starting an etcd server"[\s\S]*"defragmented"'
 )
-_DEFRAGMENTED_AFTER_IMAGE = (
-    r'"start-crash-images".*"last":\{"call":"(?:write|sync)","path":"member/snap/db\.tmp"'
+_DEFRAGMENTED_AFTER_IMAGE = (  # a power cut can undo the rename, and so leave db.tmp too
+    r'"start-crash-images".*(?:"last":\{"call":"(?:write|sync)"|"lost":".*"last":\{"call":"replace")'
+    r',"path":"member/snap/db\.tmp"'
     r'[\s\S]*"condition":"defragmentation"'
 )
 
