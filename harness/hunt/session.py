@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -134,6 +135,9 @@ def run_hunt(
             if has_news or time.monotonic() - indexed > _INDEX_SECONDS:
                 index.update_or_print_error(root, sys.stdout)
                 indexed = time.monotonic()
+        if not record.entries and math.isfinite(scheduler.shortest_draw_seconds):
+            needed = result.format_duration(math.ceil(scheduler.shortest_draw_seconds))
+            print_line(f"The shortest trial that was drawn needs a budget of more than {needed}.")
 
 
 def _list_runs_without_report(group: FailureGroup, root: Path) -> list[Path]:

@@ -129,6 +129,8 @@ class Scheduler:
         when the command started, by `time.monotonic`.
         """
         self._drawn, self._agenda = drawn, agenda
+        self.shortest_draw_seconds = math.inf
+        """The estimated running time of the shortest trial that was drawn, whether or not it fitted."""
         self._deferring: set[int] = set()
         """The trials whose worker leaves the reruns for later, until those begin."""
         self._confirming: set[int] = set()
@@ -354,6 +356,7 @@ class Scheduler:
         """
         for entry, options in itertools.islice(self._drawn or (), _DRAWS_MAX):
             demand = _EntryRequirements.from_entry(entry, options, self._estimate_overhead_seconds())
+            self.shortest_draw_seconds = min(self.shortest_draw_seconds, demand.seconds)
             if demand.seconds <= self.compute_remaining_seconds():
                 return [self._append_trial(entry, demand)]
         self._drawn = None

@@ -197,6 +197,16 @@ def test_a_budget_that_is_too_short_for_a_trial_does_not_pass(capsys):
     assert "nothing was tested" in capsys.readouterr().out
 
 
+def test_a_budget_that_is_too_short_is_told_one_that_suffices(script, capsys):
+    script += [VALID]
+    hunt = [*HUNT, "--trials=1", "--time-limit=100"]
+    assert main([*hunt, "--budget=1s"]) == 2
+    minutes, seconds = re.search(r"needs a budget of more than (\d+):(\d+)", capsys.readouterr().out).groups()
+    needed = 60 * int(minutes) + int(seconds)
+    assert main([*hunt, f"--budget={needed - 2}s"]) == 2
+    assert main([*hunt, f"--budget={needed + 30}s"]) == 0
+
+
 def test_a_resumed_hunt_keeps_its_trials_and_draws_the_same_ones(script, tmp_path, capsys):
     assert main([*HUNT, "--trials=4", "--store=whole"]) == 0
     whole = record.read(record.list_nights(Path("whole"))[0])
