@@ -14,6 +14,7 @@ import struct
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from io import FileIO
 
 from splitbrain.harness.worlds.signals import LinuxSignal
 
@@ -171,13 +172,32 @@ def read(thread: int, address: int, length: int) -> bytes:
     """Read the thread's memory. Raises ProcessLookupError if it has exited, or an exec has unmapped the
     address."""
     try:
-        with open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:
+        with open_memory_file(thread, "mem") as memory:
             memory.seek(address)
             return memory.read(length)
     except OSError as error:
-        if error.errno not in (errno.ENOENT, errno.EIO):
+        if error.errno != errno.EIO:
             raise
         raise ProcessLookupError(thread) from error
+
+
+def open_memory_file(thread: int, name: str) -> FileIO:
+    """Open a file in /proc that shows the thread's memory. Raises ProcessLookupError if it has exited."""
+    try:
+        return FileIO(f"/proc/{thread}/{name}")
+    except FileNotFoundError:
+        raise ProcessLookupError(thread) from None
+    except PermissionError:
+        # The kernel gives these files to root as soon as an exiting thread has released its memory.
+        if _has_memory(thread):
+            raise
+        raise ProcessLookupError(thread) from None
+
+
+def _has_memory(thread: int) -> bool:
+    with suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{thread}/statm") as sizes:
+        return not sizes.read().startswith("0 ")
+    return False
 
 
 def get_registers(thread: int) -> list[int]:

@@ -176,11 +176,8 @@ def _make_ptrace_denied_error(error: OSError) -> ClockUnsupported:
 def _find_vdso(process: int) -> int:
     """Return the address of the process's vDSO. Raises ProcessLookupError if it has exited or is in an
     exec."""
-    try:
-        with open(f"/proc/{process}/auxv", "rb") as file:
-            vector = file.read()
-    except FileNotFoundError:
-        raise ProcessLookupError(process) from None
+    with ptrace.open_memory_file(process, "auxv") as file:
+        vector = file.read()
     if not vector:
         raise ProcessLookupError(process)
     whole = vector[: len(vector) // _ADDRESSES.size * _ADDRESSES.size]

@@ -299,6 +299,42 @@ def test_a_process_that_has_ended_is_no_mistake() -> None:
             call(process.pid)
 
 
+READ_A_CHILD = """
+import ctypes, os, signal, sys
+from splitbrain.harness.worlds.clocks import ptrace, vdso
+
+if os.getuid() == 0:
+    try:
+        os.setuid(65534)
+    except OSError:
+        sys.exit(77)
+ctypes.CDLL(None).prctl(4, 0)  # PR_SET_DUMPABLE, which the child inherits
+if not (child := os.fork()):
+    signal.pause()
+
+def print_errors():
+    for call in (lambda: ptrace.read(child, 4096, 1), lambda: vdso.is_patched(child)):
+        try:
+            call()
+        except OSError as error:
+            print(type(error).__name__)
+
+try:
+    print_errors()
+finally:
+    os.kill(child, signal.SIGKILL)
+os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)
+print_errors()
+"""
+
+
+def test_an_ordinary_user_can_tell_a_zombie_from_a_process_that_refuses_access() -> None:
+    done = subprocess.run([sys.executable, "-c", READ_A_CHILD], capture_output=True, text=True, check=False)
+    if done.returncode == 77:
+        pytest.skip("root cannot become another user here")
+    assert done.stdout.split() == ["PermissionError"] * 2 + ["ProcessLookupError"] * 2, done.stderr
+
+
 def test_the_code_is_what_its_source_says(tmp_path: Path) -> None:
     if shutil.which("as") is None or shutil.which("objcopy") is None:
         pytest.skip("binutils are not installed")
