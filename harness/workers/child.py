@@ -67,10 +67,12 @@ def serve_jobs() -> None:
                 elif message != INTERRUPT:
                     is_busy.set()
                     jobs.put(message)
-                elif is_busy.is_set():
-                    signal.pthread_kill(main_thread, signal.SIGINT)
-                else:
+                elif not is_busy.is_set():
                     break  # Ctrl-C may have made the pool miss the end of the job
+                elif not expectation.is_abandoned():
+                    # The watchdog interrupts an abandoned worker. The requests that piled up during a stop
+                    # would come in one burst, and end the clean-up before it can protect itself.
+                    signal.pthread_kill(main_thread, signal.SIGINT)
         if is_busy.is_set():
             os.kill(os.getpid(), signal.SIGKILL)
         jobs.put(None)

@@ -87,9 +87,14 @@ def expect(
         _own.write(seconds, activity, is_cleaning_up=is_cleaning_up, is_setting_up=is_setting_up)
 
 
+def is_abandoned() -> bool:
+    """Return whether this is a worker that its pool has given up, and lets run only to clean up."""
+    return _own is not None and _own.is_abandoned()
+
+
 def raise_if_abandoned() -> None:
-    """Raise KeyboardInterrupt in a worker that its pool has given up, and lets run only to clean up."""
-    if _own is not None and _own.is_abandoned():
+    """Raise KeyboardInterrupt in a worker that its pool has given up."""
+    if is_abandoned():
         raise KeyboardInterrupt
 
 

@@ -58,6 +58,25 @@ class CleanUp(Job):
             self.path.touch()
 
 
+class CountInterrupts(Job):
+    """Writes how many interrupts came with the first one. Later ones are held off, as by a clean-up."""
+
+    path: Path
+
+    def run(self, send_update):
+        reader, writer = os.pipe()
+        os.set_blocking(writer, False)
+        signal.signal(signal.SIGINT, lambda *_: None)
+        signal.set_wakeup_fd(writer)  # gets a byte for each signal, also if Python merges their handlers
+        send_update(os.getpid())
+        first = os.read(reader, 1)
+        expect(60, "in the test", is_cleaning_up=True)
+        time.sleep(0.2)
+        signal.set_wakeup_fd(-1)
+        os.close(writer)
+        self.path.write_text(str(len(first + os.read(reader, 9))))
+
+
 class Stick(Job):
     """Starts a program in a session of its own, and never ends."""
 

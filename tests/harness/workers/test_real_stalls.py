@@ -13,7 +13,15 @@ import pytest
 from splitbrain.harness.workers.import_path import build_worker_environment
 from splitbrain.harness.workers.local import LocalPool
 from splitbrain.harness.workers.pool import JobGroup, Stall
-from tests.harness.workers.jobs import CleanUp, Overrun, ReportPid, Stick, Work, preload_nothing
+from tests.harness.workers.jobs import (
+    CleanUp,
+    CountInterrupts,
+    Overrun,
+    ReportPid,
+    Stick,
+    Work,
+    preload_nothing,
+)
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="stops and descendants are read from /proc")
 
@@ -133,6 +141,13 @@ def test_closing_does_not_wait_out_a_stop(group, tmp_path, monkeypatch):
     stop(pid := start(group, CleanUp(tmp_path / "clean")))
     group.close()
     assert (tmp_path / "clean").exists() and not psutil.pid_exists(pid)
+
+
+def test_interrupts_that_pile_up_during_a_stop_do_not_cut_the_clean_up_short(tmp_path, monkeypatch):
+    monkeypatch.setenv("SPLITBRAIN_LIMITS", "overrun=100000")
+    with closing(JobGroup(LocalPool(1))) as group:
+        stop(start(group, CountInterrupts(tmp_path / "count")))
+    assert (tmp_path / "count").read_text() == "1"
 
 
 def test_a_worker_that_waits_for_its_owner_is_not_late(tmp_path):
