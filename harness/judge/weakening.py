@@ -18,6 +18,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, Literal
 
 import numpy as np
@@ -241,17 +242,34 @@ class _Weakening:
             earlier = earlier[: self._rows.invoke[earlier].searchsorted(read.index)]
             missable = earlier[is_missable[earlier]]
             if read.f == "read" and isinstance(read.value, list) and "add" in self._history.fs:
-                self._ops[read.index] = replace(read, value=self._correct_set(read, missable.tolist()))
+                self._ops[read.index] = replace(read, value=self._correct_set(row, missable.tolist()))
             elif read.f != "read" or not self._is_overwritten(row, missable, earlier):
                 self._outcome[row] = FAIL
 
-    def _correct_set(self, read: Op, missable: Sequence[int]) -> list[Any]:
-        """Return the read's elements, with exactly those `missable` additions that have lasted."""
+    def _correct_set(self, read_row: int, missable: Sequence[int]) -> list[Any]:
+        """Return the read's elements, with exactly those `missable` additions that have lasted.
+
+        One with an unknown outcome has lasted if a settled read has shown it before this read began.
+        """
+        read, began = self._results[read_row], self._invokes[read_row].index
         counts = Counter(list_shown_values(read))
         rows = {identify_value(read.key, self._invokes[row].value): row for row in missable}
         rows = {token: row for token, row in rows.items() if counts[token] <= 1}
         others = [one for one in read.value if identify_value(read.key, one) not in rows]
-        return others + [self._invokes[row].value for row in rows.values() if self._outcome[row] == OK]
+        return others + [
+            self._invokes[row].value
+            for token, row in rows.items()
+            if self._outcome[row] == OK or self._first_shown.get(token, math.inf) < began
+        ]
+
+    @cached_property
+    def _first_shown(self) -> dict[Hashable, int]:
+        """For each value, the index of the first completion of a settled read that shows it."""
+        reads = (self._results[row] for row in _list_rows(self._is_read & (self._unsettled_by < 0)))
+        first: dict[Hashable, int] = {}
+        for read in sorted(reads, key=lambda one: one.index, reverse=True):
+            first.update(dict.fromkeys(list_shown_values(read), read.index))
+        return first
 
     def _is_overwritten(self, read: int, missable: NDArray[np.int64], earlier: NDArray[np.int64]) -> bool:
         """Return whether a lasting write to a register lies between the `missable` changes and the read."""

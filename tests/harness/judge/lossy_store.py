@@ -25,6 +25,8 @@ class Store:
     forwards: bool = False
     """Whether the replica passes requests on to the primary. Otherwise it refuses them."""
     seed: int = 0
+    timeouts: float = 0.0
+    """The share of the writes that take effect, but whose response is lost."""
 
     @property
     def nodes(self):
@@ -104,6 +106,8 @@ class _Run:
         if log is not None and change is not None and bug != "drops":
             log += [(at, change)] * (2 if bug == "repeats" else 1)
         outcome = ("fail", argument) if log is None else ("ok", result)
+        if is_write and log is not None and self.store.timeouts and self.rng.random() < self.store.timeouts:
+            outcome = ("info", argument)
         self.events += [
             (at - self.rng.uniform(0, LATENCY), node, "invoke", number, f, None, argument),
             (at + self.rng.uniform(0, LATENCY), node, outcome[0], number, f, None, outcome[1]),

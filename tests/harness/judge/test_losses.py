@@ -74,6 +74,34 @@ def test_a_bug_before_between_or_after_the_losses_is_found(name, fault, seeds):
                     assert verdict.valid == "invalid", (seed, bug, during, bound, verdict.summary)
 
 
+@pytest.mark.parametrize("seeds", SEEDS)
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("name", CHECKERS)
+def test_a_write_that_timed_out_may_survive_one_fault_and_be_read_in_the_next(name, fault, seeds):
+    for seed in seeds:
+        verdict = judge(name, fault, 2, loses=1, timeouts=0.3, seed=seed)
+        assert verdict.valid in ("valid", "allowed"), (seed, verdict.summary)
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_write_that_timed_out_and_has_survived_must_last(fault):
+    store = Store("set", FAULTS[fault][0], forwards=FAULTS[fault][1], timeouts=0.3)
+    ops = record(store).ops
+    survivor = next(op.value for op in ops if (op.f, op.type) == ("add", "info") and 6.1e9 < op.time < 6.9e9)
+
+    def lose(op):
+        is_late = (op.f, op.type) == ("read", "ok") and op.time > 20e9
+        return replace(op, value=[one for one in op.value if one != survivor]) if is_late else op
+
+    exemption = Exemption(
+        "crash" if fault == "kill" else "failover", window_seconds=2, only_loses_writes=True
+    )
+    checker = apply_terms(CHECKERS["set"][0], Terms(store.nodes, unless=[exemption], failover_seconds=1))
+    verdict = checker.check(History(map(lose, ops)))
+    assert verdict.valid == "invalid"
+    assert [(one.kind, one.details["elements"]) for one in verdict.evidence] == [("lost", [survivor])]
+
+
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("name", ["set", "set,lagging", "counter", "append"])
 def test_a_loss_beyond_the_bound_breaks_the_promise(name, fault):
