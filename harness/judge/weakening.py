@@ -249,7 +249,7 @@ class _Weakening:
     def _correct_set(self, read_row: int, missable: Sequence[int]) -> list[Any]:
         """Return the read's elements, with exactly those `missable` additions that have lasted.
 
-        One with an unknown outcome has lasted if a settled read has shown it before this read began.
+        One with an unknown outcome stays only if a settled read has shown it before this read began.
         """
         read, began = self._results[read_row], self._invokes[read_row].index
         counts = Counter(list_shown_values(read))
@@ -259,7 +259,7 @@ class _Weakening:
         return others + [
             self._invokes[row].value
             for token, row in rows.items()
-            if self._outcome[row] == OK or self._first_shown.get(token, math.inf) < began
+            if self._outcome[row] == OK or (counts[token] and self._first_shown.get(token, math.inf) < began)
         ]
 
     @cached_property

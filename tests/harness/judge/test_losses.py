@@ -102,6 +102,20 @@ def test_a_write_that_timed_out_and_has_survived_must_last(fault):
     assert [(one.kind, one.details["elements"]) for one in verdict.evidence] == [("lost", [survivor])]
 
 
+def test_the_loss_of_a_write_that_timed_out_shows_without_reads_after_the_last_fault():
+    store = Store("set", timeouts=0.3)
+    ops = [op for op in record(store).ops if op.time < 19.5e9]
+    survivor = next(op.value for op in ops if (op.f, op.type) == ("add", "info") and 6.1e9 < op.time < 6.9e9)
+
+    def lose(op):
+        is_late = (op.f, op.type) == ("read", "ok") and op.time > 14e9
+        return replace(op, value=[one for one in op.value if one != survivor]) if is_late else op
+
+    terms = Terms(store.nodes, unless=[Exemption("crash", window_seconds=2, only_loses_writes=True)])
+    assert apply_terms(SetFull(), terms).check(History(ops)).valid == "allowed"
+    assert apply_terms(SetFull(), terms).check(History(map(lose, ops))).valid == "invalid"
+
+
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("name", ["set", "set,lagging", "counter", "append"])
 def test_a_loss_beyond_the_bound_breaks_the_promise(name, fault):
