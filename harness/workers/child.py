@@ -60,6 +60,7 @@ def serve_jobs() -> None:
     is_busy, main_thread = threading.Event(), threading.get_ident()
 
     def receive_messages() -> None:
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})  # it must wake the main thread
         with suppress(EOFError, OSError):
             while True:
                 if (message := pool.recv()) == CONFIRM:
