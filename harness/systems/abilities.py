@@ -161,6 +161,18 @@ class SurvivesSomeFaults(Protocol):
 
 
 @runtime_checkable
+class HasThirdPartyNodes(Protocol):
+    """An optional interface of a `System` in which some nodes run another project's program.
+
+    Those nodes get faults like any other, but crash images and aimed crashes only if the user names them.
+    """
+
+    def list_third_party_nodes(self, options: Options) -> Collection[str]:
+        """Return the nodes that run another project's program, such as an application's database."""
+        ...
+
+
+@runtime_checkable
 class StaysAvailable(Protocol):
     """An optional interface of a `System` that promises to serve while some of its nodes are away.
 

@@ -11,7 +11,7 @@ from difflib import get_close_matches
 from typing import Any, TypeVar
 
 from splitbrain._compat.renamed import accept_old_names
-from splitbrain.harness.systems.abilities import Maintainable, RestrictsMaintenance
+from splitbrain.harness.systems.abilities import HasThirdPartyNodes, Maintainable, RestrictsMaintenance
 from splitbrain.harness.systems.leadership import Leadership
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.options import Options
@@ -85,6 +85,11 @@ def list_maintenance_operations(system: object, options: Options) -> list[str]:
     if isinstance(system, RestrictsMaintenance):
         return [one for one in operations if system.is_operation_available(options, one)]
     return list(operations)
+
+
+def list_third_party_nodes(system: object, options: Options) -> tuple[str, ...]:
+    """Return the hosts that run another project's program, even those that get no faults."""
+    return tuple(system.list_third_party_nodes(options)) if isinstance(system, HasThirdPartyNodes) else ()
 
 
 def get_bound_origins(system: object) -> Mapping[str, str]:

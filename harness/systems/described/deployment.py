@@ -39,6 +39,7 @@ _CONFLICTS = (
     ("grace", "compose", "set `stop_grace_period` in the Compose file"),
     *((key, "compose", "set it in the Compose file") for key in ("restart", "env", "user")),
     *(("prepare", source, "use `setup`, which runs once the services are ready") for source in _SOURCES),
+    *(("third_party", other, "move it into a service's table") for other in ("service", *_SOURCES)),
     *((key, "service", "move it into a service's table") for key in ("first_command", "prepare")),
 )
 

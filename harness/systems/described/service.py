@@ -17,7 +17,7 @@ from splitbrain.harness.systems.described.reading import Count, Port, Reader, Te
 from splitbrain.harness.systems.described.templates import format_value, list_placeholders
 from splitbrain.harness.worlds.services import RestartPolicy, name_replicas, parse_restart_policy
 
-KEYS_OF_CONTAINERS = ("ready", "after_start", "port", "survives", "unless", "loses")
+KEYS_OF_CONTAINERS = ("ready", "after_start", "port", "survives", "unless", "loses", "third_party")
 """The keys of a service that Compose or Kubernetes starts."""
 _KEYS_OF_JOBS = ("prepare", "setup", "env", "user")
 
@@ -35,6 +35,7 @@ class ServiceKeys(msgspec.Struct):
     user: str | None = None
     grace: str | float | None = None
     port: Port | None = None
+    third_party: bool = False
 
 
 class _TableKeys(ServiceKeys):
@@ -66,6 +67,8 @@ class Service:
     grace_seconds: float = 10.0
     port: int | None = None
     """Its own port. The replicas that get the requests listen on the file's."""
+    is_third_party: bool = False
+    """Whether it is another project's program, such as an application's database."""
 
     @property
     def is_job(self) -> bool:
@@ -179,6 +182,7 @@ def _read_keys(reader: Reader, service: Service, given: ServiceKeys, prepare_key
         env=env,
         user=given.user,
         port=given.port,
+        is_third_party=given.third_party,
     )
     if given.grace is not None:
         service = replace(service, grace_seconds=reader.read_seconds(given.grace, key("grace")))

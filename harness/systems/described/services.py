@@ -104,6 +104,15 @@ class WithServices(DescribedPart):
         tables = (one.hosts for one in self.description.start_order if node in one.hosts)
         return next(tables, options.nodes)
 
+    def list_third_party_nodes(self, options: Options) -> Sequence[str]:
+        """Return the replicas of the services that have `third_party`."""
+        return [
+            host
+            for one in self.description.start_order
+            if one.is_third_party
+            for host in (one.hosts or options.list_replicas(one.name) if one.name else options.nodes)
+        ]
+
     def find_contact(self, cluster: Cluster, options: Options, node: str) -> str:
         """Return the first other replica of the node's service that runs, or else the first other one."""
         return self._get_launcher(cluster, options).find_contact(node)
