@@ -63,7 +63,7 @@ def add_index_commands(commands: Any) -> None:
 
 def add_store_argument(parser: argparse.ArgumentParser, name: str) -> None:
     """Add the directory of results, as the option "--store" or the optional argument "store"."""
-    text = "the directory of results (default: store, or splitbrain-store if store has other files)"
+    text = "the directory of results (default: store, or splitbrain-store if store has source files)"
     nargs = "?" if name == "store" else None
     default = location.find_default_store()
     parser.add_argument(name, nargs=nargs, type=Path, default=default, metavar="STORE", help=text)

@@ -349,7 +349,7 @@ class RunOptions:
         default=False,
     )
     store: str = _declare(
-        "directory of the results (default: store, or splitbrain-store if store has other files)",
+        "directory of the results (default: store, or splitbrain-store if store has source files)",
         commands=("test", "night", "hunt"),
         default="store",
         field=None,

@@ -3,21 +3,35 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 
 from splitbrain.harness.store import ownership
 
 USUAL, ALTERNATIVE = "store", "splitbrain-store"
 
+_OUTPUT_SUFFIXES = {
+    *("", ".log", ".out", ".err", ".stdout", ".stderr", ".txt", ".pid"),
+    *(".json", ".jsonl", ".ndjson", ".edn", ".xml", ".html", ".md", ".csv", ".tsv", ".tap", ".png", ".svg"),
+    *(".gz", ".tgz", ".xz", ".zst", ".tar", ".zip"),
+}
+_LOG_OR_README = re.compile(r".*\.log[-._][-\d].*|readme\b.*")
+_SOURCE_NAMES = {"makefile", "dockerfile", "package.json", "pom.xml", "index.html", "test.json"}
+"""A project's files that have the suffix of a result. The last two would also be in the store's way."""
+
 
 def find_default_store(project: Path = Path()) -> Path:
     """Return the store of a command that runs in `project` without `--store`. Nothing is written.
 
-    The choice stays the same once it has results, even if `--store=store` is used in between.
+    Only a project's sources move the store. A job that keeps its log there expects the results beside it,
+    unless release 0.6.0 has moved them already. The choice stays the same once it has results, even if
+    `--store=store` is used in between.
     """
     usual = project / USUAL
     other, number = project / ALTERNATIVE, 1
-    if (not os.path.exists(other) and ownership.has_results(usual)) or _is_available(usual):
+    if _is_available(usual):
+        return usual
+    if not os.path.exists(other) and (ownership.has_results(usual) or _has_only_output(usual)):
         return usual
     while not (_is_available(other) or ownership.has_results(other)):
         number += 1
@@ -29,6 +43,17 @@ def _is_available(root: Path) -> bool:
     if not os.path.isdir(root):
         return not os.path.lexists(root)
     return ownership.is_marked(root) or not ownership.is_shared(root)
+
+
+def _has_only_output(directory: Path) -> bool:
+    """Return whether the foreign files in a directory are all hidden files, logs, results or a README."""
+    return os.path.isdir(directory) and all(map(_is_output, ownership.iter_foreign_files(directory)))
+
+
+def _is_output(path: Path) -> bool:
+    name = path.name.lower()
+    has_output_suffix = path.suffix.lower() in _OUTPUT_SUFFIXES and name not in _SOURCE_NAMES
+    return has_output_suffix or _LOG_OR_README.fullmatch(name) is not None
 
 
 def is_unused_alternative(root: Path) -> bool:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -63,10 +63,14 @@ def prepare_subdirectory(directory: Path) -> None:
 def hide_from_pytest(directory: Path) -> None:
     """Make pytest skip a run's directory unless it is named, even without our plugin. Raises OSError.
 
-    pytest skips what looks like a virtual environment. A conftest.py would shadow the project's own.
+    pytest skips what looks like a virtual environment, which it tells by bin/activate before version 8.3.
+    A conftest.py would shadow the project's own.
     """
     if ownership.is_run(directory.resolve()):
-        _create_signed(directory / "pyvenv.cfg", ["# This file makes a plain `pytest` skip the directory."])
+        for file in (directory / "pyvenv.cfg", directory / ownership.ACTIVATE):
+            with suppress(FileExistsError):  # a foreign file has the name of the directory
+                file.parent.mkdir(exist_ok=True)
+                _create_signed(file, ["# This file makes a plain `pytest` skip the directory."])
 
 
 @contextmanager

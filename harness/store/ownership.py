@@ -29,6 +29,7 @@ from splitbrain.harness.store import paths
 MARKER = "splitbrain-store.txt"
 SIGNATURE = "Written by splitbrain."
 LATEST = "latest"
+ACTIVATE = "bin/activate"
 NIGHTS, PLACES, PROOFS = "nights", "places", "kept"
 PAGES = ("index.html", "summary.md", "junit.xml")
 RUN_SUMMARIES = ("runs.jsonl", "splitbrain-runs.jsonl")
@@ -90,7 +91,7 @@ _CONTENTS = {
     "survey.md": r"\A\| system \| known result \|[^\n]*\n(\|[^\n]*\n?)*\Z",
     "*-????????.json": _match_keys("format", "places"),
     **dict.fromkeys(RUN_SUMMARIES, r'(?m)^\{("format": ?\d+, ?)?"run": ?"[^"\n]*\d{8}T\d{6}[^\n]*"night":'),
-    **dict.fromkeys((MARKER, ".gitignore"), rf"\A# {SIGNATURE}"),
+    **dict.fromkeys((MARKER, ".gitignore", "activate"), rf"\A# {SIGNATURE}"),
     # Releases up to 0.5.0 did not sign their pages.
     "index.html": _PAGE_HEAD,
     "junit.xml": r'\A<\?xml [^>]*>\s<testsuites>\s+<testsuite name="splitbrain" ',
@@ -294,7 +295,7 @@ def list_inner_stores(root: Path) -> list[Path]:
 def list_run_files(run: Path) -> list[Path]:
     """Return the files and whole directories that splitbrain made in a run's directory."""
     found = [path for path in _list_named(run, RUN_FILES) if not is_foreign_scratch(path)] + _list_issues(run)
-    found += [test for test in run.glob("test_*.py") if is_own_file(test)]
+    found += filter(is_own_file, [*run.glob("test_*.py"), run / ACTIVATE])
     if list_entries(nodes := run / "nodes", follow=False):
         found.remove(nodes)
         found += sorted({*list_node_directories(run), *_list_named(nodes, _WORLD_FILES)})
@@ -427,15 +428,19 @@ def has_results(root: Path) -> bool:
 
 def is_shared(root: Path) -> bool:
     """Return whether a directory has foreign files outside its runs. Hidden files do not count."""
+    return any(iter_foreign_files(root))
+
+
+def iter_foreign_files(root: Path) -> Iterator[Path]:
+    """Yield the foreign files of a directory, except hidden ones and those in its runs."""
     for path in list_entries(root):
         if path.name.startswith(".") or path.name == "lost+found":
             continue
         if _is_directory(path):
-            if not (is_run(path) or is_night(path) or _is_copied_link(path)) and is_shared(path):
-                return True
+            if not (is_run(path) or is_night(path) or _is_copied_link(path)):
+                yield from iter_foreign_files(path)
         elif not is_own_file(path) and not (path.name in ("lock", RUN_SUMMARIES[0]) and _is_empty(path)):
-            return True
-    return False
+            yield path
 
 
 def list_entries(directory: Path, *, follow: bool = True) -> list[Path]:

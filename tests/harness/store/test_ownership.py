@@ -168,6 +168,48 @@ def test_the_default_store_avoids_a_projects_files_and_then_stays(name):
     assert find_default_store() == OTHER
 
 
+OUTPUTS = [
+    "job.log",
+    "job.log.1",
+    "stdout",
+    "README.md",
+    "README.rst",
+    "result.json",
+    "junit.xml",
+    "logs/a.txt",
+    ".env",
+    "old.tar.gz",
+]
+
+
+@pytest.mark.parametrize("name", OUTPUTS)
+@pytest.mark.parametrize("text", ["", "mine\n"])
+def test_logs_results_and_a_readme_leave_the_store_where_it_is(name, text):
+    before = identify(plant(STORE, name, text=text))
+    assert find_default_store() == STORE
+    add_run(STORE)
+    assert main(["index"]) == 0
+    assert (STORE / "latest/verdicts.json").exists()
+    assert main(["clean", "--all"]) == 0
+    assert identify(before) == before
+
+
+@pytest.mark.parametrize(
+    "name", ["store/a.go", "store/logs/log.py", "store/Makefile", "splitbrain-store/.keep"]
+)
+def test_a_source_file_or_an_existing_alternative_moves_a_store_with_logs(name):
+    plant(STORE, *OUTPUTS)
+    plant(Path(), name)
+    assert find_default_store() == OTHER
+
+
+def test_a_run_is_hidden_from_old_versions_of_pytest_until_it_is_cleaned():
+    marking.hide_from_pytest(run := add_run(STORE))
+    assert (run / "bin/activate").is_file()
+    assert main(["clean"]) == 0
+    assert not run.exists()
+
+
 def test_a_projects_own_link_to_a_dated_directory_stays():
     plant(STORE, f"dumps/{STAMP}/a.sql")
     (STORE / "latest").symlink_to(f"dumps/{STAMP}")
