@@ -6,6 +6,7 @@ points      finds the crash points in the journals, and groups them by place
 stakes      follows how much of the workload's data each file holds
 risk        orders the places
 image       builds the image of a point, and reads and writes its file
+oracle      checks that a failed image has the files which no crash can take
 validation  checks a file before anything runs on it
 history     the history up to the crash, and the reads that show what survived
 draws       restores the workload's generator as it was at the crash

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import assembly, registry, store
-from splitbrain.harness.crash_images import image, quick, thorough
+from splitbrain.harness.crash_images import image, oracle, quick, thorough
 from splitbrain.harness.crash_images.aimed_crashes import build_aimed_run
 from splitbrain.harness.crash_images.points import Point
 from splitbrain.harness.crash_images.recording import Recording
@@ -114,8 +114,10 @@ class ThoroughJob(ImageJob, kw_only=True):
             points = list_second_points(recovery, save_recording(recovery, self.directory))
         elif self.records_recovery:
             remove_scratch_files(run)
-        if results.outcome in store.FAILED and not (built / "nodes").exists():
-            image.build_image(recording, test, self.point, built)
+        if results.outcome in store.FAILED:
+            if not (built / "nodes").exists():
+                image.build_image(recording, test, self.point, built)
+            oracle.verify_image(recording, self.point, built)
         for update in (results, quick.read_logged_signs(test, run), losses, points):
             send_update(update)
 

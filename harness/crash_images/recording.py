@@ -94,6 +94,8 @@ class Recording:
     continues_workload: bool = True
     fileless: list[str] = field(default_factory=list)
     """The protected replicas that have changed no file. An image has none of their state."""
+    complete: list[str] = field(default_factory=list)
+    """The nodes whose journals lead to the directories that they have left."""
 
     def list_victims(self, crash: str) -> list[str]:
         return [node for node in self.record.nodes if node not in self.protected.get(crash, ())]
@@ -236,6 +238,7 @@ class RunRecorder:
                 raise NoImages(f"the journal of {node} could not be written: {summary['error']}")
             if summary["full_ns"] is None:
                 _verify_journal(recording, node)
+                recording.complete.append(node)
         return recording
 
     def _choose_crashes(self, recording: Recording) -> None:

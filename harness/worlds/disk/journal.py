@@ -5,7 +5,8 @@ Rules
 1. A change gets its time after it is applied and before the program learns that. All nodes of one machine
    share the clock, so the changes up to any instant are a state that the whole cluster has had.
 2. Whenever the directory may have changed behind the file system, as at a power cut, a snapshot follows. All
-   its records have one time, so no instant falls inside it.
+   its records have one time, so no instant falls inside it. The first one is taken when the node first
+   starts, but has the time at which the journal began, because a node that waits for its start has its files.
 3. A journal that reaches its limit, or cannot be written, ends. The program notices nothing.
 """
 
@@ -172,6 +173,7 @@ class Journal:
         """Gets each recorded change before the program learns of it."""
         self._stream = open(path, "wb", buffering=_CHUNK_BYTES)  # noqa: SIM115
         self._room = bytes_max
+        self._first_snapshot_ns: int | None = time.monotonic_ns()
         self._full_ns: int | None = None
         self._error = ""
         self._mapped: set[str] = set()
@@ -194,9 +196,10 @@ class Journal:
     def add_snapshot_if_needed(self) -> None:
         """Record the contents of the working directory, if they have changed without a record."""
         if self.needs_snapshot and self._full_ns is None:
-            self.needs_snapshot = False
+            time_ns = self._first_snapshot_ns or time.monotonic_ns()
+            self.needs_snapshot, self._first_snapshot_ns = False, None
             try:
-                for record in take_snapshot(".", time.monotonic_ns()):
+                for record in take_snapshot(".", time_ns):
                     self._append(record.time_ns, encode(*record))
             except OSError as error:
                 self._error = str(error)
