@@ -24,7 +24,7 @@ from splitbrain._compat import finder as _finder
 
 _finder.install()
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 ROOT = Path(__file__).resolve().parents[1]
 """The directory that must be on `sys.path` for a process to import this package."""

@@ -1,5 +1,6 @@
 """Old top-level names change the process that imports them, so these tests run programs in subprocesses."""
 
+import json
 import os
 import re
 import shlex
@@ -11,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain import ROOT
+from splitbrain.harness.cli import main
+from splitbrain.harness.index import digests
 
 
 def unpack_programs(archive, directory):
@@ -18,6 +21,22 @@ def unpack_programs(archive, directory):
     for name, text in zip(parts[1::2], parts[2::2], strict=True):
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_text(text)
+
+
+def check_store(store, outcomes, run, code=1):
+    """Assert that `index` and `check` repeat the stored outcomes, and return the keys that `check` finds."""
+    stored = {
+        file.parent: json.loads(file.read_text())["outcome"] for file in store.glob("*/*/verdicts.json")
+    }
+    assert sorted(stored.values()) == outcomes
+    assert main(["index", str(store)]) == 0
+    assert {store / name: one.outcome for name, one in digests.read(store).items()} == stored
+    # A hunt drops the history of a run that has passed.
+    runs = {path: outcome for path, outcome in stored.items() if (path / "history.jsonl").exists()}
+    output = run("splitbrain check --trust --json", *runs, code=code)
+    checked = json.loads(output[output.index('{\n  "') :])["runs"]
+    assert {Path(one["path"]).resolve(): one["outcome"] for one in checked} == runs
+    return sorted(key for one in checked for key in one["keys"])
 
 
 @pytest.fixture

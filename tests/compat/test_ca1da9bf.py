@@ -1,6 +1,5 @@
 """The programs, kept failures, stores and scenarios of release 0.5.0 give the results that they gave then."""
 
-import json
 import re
 import shutil
 from functools import partial
@@ -9,11 +8,9 @@ from pathlib import Path
 import pytest
 
 from splitbrain import ROOT
-from splitbrain.harness.cli import main
-from splitbrain.harness.index import digests
 from splitbrain.harness.store import read_results
 from splitbrain.harness.store.signatures import list_keys
-from tests.compat.conftest import unpack_programs
+from tests.compat.conftest import check_store, unpack_programs
 
 SAMPLES = ROOT / "tests/harness/store/releases/ca1da9bf"
 REAL = "splitbrain test -q --seed=1 --time-limit=4"
@@ -72,32 +69,16 @@ def test_a_users_faults_are_simulated(run):
     assert read_results(Path("store/latest")).outcome == "valid"
 
 
-def check_store(store, outcomes, run):
-    """Assert that `index` and `check` repeat the stored outcomes, and return the keys that `check` finds."""
-    stored = {
-        file.parent: json.loads(file.read_text())["outcome"] for file in store.glob("*/*/verdicts.json")
-    }
-    assert sorted(stored.values()) == outcomes.split()
-    assert main(["index", str(store)]) == 0
-    assert {store / name: one.outcome for name, one in digests.read(store).items()} == stored
-    # A hunt drops the history of a run that has passed.
-    runs = {path: outcome for path, outcome in stored.items() if (path / "history.jsonl").exists()}
-    output = run("splitbrain check --trust --json", *runs, code=1)
-    checked = json.loads(output[output.index('{\n  "') :])["runs"]
-    assert {Path(one["path"]).resolve(): one["outcome"] for one in checked} == runs
-    return sorted(key for one in checked for key in one["keys"])
-
-
 def test_the_runs_of_the_programs_keep_their_verdicts_and_hide_their_secrets(run, tmp_path):
     store = tmp_path / "stores/programs"
-    keys = check_store(store, "allowed crashed invalid invalid valid", run)
+    keys = check_store(store, ["allowed", "crashed", "invalid", "invalid", "valid"], run)
     assert keys == ["crash:exit status 1, shelf.json is damaged", DELETED, MISSING]
     files = [file for file in store.rglob("*") if file.is_file() and SECRET.search(file.read_bytes())]
     assert [file.name for file in files if "nodes" not in file.relative_to(store).parts] == ["scenario.json"]
 
 
 def test_a_hunt_keeps_its_verdicts_and_is_not_resumed(run, tmp_path):
-    assert check_store(tmp_path / "stores/hunt", "invalid invalid invalid valid", run).count(MISSING) == 3
+    assert check_store(tmp_path / "stores/hunt", ["invalid"] * 3 + ["valid"], run).count(MISSING) == 3
     assert "finished" in run("splitbrain hunt --resume --trust --store=../stores/hunt", code=64)
 
 

@@ -81,7 +81,7 @@ def test_every_module_imports_and_has_the_names_that_still_exist():
     assert not lost, "add these to MOVED_NAMES, or to UNRELATED:\n" + "\n".join(lost)
 
 
-@pytest.mark.parametrize("release", ["2eba0c2", "3d3b6103", "ca1da9bf"])
+@pytest.mark.parametrize("release", ["2eba0c2", "3d3b6103", "ca1da9bf", "cd88f789"])
 def test_the_harness_and_the_nemeses_keep_every_name_of_a_release(release):
     """Only an undocumented helper of a replaced mechanism may go, and lost.txt must then list it."""
     names = released(f"{release}-names.txt")

@@ -24,7 +24,7 @@ RELEASE = Path(__file__).with_name("d0c180e")
 
 @pytest.mark.filterwarnings("ignore:splitbrain.harness.promise has moved:DeprecationWarning")
 @pytest.mark.filterwarnings("ignore:splitbrain.harness.suite.run.Promise has moved:DeprecationWarning")
-@pytest.mark.parametrize("release", ["d0c180e", "2eba0c2", "1ef762c", "3d3b6103", "ca1da9bf"])
+@pytest.mark.parametrize("release", ["d0c180e", "2eba0c2", "1ef762c", "3d3b6103", "ca1da9bf", "cd88f789"])
 def test_public_names_keep_their_signatures(release):
     assert surface.broken_names((RELEASE.with_name(release) / "names.txt").read_text()) == []
 
@@ -32,7 +32,7 @@ def test_public_names_keep_their_signatures(release):
 def test_commands_keep_their_options_and_the_agent_its_routes():
     found = surface.interfaces()
     for release in map(
-        RELEASE.with_name, ("ba1630d", "d0c180e", "2eba0c2", "1ef762c", "3d3b6103", "ca1da9bf")
+        RELEASE.with_name, ("ba1630d", "d0c180e", "2eba0c2", "1ef762c", "3d3b6103", "ca1da9bf", "cd88f789")
     ):
         assert surface.broken_interfaces((release / "interfaces.txt").read_text(), found) == []
 

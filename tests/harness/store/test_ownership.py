@@ -23,6 +23,7 @@ RUNS = {
     "1ef762c": RELEASES / "1ef762c/runs/plan",
     "3d3b6103": RELEASES / "3d3b6103/stores/hunt/invariant-none/20261231T233349",
     "ca1da9bf": RELEASES / "ca1da9bf/stores/hunt/invariant-none/20270102T115049",
+    "cd88f789": RELEASES / "cd88f789/stores/hunt/invariant-none/20270104T143719",
 }
 STORE, OTHER = Path("store"), Path("splitbrain-store")
 STAMP = "20200101T000000"

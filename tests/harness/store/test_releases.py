@@ -31,6 +31,7 @@ RELEASES = Path(__file__).parent / "releases"
 """One directory per release, named after its commit. `report.html` is cut down to the embedded run."""
 RUNS = Path(__file__).parents[1] / "execution" / "stored"
 TRIAL = "3d3b6103/stores/hunt/invariant-kill/20261231T233330"
+CELL = "cd88f789/stores/hunt/invariant-request/20270104T143646"
 KEPT_TRIAL = "ca1da9bf/stores/hunt/invariant-kill/20270102T115041"
 
 
@@ -157,6 +158,12 @@ def assert_contains(found, stored):
         (f"{KEPT_TRIAL}/setup.json", lambda path: run_directory.read(path, SetupRecord)),
         (f"{KEPT_TRIAL}/test.json", lambda path: run_directory.read_test_record(path.parent)),
         (f"{KEPT_TRIAL}/verdicts.json", lambda path: run_directory.read_results(path.parent)),
+        ("cd88f789/scenarios/errors-script.json", scenario.read),
+        ("cd88f789/scenarios/unavailable.json", scenario.read),
+        ("cd88f789/stores/hunt/nights/20270104T143628/night.json", lambda path: night.read(path.parent)),
+        (f"{CELL}/calls.json", lambda path: calls.read(path.parent)),
+        (f"{CELL}/test.json", lambda path: run_directory.read_test_record(path.parent)),
+        (f"{CELL}/verdicts.json", lambda path: run_directory.read_results(path.parent)),
         ("format-4/calls.json", lambda path: calls.read(path.parent)),
         ("format-4/night.json", lambda path: night.read(path.parent)),
         ("format-5/verdicts.json", lambda path: run_directory.read_results(path.parent)),
