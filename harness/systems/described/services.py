@@ -126,6 +126,11 @@ class WithServices(DescribedPart):
         """Wait until all services are ready, and those that get the requests listen. Raises SetupError."""
         await self._get_launcher(cluster, options).await_all(timeout)
 
+    async def try_await_replica(self, cluster: Cluster, options: Options, host: str, seconds: float) -> bool:
+        """Return whether a replica is ready within `seconds`, without an exit. Raises SetupError."""
+        replica = self._get_launcher(cluster, options).replicas.get(host)
+        return await replica.try_await_ready(seconds) if replica else cluster.is_process_running(host)
+
     async def has_finished_recovering(self, cluster: Cluster, options: Options) -> bool | Unsettled:
         for host, replica in self._get_launcher(cluster, options).replicas.items():
             if replica.unfinished and cluster.is_process_running(host):
