@@ -89,6 +89,15 @@ class SupervisingCluster(Protocol):
         ...
 
 
+@runtime_checkable
+class ClusterWithStopSignals(Protocol):
+    """A cluster whose `stop` can send another signal than SIGTERM, or than that of a container's image."""
+
+    def set_stop_signal(self, node: str, name: str) -> None:
+        """Make `stop` send the signal with this name, such as "SIGINT"."""
+        ...
+
+
 def close_dependencies(direct: Mapping[str, Set[str]]) -> dict[str, set[str]]:
     """Return what each service needs, directly or through others. `direct` has an entry for each service."""
     closed = {}

@@ -32,7 +32,7 @@ class TerminateRecord(FaultRecord, frozen=True, kw_only=True):
         ends = "; ".join(f"{node}: {status}" for node, status in self.exits.items())
         advice = ""
         if self.forcibly_stopped_nodes:
-            advice = " A system file sets that period with `grace`, which is 10 s by default."
+            advice = " A system file sets `stop_signal` and `grace`, which are SIGTERM and 10 s by default."
         return f"A graceful stop sends the stop signal, and SIGKILL after the grace period ({ends}).{advice}"
 
 

@@ -18,6 +18,7 @@ from splitbrain.harness.systems.described.service import (
     list_join_names,
     read_restart_policy,
     read_service,
+    read_stop_signal,
     read_top_service,
 )
 from splitbrain.harness.systems.described.templates import (
@@ -40,7 +41,11 @@ _CONFLICTS = (
     *((key, "compose", "set it in the Compose file") for key in ("restart", "env", "user")),
     *(("prepare", source, "use `setup`, which runs once the services are ready") for source in _SOURCES),
     *(("third_party", other, "move it into a service's table") for other in ("service", *_SOURCES)),
-    *((key, "service", "move it into a service's table") for key in ("first_command", "prepare")),
+    *(
+        (key, "service", "move it into a service's table")
+        for key in ("first_command", "prepare", "preset", "arguments")
+    ),
+    *(("preset", source, "the project starts its own services") for source in _SOURCES),
 )
 
 
@@ -146,7 +151,7 @@ def _are_unlike_services(services: Mapping[str, Service], nodes: Sequence[str], 
     if via is None or via not in services or services[via].hosts[0] not in nodes:
         return False
     others = [one for name, one in services.items() if name != via]
-    programs = [tuple(one.command[:1]) for one in others for host in one.hosts if host in nodes]
+    programs = [one.preset or one.command[0] for one in others for host in one.hosts if host in nodes]
     return 1 < len(programs) == len(set(programs))
 
 
@@ -160,6 +165,8 @@ def _check_combinations(reader: Reader, content: Mapping[str, Any]) -> None:
             raise reader.fail(key, f"it cannot be combined with `{other}`; {remedy}")
     if "first_command" in given and "command" not in given:
         raise reader.fail("first_command", "the other nodes need a `command`")
+    if "arguments" in given and "command" not in given:
+        raise reader.fail("arguments", "they need a `command` or a `preset`")
     for key in ("ready", "after_start") if "service" in given and given.isdisjoint(_SOURCES) else ():
         if key in given:
             raise reader.fail(key, "it cannot be combined with `service`; move it into a service's table")
@@ -186,7 +193,9 @@ def _check_settings(reader: Reader, top: DeploymentKeys) -> None:
 
 def _read_services(reader: Reader, top: DeploymentKeys) -> list[Service]:
     """Return the file's services and jobs in their order."""
-    read_restart_policy(reader, top.restart, "restart")  # so that a mistake is not blamed on a service
+    # A mistake in a default must not be blamed on a service.
+    read_restart_policy(reader, top.restart, "restart")
+    read_stop_signal(reader, top.stop_signal, "stop_signal")
     services = [] if _has_commands_in_tables(top) else [read_top_service(reader)]
     for name, table in top.service.items():
         services.append(read_service(reader, name, table))

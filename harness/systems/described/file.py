@@ -25,6 +25,7 @@ from splitbrain.harness.systems.described.description import Description as Desc
 from splitbrain.harness.systems.described.description import HuntTable as HuntTable
 from splitbrain.harness.systems.described.guarantees import GuaranteeKeys, read_guarantees
 from splitbrain.harness.systems.described.load_rate import RateKeys, list_rate_options
+from splitbrain.harness.systems.described.presets import expand_presets
 from splitbrain.harness.systems.described.reading import InvalidSystemFile as InvalidSystemFile
 from splitbrain.harness.systems.described.reading import Reader
 from splitbrain.harness.systems.described.templates import PLACEHOLDER as PLACEHOLDER
@@ -69,6 +70,7 @@ def read_description(file: str) -> Description:
 
 def _read_parts(reader: Reader) -> Description:
     reader.check_keys(reader.content, _TOP_KEYS, "")
+    reader.content = expand_presets(reader)
     for part in _PARTS:  # the readers may rely on the types of each other's keys
         reader.read_top(part)
     top = reader.read_top(_OwnKeys)

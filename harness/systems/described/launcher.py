@@ -21,8 +21,10 @@ from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.performer import ActionContext, list_hosts
 from splitbrain.harness.systems.described.replica import START_SECONDS, Replica
 from splitbrain.harness.systems.described.service import Service
+from splitbrain.harness.systems.waiting import warn_in_setup
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.services import (
+    ClusterWithStopSignals,
     RestartPolicy,
     SupervisingCluster,
     Supervision,
@@ -78,12 +80,23 @@ class Launcher:
                     is_first=not number,
                     shared_port=description.port if host in listening else None,
                 )
+            self._set_stop_signal(service)
         self._dependencies = close_dependencies(find_direct_dependencies(description))
 
     def _list_hosts(self, service: Service) -> Sequence[str]:
         if service.name:
             return service.hosts or self._options.roles.services.get(service.name, ())
         return self._options.client_nodes if self._options.adopted else self._options.nodes
+
+    def _set_stop_signal(self, service: Service) -> None:
+        if service.stop_signal is None:
+            return
+        if isinstance(self.cluster, ClusterWithStopSignals):
+            for host in self._list_hosts(service) if service.name else self.cluster.nodes:
+                self.cluster.set_stop_signal(host, service.stop_signal)
+        else:
+            key = f"{self._description.file}: {service.format_key('stop_signal')}"
+            warn_in_setup(f"{key}: it is ignored, because this world cannot choose the signal")
 
     # --- Placeholders
 

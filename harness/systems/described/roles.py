@@ -32,7 +32,7 @@ def assign_roles(
     services = {one.name: tuple(one.hosts) for one in description.start_order if one.hosts}
     has_one_image = False
     programs: dict[str, object] = {
-        name: _name_program(one.command) for name, one in description.services.items()
+        name: one.preset or _name_program(one.command) for name, one in description.services.items()
     }
     if source := compose or manifests:
         from splitbrain.harness.worlds.docker.compose_file import read_project

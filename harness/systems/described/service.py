@@ -17,16 +17,28 @@ from splitbrain.harness.systems.described.reading import Count, Port, Reader, Te
 from splitbrain.harness.systems.described.templates import format_value, list_placeholders
 from splitbrain.harness.worlds.services import RestartPolicy, name_replicas, parse_restart_policy
 
-KEYS_OF_CONTAINERS = ("ready", "after_start", "port", "survives", "unless", "loses", "third_party")
+KEYS_OF_CONTAINERS = (
+    "ready",
+    "after_start",
+    "port",
+    "survives",
+    "unless",
+    "loses",
+    "third_party",
+    "stop_signal",
+)
 """The keys of a service that Compose or Kubernetes starts."""
 _KEYS_OF_JOBS = ("prepare", "setup", "env", "user")
+_STOP_SIGNALS = ("SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 
 
 class ServiceKeys(msgspec.Struct):
     """The keys that both levels have."""
 
+    preset: str | None = None
     command: str | None = None
     first_command: str | None = None
+    arguments: str | None = None
     prepare: Any = None
     ready: Any = None
     after_start: Any = None
@@ -34,6 +46,7 @@ class ServiceKeys(msgspec.Struct):
     env: dict[str, Text] = {}
     user: str | None = None
     grace: str | float | None = None
+    stop_signal: str | None = None
     port: Port | None = None
     third_party: bool = False
 
@@ -56,6 +69,7 @@ class Service:
     """Empty for the top level, whose replicas are the nodes of the run."""
     hosts: Sequence[str] = ()
     """The names of its replicas, if the file sets their number."""
+    preset: str | None = None
     command: Sequence[str] = ()
     first_command: Sequence[str] = ()
     prepare: Sequence[Action] = ()
@@ -65,6 +79,8 @@ class Service:
     env: Mapping[str, str] = field(default_factory=dict)
     user: str | None = None
     grace_seconds: float = 10.0
+    stop_signal: str | None = None
+    """A name such as "SIGINT". None leaves it to the world."""
     port: int | None = None
     """Its own port. The replicas that get the requests listen on the file's."""
     is_third_party: bool = False
@@ -91,7 +107,7 @@ def read_top_service(reader: Reader) -> Service:
 
 
 def read_service(reader: Reader, name: str, table: object) -> Service:
-    """Read a `[service.NAME]`. The top level has its defaults for `env`, `user`, `restart` and `grace`."""
+    """Read a `[service.NAME]`. The top level has defaults, such as `env` and `restart`."""
     key, top = f"service.{name}", reader.read_top(ServiceKeys)
     given = reader.convert(table, _TableKeys, f"{key}.")
     assert isinstance(table, dict)
@@ -118,6 +134,7 @@ def read_service(reader: Reader, name: str, table: object) -> Service:
         restart=top.restart if given.restart is None else given.restart,
         env=top.env | given.env,
         user=given.user or top.user,
+        stop_signal=top.stop_signal if given.stop_signal is None else given.stop_signal,
         grace=top.grace if given.grace is None else given.grace,
     )
     named = Service(name=name, hosts=name_replicas(name, given.replicas))
@@ -143,6 +160,14 @@ def read_restart_policy(reader: Reader, text: str | None, key: str) -> RestartPo
         raise reader.fail(key, str(error)) from error
 
 
+def read_stop_signal(reader: Reader, text: str | None, key: str) -> str | None:
+    if text is None:
+        return None
+    if (name := "SIG" + text.upper().removeprefix("SIG")) not in _STOP_SIGNALS:
+        raise reader.fail(key, f"must be one of {', '.join(_STOP_SIGNALS)}, not {text!r}")
+    return name
+
+
 def _read_keys(reader: Reader, service: Service, given: ServiceKeys, prepare_key: str) -> Service:
     key, joined = service.format_key, list_join_names(reader.content)
     env = {variable: format_value(value) for variable, value in given.env.items()}
@@ -161,26 +186,29 @@ def _read_keys(reader: Reader, service: Service, given: ServiceKeys, prepare_key
         if port is None and "port" in _list_names(text):
             raise reader.fail(key(name), "it uses {port}, so the file needs a `port`")
 
-    def split(name: str, text: str | None) -> Sequence[str]:
+    def split(name: str, text: str | None, extra: Sequence[str] = ()) -> Sequence[str]:
         check_placeholders(name, text or "")
         is_local = "image" not in reader.content
-        return () if text is None else split_command(reader, text, key(name), is_local=is_local)
+        return () if text is None else [*split_command(reader, text, key(name), is_local=is_local), *extra]
 
     unsaved = {*_iter_saved_names(given.prepare)}
     early_env = {variable: text for variable, text in env.items() if unsaved.isdisjoint(_list_names(text))}
     prepare = read(prepare_key, given.prepare, replace(role, env=early_env, shares=True, precedes_setup=True))
     check_placeholders("env", " ".join(env.values()))
     ready_role = replace(role, has_result=True, keys=("equals",), precedes_setup=True)
+    arguments = split("arguments", given.arguments or None)
     service = replace(
         service,
-        command=split("command", given.command),
-        first_command=split("first_command", given.first_command),
+        preset=given.preset,
+        command=split("command", given.command, arguments),
+        first_command=split("first_command", given.first_command, arguments),
         prepare=prepare,
         ready=read("ready", given.ready, ready_role),
         after_start=read("after_start", given.after_start, role),
         restart=read_restart_policy(reader, given.restart, key("restart")),
         env=env,
         user=given.user,
+        stop_signal=read_stop_signal(reader, given.stop_signal, key("stop_signal")),
         port=given.port,
         is_third_party=given.third_party,
     )

@@ -11,6 +11,7 @@ from splitbrain.harness.systems.described.addresses import explain_given_address
 from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.launcher import Launcher
+from splitbrain.harness.systems.described.presets import describe_missing_program
 from splitbrain.harness.systems.described.roles import assign_roles as assign_roles
 from splitbrain.harness.systems.options import is_setting
 from splitbrain.harness.systems.unsettled import Unsettled
@@ -47,6 +48,9 @@ class WithServices(DescribedPart):
 
     def find_setup_problem(self, options: Options) -> str | None:
         for one in self.description.start_order:
+            here = os.path.dirname(self.description.file)
+            if one.preset and (missing := describe_missing_program(one, here)):
+                return f"{self.description.file}: {one.format_key('preset')}: {missing}"
             commands = {"command": options.agent or one.command, "first_command": one.first_command}
             # Either key may provide the program.
             for key, command in commands.items() if not one.prepare and "PATH" not in one.env else ():
@@ -118,7 +122,7 @@ class WithServices(DescribedPart):
         return self._get_launcher(cluster, options).find_contact(node)
 
     def get_grace_seconds(self, node: str) -> float:
-        """Return how long the node may take to exit after SIGTERM."""
+        """Return how long the node may take to exit after its stop signal."""
         tables = (one.grace_seconds for one in self.description.start_order if node in one.hosts)
         return next(tables, self.description.grace_seconds)
 

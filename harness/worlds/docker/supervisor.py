@@ -101,9 +101,8 @@ class _ContainerSupervisor:
             case "spawn":
                 self._start_command(request, fds)
             case "terminate":
-                self._send_signal(
-                    self._engine.inspect_container(self._name)["Config"].get("StopSignal") or "SIGTERM"
-                )
+                own = self._engine.inspect_container(self._name)["Config"].get("StopSignal")
+                self._send_signal(request.get("signal") or own or "SIGTERM")
             case "kill" if "id" in request:
                 self._kill_command(request["id"])
             case "kill":

@@ -16,7 +16,7 @@ Each message is one JSON object in one SEQPACKET datagram:
     {"op": "spawn", "id": 7, "argv": [...], "env": {...}, "user": name or null,
      "alone": whether to kill all other processes first, "watch": the calls to watch, such as ["sync"]}
                                       + two file descriptors, its stdout and stderr
-    {"op": "terminate", "id": 7}      SIGTERM to that process
+    {"op": "terminate", "id": 7}      SIGTERM to that process, or the signal that "signal" names
     {"op": "kill", "id": 7}           SIGKILL to that process and its process group
     {"op": "kill"}                    SIGKILL to all
     {"op": "pause"} {"op": "resume"}  SIGSTOP and SIGCONT to all
@@ -162,6 +162,10 @@ def serve(
     os.set_blocking(wake_write, False)
     signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
     signal.signal(signal.SIGCHLD, lambda signum, frame: None)
+    # Under `nohup` or `&` these are ignored. Programs would inherit that, and miss such a stop signal.
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT):
+        if signal.getsignal(number) == signal.SIG_IGN:
+            signal.signal(number, lambda signum, frame: None)
     poll = select.poll()
     poll.register(control, select.POLLIN)
     poll.register(wake_read, select.POLLIN)
@@ -249,7 +253,7 @@ class _InitProcess:
                 pid = self._find_pid(request["id"])
                 if pid is not None:
                     self._expected_exits.add(pid)
-                    os.kill(pid, signal.SIGTERM)
+                    os.kill(pid, signal.Signals[request.get("signal") or "SIGTERM"])
             case "kill" if "id" in request:
                 pid = self._find_pid(request["id"])
                 if pid is not None:

@@ -70,6 +70,7 @@ class RealCluster(ABC):
         """The client host processes, by the node whose links they share. None is for the one outside all
         nodes."""
         self._restarters: dict[str, Restarter] = {}
+        self._stop_signals: dict[str, str] = {}
         self._probe_ports: dict[str, int] = {}
         self._nodes_with_syscall_fault: set[str] = set()
         self._log_timer: asyncio.TimerHandle | None = None
@@ -159,7 +160,7 @@ class RealCluster(ABC):
     async def stop(self, node: str, timeout: float = 10.0) -> None:
         await self._hold_down(node)
         await self._disarm_syscall_fault_if_armed(node)
-        await self._hosts[node].stop(timeout)
+        await self._hosts[node].stop(timeout, self._stop_signals.get(node))
 
     async def kill(self, node: str) -> None:
         await self._hold_down(node)

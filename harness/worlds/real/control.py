@@ -267,10 +267,10 @@ class NodeHandle:
             self._main = None
             raise
 
-    async def stop(self, timeout: float) -> None:
+    async def stop(self, timeout: float, signal_name: str | None = None) -> None:
         if self._main is not None:
             ended = self._running[self._main]
-            await self.request({"op": "terminate", "id": self._main})
+            await self.request({"op": "terminate", "id": self._main, "signal": signal_name})
             await asyncio.wait([ended], timeout=convert_real_to_loop_seconds(timeout))
         await self.request({"op": "kill"})
 

@@ -114,6 +114,9 @@ class DiskFaultCluster(RealCluster, BaseCluster):
         await self.clear_crash_points(node)
         await super().kill(node)
 
+    def set_stop_signal(self, node: str, name: str) -> None:
+        self._stop_signals[node] = name
+
     async def stop(self, node: str, timeout: float = 10.0) -> None:
         await self.clear_crash_points(node)
         await super().stop(node, timeout)

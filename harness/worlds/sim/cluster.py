@@ -90,6 +90,7 @@ class _Node:
         self.ended = asyncio.Event()
         self.log: LogFile | None = None
         self.traps: list[_CrashPoint] = []
+        self.stop_signal = signal.SIGTERM
         self.lives = 0
         self.losses: dict[bool, LossTally] = {}
         """The losses that were not yet taken, by whether a crash point caused them."""
@@ -265,15 +266,18 @@ class SimCluster(metaclass=KeepsOldNames):
             code = _get_exit_code(error)
         process.exit(code)
 
+    def set_stop_signal(self, node: str, name: str) -> None:
+        self._nodes[node].stop_signal = signal.Signals[name]
+
     async def stop(self, node: str, timeout: float = 10.0) -> None:
         at = self._nodes[node]
         process = at.process
         if process is None:
             return
-        terminate = process.signals.get(signal.SIGTERM)
+        terminate = process.signals.get(at.stop_signal)
         process.stopping = True
         if terminate is None:
-            self._end_process(node, "killed by SIGTERM", expected=True)
+            self._end_process(node, f"killed by {at.stop_signal.name}", expected=True)
             return
         terminate()
         try:
