@@ -103,6 +103,8 @@ def _build_evidence(finding: Finding, history: History) -> Evidence:
         operations = history.operations
         evidence.operations = [*operations.invoke[operations.complete == op.index].tolist(), op.index]
         evidence.details = {"node": op.node}
+    if finding.unseen:
+        evidence.details["unseen"] = [*finding.unseen]
     if finding.outage:
         evidence.details[MISSED_DEADLINE] = [*finding.outage]
     return evidence

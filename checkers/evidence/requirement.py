@@ -42,6 +42,8 @@ class Finding:
     """A completion that shows the lack."""
     outage: Sequence[float] = ()
     """For an operation that has not recovered, the result of `ObservedRun.measure_outage`."""
+    unseen: Sequence[int] = ()
+    """The indices of the acknowledgements whose loss would explain the lack."""
 
 
 @dataclass(frozen=True)
