@@ -29,6 +29,7 @@ from splitbrain.checkers.deadlines import allow_for_backoff, list_setback_ends_n
 from splitbrain.checkers.evidence._relapses import Relapses
 from splitbrain.checkers.evidence._shortfalls import Stretch, iter_stretches
 from splitbrain.checkers.evidence._subjects import Subject, Subjects
+from splitbrain.checkers.evidence.control import Comparison
 from splitbrain.checkers.evidence.operations import OperationsRecover
 from splitbrain.checkers.evidence.requirement import ObservedRun
 from splitbrain.checkers.service_account import (
@@ -51,7 +52,15 @@ from splitbrain.checkers.service_record import (
 from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
-from splitbrain.harness.verdict import MISSED_DEADLINE, OUTAGE_PROVEN_AT, TESTED, UNTESTED, Evidence, Verdict
+from splitbrain.harness.verdict import (
+    CONTROL_SECONDS,
+    MISSED_DEADLINE,
+    OUTAGE_PROVEN_AT,
+    TESTED,
+    UNTESTED,
+    Evidence,
+    Verdict,
+)
 
 _EVIDENCE_MAX = 5
 _HANG_NS_MIN = 1_000_000_000
@@ -72,6 +81,9 @@ class _Recovery:
     has_failed: bool = False
     failures: list[Evidence] = field(default_factory=list)
     doubts: list[Evidence] = field(default_factory=list)
+    usual: list[str] = field(default_factory=list)
+    """The sentences on errors that are as frequent without faults."""
+    control_seconds: int = 0
 
     @property
     def status(self) -> RecoveryStatus:
@@ -89,9 +101,23 @@ class _Recovery:
     def deadline_seconds(self) -> float:
         return max(self.run.recovery_seconds, self.run.recovery_limit_seconds)
 
-    def add_doubt(self, evidence: Evidence, reason: str) -> None:
-        summary = f"{evidence.summary} {reason}"
-        self.doubts.append(msgspec.structs.replace(evidence, kind="recovery", summary=summary))
+    def compare(self, stretch: Stretch) -> Comparison:
+        """Compare errors that the baseline would blame with those without faults."""
+        comparison = self.run.without_faults.compare(stretch)
+        self.control_seconds = max(self.control_seconds, comparison.needed_seconds)
+        return comparison
+
+    def add(self, evidence: Evidence, judgement: str, comparison: Comparison, doubt: str) -> None:
+        """Add errors as a note, a failure or a doubt. `doubt` says why the baseline cannot decide."""
+        evidence.summary += comparison.sentence
+        if comparison.result == "usual":
+            self.usual.append(f"Service without errors. {evidence.summary}")
+        elif comparison.revise(judgement) == "failed":
+            self.has_failed = True
+            self.failures.append(evidence)
+        else:
+            summary = evidence.summary + f" {doubt}" * (comparison.result != "unknown")
+            self.doubts.append(msgspec.structs.replace(evidence, kind="recovery", summary=summary))
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,13 +155,15 @@ class ServiceOverTime:
                     self._judge(recovery, requirement, subjects, subject, attempts)
         failures = [one.failures[0] for one in recoveries if one.failures][:_EVIDENCE_MAX]
         doubts = [one.doubts[0] for one in recoveries if one.doubts and not one.failures][:_EVIDENCE_MAX]
-        notes = _describe_unseen(history, recoveries)
+        notes = _describe_unseen(history, recoveries) + [text for one in recoveries for text in one.usual][:1]
         if self.is_advisory or not (failures or self.is_required):
             notes += [one.summary for one in (failures or doubts)[:1]]
             failures, doubts = [], []
         details: dict[str, Any] = {PERIODS: msgspec.to_builtins(_record_periods(history, recoveries))}
         if notes:
             details[UNTESTED] = notes
+        if seconds := max((one.control_seconds for one in recoveries), default=0):
+            details[CONTROL_SECONDS] = seconds
         if failures:
             details[OUTAGE_PROVEN_AT] = failures[0].details["until"]
         elif recoveries:
@@ -190,9 +218,11 @@ class ServiceOverTime:
                 is_new = stretch.is_intermittent and not stretch.standard.is_proven
                 recovery.is_pending |= is_new and stretch.may_go_on and not self._is_last(recovery)
                 continue
-            recovery.is_pending |= stretch.may_go_on
-            if recovery.served_ns is not None:
-                recovery.served_ns = max(recovery.served_ns, _find_end_of_recovery_ns(stretch))
+            comparison = recovery.compare(stretch) if judgement else Comparison()
+            if comparison.result != "usual":
+                recovery.is_pending |= stretch.may_go_on
+                if recovery.served_ns is not None:
+                    recovery.served_ns = max(recovery.served_ns, _find_end_of_recovery_ns(stretch))
             if judgement is None or self._is_in_final_operations(recovery, stretch):
                 continue
             returned_ns = _find_first_answer_ns(attempts.between(int(stretch.attempts.began_ns[-1])))
@@ -200,14 +230,11 @@ class ServiceOverTime:
                 returned_ns is None and subjects.may_be_sold_out(stretch)
             ):
                 continue
-            recovery.has_failed |= judgement == "failed"
+            recovery.has_failed |= comparison.revise(judgement) == "failed"
             if self._is_last(recovery) and (stretch.may_go_on or stretch.is_intermittent):
                 continue
             evidence = _build_evidence(recovery, requirement, subject, stretch, returned_ns)
-            if judgement == "failed":
-                recovery.failures.append(evidence)
-            else:
-                recovery.add_doubt(evidence, stretch.standard.explain_doubt())
+            recovery.add(evidence, judgement, comparison, stretch.standard.explain_doubt())
         under_load = [
             one
             for one in stretches
@@ -221,21 +248,21 @@ class ServiceOverTime:
         baseline = get_service_account(recovery.run.history).periods[0]
         if (judgement := relapses.judge(baseline.end_ns)) is None:
             return
-        recovery.is_pending = True
         stretch = relapses.join()
+        is_open = judgement == "unresolved" and not self._is_last(recovery)
+        comparison = Comparison() if is_open else recovery.compare(stretch)
+        recovery.is_pending |= comparison.result != "usual"
         evidence = _build_evidence(recovery, requirement, subject, stretch, None)
         del evidence.details[MISSED_DEADLINE]  # each outage met it, so short bursts of load may explain them
         evidence.summary += (
             f" The errors came in {len(relapses.outages):,} outages, "
             f"the last at {relapses.outages[-1].since_ns / 1e9:.1f} s."
         )
-        if judgement == "failed":
-            recovery.has_failed = True
-            recovery.failures.append(evidence)
-        elif judgement == "doubtful":
-            recovery.add_doubt(evidence, "The system may always have had them: start the faults later.")
-        elif self._is_last(recovery):
-            recovery.add_doubt(evidence, "The run ended before they were seen to stop: raise --time-limit.")
+        doubt = "The system may always have had them: start the faults later."
+        if judgement == "unresolved":
+            doubt = "The run ended before they were seen to stop: raise --time-limit."
+        if not is_open:
+            recovery.add(evidence, judgement, comparison, doubt)
 
     def _is_last(self, recovery: _Recovery) -> bool:
         """Return whether the run itself has waited for this recovery."""

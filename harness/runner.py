@@ -13,16 +13,20 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from msgspec import structs
+
 from splitbrain.harness import store
 from splitbrain.harness.assembly import (
     add_metadata_to_record,
     build_checkers,
     build_in_process_checkers,
+    build_test,
     copy_adapter_and_workload_sources,
 )
 from splitbrain.harness.history import History
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.run.checking import check_history_on_shared_machine
+from splitbrain.harness.run.control import append_control, find_control_seconds, run_control
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.harms import add_harms
 from splitbrain.harness.run.loop import Inspect, Observer, run_synchronously
@@ -33,7 +37,7 @@ from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.chosen_load import adopt_chosen_load
 from splitbrain.harness.test import OnlineChecker, Test
 from splitbrain.harness.workers.expectation import raise_if_abandoned
-from splitbrain.harness.worlds import World
+from splitbrain.harness.worlds import ConfigurableWorld, World
 
 
 @dataclass(frozen=True)
@@ -114,17 +118,40 @@ def run_and_check(run: Run, directory: Path | None, supervisor: Supervisor | Non
                 raise KeyboardInterrupt
             # The directory's random name would make two runs of one seed differ.
             problems = [_remove_text(problem, f"{place}/") for problem in problems]
-        with supervisor.watch_checkers(run):
-            if is_stored:
-                history = History.read(file, keep=not supervisor.is_one_of_many)
-            else:  # `History.read` is lazy, and the file is about to be deleted
-                history = History(decode_lines(file.read_bytes()))
-            build = build_in_process_checkers if supervisor.is_one_of_many else build_checkers
-            results = check_history_on_shared_machine(
-                history, build(run.test), problems, run.test.nemesis.safety_only, watchers.crowding
-            )
-            results = add_harms(results, history, run.test, file.parent)
-    return CheckedRun(run, history, phases, results)
+
+        def check() -> CheckedRun:
+            with supervisor.watch_checkers(run):
+                if is_stored:
+                    history = History.read(file, keep=not supervisor.is_one_of_many)
+                else:  # `History.read` is lazy, and the file is about to be deleted
+                    history = History(decode_lines(file.read_bytes()))
+                build = build_in_process_checkers if supervisor.is_one_of_many else build_checkers
+                results = check_history_on_shared_machine(
+                    history, build(run.test), problems, run.test.nemesis.safety_only, watchers.crowding
+                )
+                return CheckedRun(run, history, phases, add_harms(results, history, run.test, file.parent))
+
+        checked = check()
+        if (seconds := find_control_seconds(checked.results)) and _can_have_control(run):
+            if isinstance(run.world, ConfigurableWorld):
+                run.world.tell(f"Running {seconds} s without faults, to see whether the errors need a fault.")
+            control, stops = run_control(build_test(remove_faults(run.record, seconds)), run.world, seconds)
+            append_control(file, checked.history, control)
+            problems = [*problems, *stops]
+            checked = check()
+    return checked
+
+
+def remove_faults(record: TestRecord, seconds: float) -> TestRecord:
+    """Return the record of the same test without faults, and with another time limit."""
+    return structs.replace(
+        record, nemesis="none", moment="", interval=None, fault_duration=None, time_limit=seconds
+    )
+
+
+def _can_have_control(run: Run) -> bool:
+    """Return whether a fresh cluster can be compared. A simulator's world keeps its one cluster's record."""
+    return not (run.record.has_existing_nodes or run.test.is_simulated or run.test.resumption)
 
 
 def write_record(run: Run, directory: Path) -> Run:

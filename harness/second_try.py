@@ -33,7 +33,7 @@ from splitbrain.harness.faults.operations import SCRIPT, find_first_start
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_timeout
-from splitbrain.harness.runner import CheckedRun, Run, Supervisor, Watchers, run_and_check
+from splitbrain.harness.runner import CheckedRun, Run, Supervisor, Watchers, remove_faults, run_and_check
 from splitbrain.harness.secrecy import process
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.store.commands import has_run_options
@@ -285,9 +285,7 @@ def _run_control(run: Run) -> CheckedRun:
     """Run briefly without faults, and keep no files."""
     record = run.record
     seconds = min(record.time_limit, max(_CONTROL_SECONDS, _CONTROL_OPERATIONS / record.rate))
-    record = structs.replace(
-        record, nemesis="none", moment="", interval=None, fault_duration=None, time_limit=seconds
-    )
+    record = remove_faults(record, seconds)
     return run_and_check(Run(record, build_test(record), run.world), None, _ControlSupervisor())
 
 

@@ -24,6 +24,8 @@ CONTROLLED = "controlled"
 because the same node repeatedly served a control request while the failed one waited."""
 MISSED_DEADLINE = "missed deadline"
 """The key in `Evidence.details` for an outage's start, its end, and how long it may last, in seconds."""
+CONTROL_SECONDS = "control seconds"
+"""The key in `Verdict.details` for the length of a run without faults that could change the verdict."""
 EXCUSED_BY = "excused by"
 """The key in `Verdict.details` that lists the kinds of problem, such as "crash", after which the violations
 prove nothing."""

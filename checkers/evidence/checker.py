@@ -22,6 +22,7 @@ from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.evidence.requirement import Finding, ObservedRun, Requirement
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import (
+    CONTROL_SECONDS,
     EXCUSED_BY,
     MISSED_DEADLINE,
     TESTED,
@@ -74,6 +75,8 @@ class EvidenceForPass:
         details: dict[str, Any] = {TESTED: tested} | ({UNTESTED: untested} if untested else {})
         if unproven := [one.sentence for one in findings if one.needs_recovery and one.sentence in untested]:
             details[UNTESTED_RECOVERY] = unproven
+        if seconds := max((finding.control_seconds for finding in findings), default=0):
+            details[CONTROL_SECONDS] = seconds
         unrecovered = [finding for finding in findings if finding.status == "unrecovered"]
         if unrecovered and history.time[-1] < (run.heal_ns or 0) + run.recovery_limit_seconds * 1e9:
             details[EXCUSED_BY] = ["interrupted"]

@@ -13,13 +13,14 @@ Rules
    share on each node if all nodes performed it.
 5. A workload that declares no requirements may be older than the codes, and raise a plain `Refused` for an
    item that is sold out. Such refusals are only reported. Timeouts and other codes still count.
+6. Errors that are as frequent without faults are only reported (`checkers.evidence.control`).
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from splitbrain.checkers.evidence._attempts import Successes
 from splitbrain.checkers.evidence._shortfall_watch import ShortfallWatch
@@ -46,8 +47,8 @@ PROBABILITY_MAX = recovery.PROBABILITY_MAX
 """How improbable a series of failures must be for a healthy system."""
 
 _LISTED_MAX = 8
+_USUAL_ERRORS = "usual-errors"
 _SEVERITY = ("unrecovered", "missing", "untested")
-_USE_CONFLICT = " If a healthy system may refuse so, give that `Refused` the code `ErrorCode.CONFLICT`."
 
 
 def classify_operation(op: Op) -> str | None:
@@ -112,7 +113,8 @@ class OperationsRecover(Requirement):
         untried = [kind for kind in untried if kind not in findings]
         yield from findings.values()
         lacks = {finding.status for finding in findings.values()}
-        if recovered := [kind for kind in recovered if kind not in findings]:
+        lacking = {kind for kind, finding in findings.items() if finding.kind != _USUAL_ERRORS}
+        if recovered := [kind for kind in recovered if kind not in lacking]:
             yield Finding(
                 "tested",
                 "recovery",
@@ -143,18 +145,24 @@ class OperationsRecover(Requirement):
             f"{(last.time - stretch.since_ns) / 1e9:.1f} s{run.after_heal} "
             f"({run.describe_bound(self.grace_seconds)}); the last error: {last.error}."
         )
-        if judgement is None:
+        comparison = run.without_faults.compare(stretch)
+        sentence += comparison.sentence
+        if comparison.result == "usual":
+            return Finding("untested", _USUAL_ERRORS, f"Service without errors. {sentence}")
+        verdict = comparison.revise(judgement)
+        if verdict is None:
             sentence += " That is too little to blame the system: raise --time-limit or --rate."
-        elif judgement == "doubtful":
+        elif verdict == "doubtful" and comparison.result is None:
             sentence += f" {standard.explain_doubt()}"
-        elif subjects.has_plain_refusals(stretch):
-            sentence += _USE_CONFLICT
-        if judgement == "failed" and not subjects.may_be_sold_out(stretch):
+        elif comparison.result is None and subjects.has_plain_refusals(stretch):
+            sentence += _advise_on_refusals(run, last)
+        finding = Finding(
+            "missing", "recovery", sentence, True, last, control_seconds=comparison.needed_seconds
+        )
+        if verdict == "failed" and not subjects.may_be_sold_out(stretch):
             outage = run.measure_outage(stretch.since_ns, last.time, self.grace_seconds)
-            return Finding(
-                "unrecovered", "not-recovered", sentence, needs_recovery=True, example=last, outage=outage
-            )
-        return Finding("missing", "recovery", sentence, needs_recovery=True, example=last)
+            return replace(finding, status="unrecovered", kind="not-recovered", outage=outage)
+        return finding
 
     def _find_lack(self, run: ObservedRun, subject: Subject, attempts: Successes) -> Finding | None:
         kind, is_required = subject.kind, subject.kind in self.required
@@ -188,7 +196,7 @@ class OperationsRecover(Requirement):
                     f"{kind} was not tested: override `list_requirements` to require it."
                 )
                 return Finding("untested", "recovery", f"{sentence} {why}")
-            sentence += _USE_CONFLICT
+            sentence += _advise_on_refusals(run, last)
             if run.was_undisturbed(attempts.last_success_ns, attempts.next_failure_ns):
                 sentence += " That began far from any fault, so it is no failure to recover."
                 return Finding("missing", "recovery", sentence, needs_recovery=True, example=last)
@@ -201,13 +209,24 @@ class OperationsRecover(Requirement):
         return Finding("missing", "recovery", sentence + advice, needs_recovery=True, example=last)
 
 
+def _advise_on_refusals(run: ObservedRun, refusal: Op) -> str:
+    """Return how to declare a refusal as healthy, in the form in which the user has described the system."""
+    if refusal.f in ("submit", "probe"):
+        return " If a healthy system may refuse so, list that response under the operation's `conflict`."
+    if run.recovery_origin:  # a store's system file has no such key
+        return ""
+    return " If a healthy system may refuse so, give that `Refused` the code `ErrorCode.CONFLICT`."
+
+
 def _pick_most_severe(found: dict[str, list[Finding]]) -> dict[str, Finding]:
     """Return one finding for each kind. That on all kinds together is left out unless it shows more."""
 
     def rank(finding: Finding) -> int:
         return _SEVERITY.index(finding.status)
 
-    findings = {kind: min(found[kind], key=rank) for kind in sorted(found)}
+    # Once the control has excused one finding, it must be long enough for the next.
+    seconds = max((one.control_seconds for some in found.values() for one in some), default=0)
+    findings = {kind: replace(min(found[kind], key=rank), control_seconds=seconds) for kind in sorted(found)}
     if "" in findings and any(rank(one) <= rank(findings[""]) for kind, one in findings.items() if kind):
         del findings[""]
     return findings

@@ -12,6 +12,7 @@ from typing import Literal, Protocol
 import numpy as np
 
 from splitbrain.checkers.evidence._shortfalls import Bounds
+from splitbrain.checkers.evidence.control import WithoutFaults, read_control
 from splitbrain.checkers.service_account import get_service_account
 from splitbrain.harness.faults.timeline import find_last_heal_time_ns, list_cluster_fault_states
 from splitbrain.harness.history import History, Op
@@ -44,6 +45,8 @@ class Finding:
     """For an operation that has not recovered, the result of `ObservedRun.measure_outage`."""
     unseen: Sequence[int] = ()
     """The indices of the acknowledgements whose loss would explain the lack."""
+    control_seconds: int = 0
+    """The length of a run without faults that could change the finding."""
 
 
 @dataclass(frozen=True)
@@ -76,6 +79,11 @@ class ObservedRun:
     def heal_ns(self) -> int | None:
         """When the last fault ended: 0 without faults, and None if a fault may have lasted."""
         return find_last_heal_time_ns(self.history)
+
+    @cached_property
+    def without_faults(self) -> WithoutFaults:
+        """What the run shows about the same system without faults."""
+        return WithoutFaults(self.history, read_control(self.history))
 
     @property
     def after_heal(self) -> str:

@@ -15,13 +15,17 @@ AWAIT_MOMENT = "await-moment"
 """The function that watches the nodes' logs for the line that a fault waits for."""
 COLLECT_ASSERTIONS = "collect-assertions"
 """The function that reads the assertions which the nodes have made."""
+CONTROL = "control"
+"""The function that records how a fresh cluster served the same load without faults."""
 SCRIPT = "script"
 """The name of a scripted test's nemesis."""
 SCRIPT_CALL = "script-call"
 """The function of a scripted test's own request to a node."""
 SCRIPT_END = "script-end"
 """The function that records whether a scripted test's own assertions held."""
-OBSERVATIONS = frozenset({CHECK_OFFSETS, AWAIT_MOMENT, COMPARE, COLLECT_ASSERTIONS, SCRIPT_CALL, SCRIPT_END})
+OBSERVATIONS = frozenset(
+    {CHECK_OFFSETS, AWAIT_MOMENT, COMPARE, COLLECT_ASSERTIONS, CONTROL, SCRIPT_CALL, SCRIPT_END}
+)
 """Functions of the nemesis that are no faults."""
 
 

@@ -1,0 +1,59 @@
+"""Runs a test again without faults, if only that can show whether a fault has caused its errors.
+
+The result becomes the last event of the history, so that a later check reaches the same verdict.
+`checkers.evidence.control` has the rules of the comparison.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import msgspec
+
+from splitbrain.checkers.evidence.control import Control
+from splitbrain.harness.faults.operations import CONTROL
+from splitbrain.harness.history import NEMESIS, History, Op
+from splitbrain.harness.history.op import decode_lines
+from splitbrain.harness.run.loop import run_synchronously
+from splitbrain.harness.run.phases import pace_clients
+from splitbrain.harness.run.problems import Problem
+from splitbrain.harness.run.progress import PhaseRecorder
+from splitbrain.harness.store import Results
+from splitbrain.harness.test import Script, Test
+from splitbrain.harness.verdict import CONTROL_SECONDS
+from splitbrain.harness.worlds import World
+
+_DECISIVE = ("interrupted", "store", "violation", "recovery")
+"""After these problems, a control would not change the outcome."""
+
+
+def find_control_seconds(results: Results) -> int:
+    """Return the length of the control that the verdicts need, or 0."""
+    if any(problem.kind in _DECISIVE for problem in results.problems):
+        return 0
+    open_verdicts = (one for one in results.verdicts if one.valid != "allowed")
+    return max((one.details.get(CONTROL_SECONDS, 0) for one in open_verdicts), default=0)
+
+
+def run_control(test: Test, world: World, seconds: int) -> tuple[Control, list[Problem]]:
+    """Send a test's load to a fresh cluster, and keep no files. Also return any interruption."""
+    load = Script(pace_clients(test, test.workload.generator(test)), None, final=False)
+    with TemporaryDirectory(prefix="splitbrain-") as place:
+        try:
+            problems = run_synchronously(replace(test, script=load), world, Path(place), PhaseRecorder())
+        except asyncio.CancelledError:
+            problems = [Problem("interrupted", "stopped by Ctrl-C before its time was over", code="stopped")]
+        history = History(decode_lines(Path(place, "history.jsonl").read_bytes()))
+    control = Control.from_history(history, seconds) if len(history) else Control(0, [])
+    return control, [one for one in problems if one.kind == "interrupted"]
+
+
+def append_control(file: Path, history: History, control: Control) -> None:
+    """Add the control to the file of a finished run's history."""
+    with file.open("ab") as lines:
+        for index, value in enumerate((None, control), len(history)):
+            event = Op(index, int(history.time[-1]), "info", NEMESIS, CONTROL, value=value)
+            lines.write(msgspec.json.encode(event) + b"\n")

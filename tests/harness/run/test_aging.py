@@ -1,0 +1,85 @@
+"""Whole runs, in virtual time, of services whose errors depend on their age or begin long after a fault."""
+
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from benchmarks.judgement import runs
+from splitbrain import History
+
+SHOP = """
+port = 8080
+rate = 20
+requests_to = ["api"]
+{settings}
+
+[service.db]
+command = "python3 aging_world.py {mode}"
+port = 8080
+
+[service.api]
+command = "python3 aging_world.py {mode}"
+replicas = {replicas}
+"""
+ORDERS = """
+[operations]
+order = { request = "POST /order/{id}", fail = 429 }
+
+[checks]
+listed = { request = "GET /list/", exactly_once = "order" }
+"""
+PAUSE = "pause:db[start=3 duration=1]"
+
+
+class Shop:
+    def __init__(self, directory):
+        shutil.copytree(Path(runs.__file__).with_name("planted"), directory, dirs_exist_ok=True)
+        shutil.copy(Path(__file__).with_name("aging_world.py"), directory)
+        self.directory, self.batch = directory, runs._Batch(runs.Settings(sys.executable, directory))
+
+    def test(self, mode, nemesis, *options, settings="", replicas=1, actions=ORDERS):
+        """Return the run as in `--json`, with its history."""
+        file = self.directory / "shop.toml"
+        file.write_text(SHOP.format(mode=mode, settings=settings, replicas=replicas) + actions)
+        words = "--system=shop.toml", "--world=aging_world:Aging", "--seed=1", f"--nemesis={nemesis}"
+        run = self.batch.run(self.directory / "test.out", "test", *words, *options)
+        assert "path" in run, run
+        return run | {"history": History.read(Path(run["path"], "history.jsonl"))}
+
+    def check(self, run):
+        return self.batch.run(self.directory / "check.out", "check", "--trust", run["path"])["outcome"]
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory):
+    shop = Shop(tmp_path_factory.mktemp("aging"))
+    yield shop
+    shop.batch.close()
+
+
+def has_control(run):
+    return run["history"].ops[-1].f == "control"
+
+
+@pytest.mark.parametrize(
+    ("mode", "nemesis", "outcome", "is_compared"),
+    [
+        ("limited", PAUSE, "valid", True),
+        ("limited", "none", "valid", False),
+        ("tight", PAUSE, "valid", True),
+        ("throttled", PAUSE, "no liveness", True),
+        ("limited+third", PAUSE, "no liveness", True),
+        ("limited+dies", "none", "no liveness", False),
+        ("limited+lease", PAUSE, "no liveness", False),
+    ],
+)
+def test_errors_are_excused_only_if_they_are_as_frequent_without_faults(
+    shop, mode, nemesis, outcome, is_compared
+):
+    run = shop.test(mode, nemesis, "--time-limit=40", settings='recovery = "10s"')
+    assert (run["outcome"], has_control(run)) == (outcome, is_compared), run["summary"]
+    assert shop.check(run) == outcome
+    assert "Refused" not in run["summary"]
+    assert outcome != "valid" or "Service without errors" in str(run["untested"])
