@@ -65,6 +65,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "workloads": ("workloads", "checkers", "harness"),
     "harness/assembly.py": OURS,
     "harness/run/evidence.py": ("harness", "checkers.evidence", "checkers.deadlines"),
+    "harness/run/control.py": ("harness", "checkers.evidence"),
     **{
         f"harness/run/{name}.py": ("harness", "checkers.service_account")
         for name in ("harms", "rises", "slowdowns", "busy_loops", "leaks")
