@@ -31,6 +31,7 @@ Complexity
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
@@ -201,20 +202,21 @@ class EffectsAreSeen(Requirement):
                 yield from _describe_unlisted_operation(name, queries)
             for check, poll in listing.items():
                 deleted = observed.select_deletions(poll.query)
-                latest = {*[invoke.value for invoke in done if invoke.value not in deleted][-LATEST:]}
-                if any(latest.intersection(row) for row in poll.result.ids):
+                created = [one for one in served if one.effect == "ok" and one.invoke.value not in deleted]
+                latest = {one.invoke.value: one.end.index for one in created[-LATEST:]}
+                if any(latest.keys() & row for row in poll.result.ids):
                     yield Finding("tested", "effects", f"“{check}” lists one of the last IDs of {name}.")
                 else:
                     why = f"“{check}” lists none of the last IDs of {name}, so work may be unfinished."
-                    yield Finding("missing", "effects", why, needs_recovery=True)
+                    yield Finding("missing", "effects", why, needs_recovery=True, unseen=[*latest.values()])
         for check, poll in polls.items():
             if poll.query.expect == "growth":
-                growth = _describe_growth(check, observed.before_last_submit.get(check), poll)
+                growth = _describe_growth(observed, check, poll)
                 if observed.load:
                     growth = replace(growth, sentence=f"{growth.sentence} {observed.load.describe()}")
                 yield growth
         for check, readings in observed.readings.items():
-            yield from _describe_fall(run, check, readings, has_deletions=bool(observed.deleting))
+            yield from _describe_fall(run, observed, check, readings)
         yield from _describe_replicas(observed)
         yield from _describe_possible_repair(observed)
         if observed.load and polls.keys() == observed.last_attempts.keys():
@@ -312,12 +314,13 @@ def _describe_unlisted_operation(name: str, queries: Sequence[Query]) -> Iterato
 
 
 def _describe_fall(
-    run: ObservedRun, check: str, readings: Sequence[Reading], *, has_deletions: bool
+    run: ObservedRun, observed: Run, check: str, readings: Sequence[Reading]
 ) -> Iterator[Finding]:
     first, *later = list_cluster_fault_states(run.history)
     if later and (fall := find_lasting_fall(readings, first.end_ns)):
         high, low = fall
-        if has_deletions and 2 * low.value > high.value:  # the workload deletes fewer than half of its IDs
+        # The workload deletes fewer than half of its IDs.
+        if observed.deleting and 2 * low.value > high.value:
             why = f"“{check}” fell, as deletions may make it, so it cannot show a loss of earlier data."
             yield Finding("untested", "count-fell", why)
             return
@@ -325,10 +328,20 @@ def _describe_fall(
             f"“{check}” fell from {high.value} to {low.value} at {low.time_ns / 1e9:.1f} s, after a fault, "
             "so earlier data may be lost. Count stored data, or list its IDs with `at_least_once`."
         )
-        yield Finding("missing", "count-fell", why, needs_recovery=True)
+        counted = [one.end.index for one in _select_writes(observed, check) if one.end.time < high.time_ns]
+        unseen = counted[-math.ceil(high.value - low.value) :]
+        yield Finding("missing", "count-fell", why, needs_recovery=True, unseen=unseen)
 
 
-def _describe_growth(check: str, first: Poll | None, last: Poll) -> Finding:
+def _select_writes(observed: Run, check: str) -> list[Submission]:
+    """Return the acknowledged operations that may have raised a count."""
+    polls = (poll for key, poll in observed.polls.latest.items() if check in (key, poll.name))
+    writes = {name for poll in polls for name in poll.query.writes}
+    return [one for one in observed.submissions if one.effect == "ok" and one.invoke.key in writes]
+
+
+def _describe_growth(observed: Run, check: str, last: Poll) -> Finding:
+    first = observed.before_last_submit.get(check)
     if first is None or first.result.count is None or last.result.count is None:
         why = f"“{check}” could not be counted before the last operations, so nothing shows that it grows."
         return Finding("missing", "effects", why, needs_recovery=True)
@@ -339,5 +352,8 @@ def _describe_growth(check: str, first: Poll | None, last: Poll) -> Finding:
         )
     change = f"stayed at {after}" if after == before else f"fell from {before} to {after}"
     why = f"“{check}” must grow, but {change}, so nothing shows that the last operations had an effect."
+    unseen = [one.end.index for one in _select_writes(observed, check) if one.end.index > first.invoke.index]
     # No fault excuses a count that never left 0.
-    return Finding("missing", "effects", why, needs_recovery=bool(before), example=last.completion)
+    return Finding(
+        "missing", "effects", why, needs_recovery=bool(before), example=last.completion, unseen=unseen
+    )

@@ -18,7 +18,7 @@ from splitbrain.harness.index.problems import find_problem
 from splitbrain.harness.keeping.sightings import Sightings, collect_sightings, read_sightings
 from splitbrain.harness.kept.entries import KeptFailure, Route
 from splitbrain.harness.kept.extent import Loss, measure_extent
-from splitbrain.harness.kept.matching import match_run
+from splitbrain.harness.kept.matching import is_anomaly, match_run
 from splitbrain.harness.kept.needs import are_needs_met, drop_wider_needs, label_step, name_effect
 from splitbrain.harness.night import causes
 from splitbrain.harness.options import WrongOption
@@ -36,8 +36,6 @@ from splitbrain.harness.store.failure_kinds import (
 from splitbrain.harness.store.repeats import ControlResult
 
 _UNREADABLE = (store.StoreError, BrokenHistory, OSError)
-_REPORTED_BY_NODES = (CRASH, "forbidden-log", "assertion")
-"""The kinds of key that name their own defect."""
 
 
 @dataclass
@@ -94,7 +92,7 @@ class Problem:
         is_beside = self.find_labels(seen) is not None
         if get_kind(key) == NOT_RECOVERED:
             return is_beside and all(other in self.keys for other in seen.labels if get_kind(other) == CRASH)
-        if not (_is_anomaly(key) and _is_anomaly(self.key)):
+        if not (is_anomaly(key) and is_anomaly(self.key)):
             return False
         # Damaged data explains wrong responses, even if a later write has hidden the damage.
         is_milder = get_row(self.key).is_lasting and not get_row(key).is_lasting
@@ -159,10 +157,6 @@ class Problem:
         return causes
 
 
-def _is_anomaly(key: str) -> bool:
-    return get_kind(key) not in (*_REPORTED_BY_NODES, NOT_RECOVERED)
-
-
 def read_problem(path: Path, chosen_keys: Sequence[str] = ()) -> Problem:
     """Read a run's directory. Without `chosen_keys`, all its red failures are one problem.
 
@@ -206,7 +200,7 @@ def find_image_need(problem: Problem, results: Results, crash: FaultRecord) -> L
     The recording has passed, so its faults only led to the place. A general key such as a lost write has
     many causes, and would hide them all. It keeps each fault until a rerun fails without it.
     """
-    if any(map(_is_anomaly, problem.keys)):
+    if any(map(is_anomaly, problem.keys)):
         return None
     for found in results.problems:
         if found.error is not None and found.error.line and problem.key == join_key(CRASH, found.error.name):

@@ -28,7 +28,12 @@ from splitbrain.harness.faults.timeline import Fault
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.losses import LostWrites
 from splitbrain.harness.kept.lost_writes import list_acknowledgement_times
-from splitbrain.harness.kept.needs import get_earliest_effect_seconds, is_match, list_labelled_faults
+from splitbrain.harness.kept.needs import (
+    get_earliest_effect_seconds,
+    is_match,
+    list_labelled_faults,
+    map_implied_labels,
+)
 from splitbrain.harness.store.standings import Extent, Needs
 from splitbrain.harness.systems.options import Roles
 
@@ -46,6 +51,7 @@ class _Instant(NamedTuple):
     last_write: float
     next_write: float
     labels: frozenset[str]
+    """Its labels, including the implied ones."""
 
     def meets_any(self, needs: Needs) -> bool:
         return any(is_match(need, label) for some in needs for need in some for label in self.labels)
@@ -121,8 +127,9 @@ def locate_loss(history: History, writes: LostWrites, roles: Roles) -> Loss:
 
     acknowledged = [0.0, *convert(list_acknowledgement_times(history)), calm[-1]]
     instants = np.interp([get_earliest_effect_seconds(fault) for fault, _ in faults], real, calm).tolist()
-    located = []
-    for at, (_, labels) in zip(instants, faults, strict=True):
+    located, implied = [], map_implied_labels(history, roles)
+    for at, (_, own) in zip(instants, faults, strict=True):
+        labels = own.union(implied.get(label, label) for label in own)
         position = min(bisect_right(acknowledged, at), len(acknowledged) - 1)
         located.append(_Instant(at, acknowledged[position - 1], acknowledged[position], labels))
     downtimes = [*_iter_downtimes([fault for fault, _ in faults], writes.lost_ns)]

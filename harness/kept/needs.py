@@ -10,6 +10,8 @@ Rules
 2. An operator's action has its name.
 3. If the nodes are unlike services, a fault that ends or pauses processes has a label for each service.
 4. A need without an operation or a service matches a label with any.
+5. A fault of another kind that only kills its nodes also has an *implied* label, such as "kill:readdress@db"
+   for "readdress@db". Only an open loss is matched with that, and no entry stores it.
 """
 
 from __future__ import annotations
@@ -108,6 +110,19 @@ def list_labelled_faults(history: History, roles: Roles) -> list[tuple[Fault, fr
         for fault in (*list_injected_faults(history), *find_kills_that_forced_elections(history))
         if _has_acted(fault.record)
     ]
+
+
+def map_implied_labels(history: History, roles: Roles) -> dict[str, str]:
+    """Return the implied label for each label whose faults have all only killed their nodes."""
+    faults = list_labelled_faults(history, roles)
+    harsher = (labels for fault, labels in faults if not fault.kind_definition.only_kills(fault.record))
+    labels = {label for _, own in faults for label in own}.difference(*harsher)
+    return {label: imply_kill(label) for label in labels if not is_match(KILL.name, label)}
+
+
+def imply_kill(label: str) -> str:
+    """Return the implied label that a fault with this label has if it only kills."""
+    return f"{KILL.name}:{label}"
 
 
 def label_step(kind: str, value: Any, roles: Roles) -> frozenset[str]:

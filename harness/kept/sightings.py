@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from splitbrain.harness.history import History
+from splitbrain.harness.judge.losses import LostWrites, list_lost_writes
 from splitbrain.harness.kept.extent import Loss, locate_loss
 from splitbrain.harness.kept.lost_writes import find_writes
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.failure_kinds import LOST_WRITE
 from splitbrain.harness.store.failures import Failure, list_verdict_failures
+from splitbrain.harness.store.signatures import list_red_failures
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.verdict import Evidence, Excuse, Verdict
 
@@ -20,16 +22,23 @@ _DOUBTS_OF_RESPONSES = ("page-limit", "ambiguous-row")
 
 
 def locate_losses(history: History, failures: Iterable[Failure], roles: Roles) -> dict[str, Loss]:
-    """Return the loss of each key whose failures have lost writes."""
+    """Return the loss of each key whose failures have lost writes. It is empty if they cannot be dated."""
     by_key: dict[str, list[Failure]] = {}
     for failure in failures:
         by_key.setdefault(failure.key, []).append(failure)
     found = {key: find_writes(history, alike) for key, alike in by_key.items()}
-    return {key: locate_loss(history, writes, roles) for key, writes in found.items() if writes}
+    return {
+        key: locate_loss(history, writes or LostWrites((), ()), roles)
+        for key, writes in found.items()
+        if writes or key == LOST_WRITE
+    }
 
 
 def find_doubt(results: Results) -> str:
-    """Return why a failed run cannot rule out other failures. An outage may explain missing evidence."""
+    """Return why a failed run cannot rule out other failures.
+
+    An outage may explain missing evidence. Lost or unfinished work explains only that it was not seen.
+    """
     for problem in results.problems:
         if problem.kind in _HARNESS_PROBLEMS and problem.excuse is None:
             return problem.message
@@ -40,14 +49,24 @@ def find_doubt(results: Results) -> str:
     )
     if outages and not has_outage:
         return outages[0].message
+    undone = {index for failure in list_red_failures(results) for index in _list_undone_work(failure)}
     for verdict in results.verdicts:
         is_undecided = _is_doubt(verdict.excuse) or (verdict.valid == "unknown" and verdict.excuse is None)
-        if is_undecided and (not has_outage or "traceback" in verdict.details):
+        doubts = verdict.evidence if is_undecided else _list_further_doubts(verdict)
+        rest = [one for one in doubts if "unseen" not in one.details or {*one.details["unseen"]} - undone]
+        if is_undecided and ((not has_outage and rest == doubts) or "traceback" in verdict.details):
             return f"{verdict.checker}: {verdict.summary}"
-        for doubt in verdict.evidence if is_undecided else _list_further_doubts(verdict):
+        for doubt in rest:
             if not has_outage or doubt.kind in _DOUBTS_OF_RESPONSES:
                 return f"{verdict.checker}: {doubt.summary}"
     return ""
+
+
+def _list_undone_work(failure: Failure) -> Sequence[int]:
+    """Return the indices of the acknowledgements whose work a failure shows as lost or unfinished."""
+    if (found := failure.evidence) is None:
+        return ()
+    return [*found.details.get("affected", ())] if found.kind == "not-empty" else list_lost_writes(found)
 
 
 def _list_further_doubts(verdict: Verdict) -> list[Evidence]:

@@ -6,7 +6,8 @@ Rules
 2. The same key may also have another cause: any other fault of the run, however late it came, the planned
    faults that a violation or a crash forestalled, or none. So a cross-check follows (`night.cross_check`).
 3. An open failure does not excuse a problem of the harness, or a doubt, even of its own checker. Only an
-   outage explains missing evidence: a node that is down, no recovery, or a run that ended early.
+   outage explains missing evidence: a node that is down, no recovery, or a run that ended early. Lost or
+   unfinished work explains that the same work was not seen.
 4. The recorded run is the cross-check of its crash images: it had the same faults, without the last crash.
 """
 
@@ -98,11 +99,11 @@ class Gate:
         shown = {
             key: needs.list_fault_labels(history, results, key, record.roles) for key in list_keys(results)
         }
-        bounded = {key for kept in self.kept if kept.extents for key in kept.keys}
-        failures = [failure for failure in list_red_failures(results) if failure.key in bounded]
+        keys = {key for kept in self.kept for key in kept.keys}
+        failures = [failure for failure in list_red_failures(results) if failure.key in keys]
         losses = locate_losses(history, failures, record.roles)
         for key, match in match_run(self._applicable, shown, losses).items():
-            faults = tuple(sorted(shown[key]))
+            faults = tuple(sorted(shown[key] | match.implied))
             standing = Standing(key=key, status=match.standing, faults=faults, mismatch=match.mismatch)
             if match.standing == "new" and not match.mismatch:
                 standing = replace(standing, mismatch=self._name_stale_entry(key))
@@ -138,30 +139,38 @@ class Gate:
         return True
 
     def list_known_needs(self, standing: Standing) -> frozenset[str]:
-        """Return all alternative needs of the open entries with this key, or none if no fault is needed."""
+        """Return all alternative needs of the open entries with this key, or none if no fault is needed.
+
+        They include the labels of the run's faults that have met a need by only killing.
+        """
         entries = (kept for kept in self._applicable if kept.status == "open" and standing.key in kept.keys)
         alternatives = [needed for kept in entries for needed in kept.needs]
         if standing.status != "open" or not all(alternatives):
             return frozenset()
         # A fault that is only half of an unmet need explains nothing.
-        return frozenset(
+        known = frozenset(
             need
             for needed in alternatives
             if len(needed) == 1 or needs.are_needs_met(needed, standing.faults)
             for need in needed
         )
+        met = {label for label in standing.faults if any(needs.is_match(need, label) for need in known)}
+        return known.union(label for label in standing.faults if needs.imply_kill(label) in met)
 
     def list_open_keys(self, record: TestRecord, history: History) -> frozenset[str]:
         """Return the keys that would be open if the run showed them at the end of this history."""
         entries = [kept for kept in self._list_provoked(record, history) if kept.status == "open"]
         keys = {key for kept in entries for key in kept.keys if key not in kept.consequences}
-        if "check" in history.fs and any(kept.extents for kept in entries):
+        may_kill = self.kept and needs.map_implied_labels(history, record.roles)
+        if "check" in history.fs and (may_kill or any(kept.extents for kept in entries)):
             # Work that would make a loss worse than its entry may only be late.
             test = assembly.build_test(record)
             verdict = test.workload.checkers(test)[0].check(history)
             losses = locate_losses(history, list_verdict_failures(verdict), record.roles)
             shown = dict.fromkeys(losses, needs.list_labels_before(history, record.roles))
-            keys -= {key for key, match in match_run(entries, shown, losses).items() if match.mismatch}
+            matches = match_run([kept for kept in self._applicable if kept.status == "open"], shown, losses)
+            keys -= {key for key, match in matches.items() if match.mismatch}
+            keys |= {key for key, match in matches.items() if match.standing == "open"}
         return frozenset(keys)
 
     def list_withstood(self, record: TestRecord, history: History, results: Results) -> list[str]:

@@ -30,7 +30,7 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
     """The kept failure that matches, unless the key is new."""
     reason: str = ""
     faults: tuple[str, ...] = ()
-    """The labels of the faults that took effect before the failure was seen."""
+    """The labels of the faults that took effect before the failure was seen, also implied ones."""
     other_faults: tuple[str, ...] = ()
     """The labels of the run's faults that no matching entry needs. The cross-check has only these."""
     cross_check: CrossCheck = "not needed"

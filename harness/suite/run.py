@@ -21,6 +21,7 @@ from splitbrain.harness.store.commands import format_short_command
 from splitbrain.harness.store.coverage import format_coverage_lines, format_log_findings
 from splitbrain.harness.store.failure_kinds import format_title
 from splitbrain.harness.store.fallback import format_fallback_notices
+from splitbrain.harness.store.standings import KeptRecord
 from splitbrain.harness.suite import DIRECTORY
 from splitbrain.harness.suite.gate import describe_standings, read_gate_or_exit
 from splitbrain.harness.suite.starts import record_start, skip_if_start_has_failed
@@ -89,7 +90,8 @@ class PromiseTestRun:
         if results.outcome == "allowed":
             pytest.xfail(make_lines_printable(results.summary))
         if results.outcome not in store.KEPT:
-            pytest.fail(explain_failure(self._record, directory, results), pytrace=False)
+            kept = read_gate_or_exit(self._config, self._record.system).kept
+            pytest.fail(explain_failure(self._record, directory, results, kept), pytrace=False)
 
     def keep(self) -> None:
         """Perform the run, and fail the test if a promise was broken. This is an older name of `run`."""
@@ -212,10 +214,13 @@ def _find_report_path(directory: Path) -> Path:
     return page if page.exists() else directory
 
 
-def explain_failure(record: TestRecord, directory: Path, results: Results) -> str:
+def explain_failure(
+    record: TestRecord, directory: Path, results: Results, kept: Sequence[KeptRecord] = ()
+) -> str:
     """Return the failure message for a run that has just ended: what went wrong, and how to investigate
     it."""
     from splitbrain.harness.execution import copy_record_at_normal_speed
+    from splitbrain.harness.kept.matching import describe_other_needs, find_entry_with_other_needs
     from splitbrain.harness.options import stored as stored_options
     from splitbrain.harness.report import issue
     from splitbrain.harness.report.formatting import build_headline, remove_quoted_evidence
@@ -240,6 +245,9 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
             headline = f"{headline.partition(':')[0]}: {build_headline(results)[0]}."
     headline = f"{format_title(key)}." if key else headline
     lines = [f"{record.name}: {results.outcome}: {headline}", *describe_standings(results.standings)]
+    red = next((standing for standing in results.standings if standing.status != "open"), None)
+    if alike := red and find_entry_with_other_needs(kept, red):
+        lines.append(describe_other_needs(alike))
     again = ["", f"report: {_find_report_path(directory)}", f"again:  {command}"]
     if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
         return make_lines_printable("\n".join(lines + again))
@@ -270,6 +278,7 @@ def explain_failure(record: TestRecord, directory: Path, results: Results) -> st
         )
     if results.is_red and all(standing.status != "back again" for standing in results.standings):
         words = ["splitbrain", "keep", str(directory), *([f"--key={key}"] if key else []), *flags]
+        words += [f"--into={alike.name}"] if alike else []
         lines.append(f"keep:   {shlex.join(words)} --reason=TEXT")
     return make_lines_printable("\n".join(lines))
 

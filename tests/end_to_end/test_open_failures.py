@@ -6,6 +6,7 @@ import pytest
 
 from splitbrain.harness import store
 from splitbrain.harness.store.kept_tally import tally_kept_failures
+from tests.support import mail_worker
 from tests.support.commands import SPLITBRAIN, run
 from tests.support.forgetful_store import write_entry, write_system_file
 from tests.support.night_command import last, plan
@@ -102,3 +103,36 @@ def test_a_crash_image_is_open_only_if_the_entry_needs_its_crash(tmp_path, need,
     expect(code, tmp_path, "test", *OPTIONS[:-1], f"--nemesis={KILL},crash-images[duration=20]")
     [image] = tmp_path.glob("store/*/2*/crash.image")  # an open failure also has its cross-check's run
     assert [standing.status for standing in store.read_results(image.parent).standings] == [status]
+
+
+SENT = 'sent = { request = "GET /mails", exactly_once = "mail" }\n'
+COUNT = 'count = { request = "GET /mails/count", grows = true }\n'
+NOTED = 'noted = { request = "GET /notes", at_most_once = "note" }\n'
+QUEUED = 'queued = { request = "GET /mails/queued" }\n'
+DB_AWAY = ["--system=app.toml", "--time-limit=4", "--seed=1"]
+
+
+@pytest.mark.parametrize(
+    ("fragile", "checks", "key", "doubt"),
+    [
+        ("mails", SENT + COUNT, "missing-ids:sent", ""),
+        pytest.param("mails", QUEUED + COUNT, "not-empty:queued", "", marks=pytest.mark.nightly),
+        pytest.param("mails", SENT + NOTED, "missing-ids:sent", "", marks=pytest.mark.nightly),
+        pytest.param("mails,notes", SENT + NOTED, "missing-ids:sent", "“noted”", marks=pytest.mark.nightly),
+    ],
+    ids=["missing", "queued", "sound second worker", "stuck second worker"],
+)
+def test_a_stuck_worker_explains_only_its_own_unfinished_work(tmp_path, fragile, checks, key, doubt):
+    mail_worker.write_system_file(tmp_path, fragile, checks)
+    write_entry(tmp_path, ["kill@db"], keys=[key])
+    printed = expect(bool(doubt), tmp_path, "test", *DB_AWAY, "--nemesis=kill:db[start=1 duration=1]")
+    assert f"has no verdict: evidence: {doubt}" in printed if doubt else "1 xfailed" in printed
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("kind", "code"), [("readdress", 0), ("terminate", 1)])
+def test_only_a_fault_that_does_more_than_kill_is_another_route(tmp_path, kind, code):
+    write_system_file(tmp_path, "kill")
+    write_entry(tmp_path, ["kill"])
+    printed = expect(code, tmp_path, "test", *DB_AWAY, f"--nemesis={kind}[start=1 duration=0.5]")
+    assert ("forgets has this key" in printed, "--into=forgets --reason" in printed) == (bool(code),) * 2

@@ -165,6 +165,14 @@ class FaultKind:
         """Return the variant of this kind that a start with this record has injected."""
         return self.choose_variant(record) if self.choose_variant and record.raw is not None else self
 
+    def only_kills(self, record: FaultRecord) -> bool:
+        """Return whether a fault did no more to its nodes' data than SIGKILL does.
+
+        A graceful stop is no such fault: it gives a process the time to save everything.
+        """
+        may_lose = self.loses_unsynced and not record.has_spared_disks
+        return self.kills and not (may_lose or self.is_graceful or self.damages_disk or self.replaces_nodes)
+
     def describe(self, record: FaultRecord, effect: str) -> str:
         """Return a noun phrase for a fault, such as "pause of n2". `effect` describes its record."""
         if type(record) is self.record_type and (text := record.describe_briefly()):

@@ -61,6 +61,10 @@ class PowerRecord(FaultRecord, frozen=True, kw_only=True):
     def has_taken_effect(self) -> bool:
         return bool(self.nodes) if self.forgot_connections else super().has_taken_effect
 
+    @property
+    def has_spared_disks(self) -> bool:
+        return self.kept_disks or super().has_spared_disks
+
     def explain(self, begin: float) -> str:
         if not self.forgot_connections or any(loss.describe() for loss in self.losses.values()):
             return ""

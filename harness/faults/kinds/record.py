@@ -143,6 +143,11 @@ class FaultRecord(msgspec.Struct, frozen=True, kw_only=True):
         return self.unwritten is not None and {*(self.nodes or ())} <= {*self.unwritten}
 
     @property
+    def has_spared_disks(self) -> bool:
+        """Whether it could not drop a disk write, although its kind can."""
+        return self.has_only_unwritten_disks
+
+    @property
     def aimed_nodes(self) -> Nodes:
         """The nodes at which the fault was aimed, without the ends of its links."""
         return self.nodes or ()
