@@ -131,7 +131,7 @@ def add_failures(
             "kept_as": failure.standing.name or None,
             "keys": failure.keys,
             "variants": [*map(describe, failure.variants)],
-            "keep": failure.format_keep_command(root, list_flags(failure)),
+            "keep": failure.format_keep_command(root, list_flags(failure), [one.kept for one in view.kept]),
         }
         for failure in view.failures
     ]

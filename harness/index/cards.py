@@ -100,7 +100,7 @@ def _build_failure_card(view: NightView, failure: ListedFailure) -> Card:
         links,
         [(variant.title, _list_links(view, variant, "Report")) for variant in failure.variants],
         failure.keys,
-        suggest_commands(root, failure) if failure.status != "open" else (),
+        suggest_commands(root, failure, view.kept) if failure.status != "open" else (),
         failure.runs,
         history,
     )

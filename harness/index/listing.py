@@ -12,6 +12,7 @@ from splitbrain.harness.index.bugs import Bug
 from splitbrain.harness.index.digests import RunSummary
 from splitbrain.harness.index.failures import FailureGroup
 from splitbrain.harness.index.problems import list_cause_standings, rank_problem
+from splitbrain.harness.kept.matching import describe_other_needs, find_entry_with_other_needs
 from splitbrain.harness.report.formatting import pluralize
 from splitbrain.harness.store import FAILED, StoreError, repeats
 from splitbrain.harness.store.commands import shorten_path
@@ -90,22 +91,23 @@ class ListedFailure:
             return f"It is back again: {standing.name} is marked as fixed."
         if standing.mismatch:
             return standing.mismatch
-        for entry in kept:
-            is_open = entry.applies and entry.status == "open"
-            if is_open and entry.system == self.system and self.main.key in entry.keys:
-                return (
-                    f"The open failure {entry.name} has this key, but needs other faults. "
-                    f"If this is another route to it, keep it with `--into={shlex.quote(entry.name)}`."
-                )
+        if entry := self._find_entry_with_other_needs(kept):
+            return describe_other_needs(entry)
         return "It stays red until it is fixed or kept." if self.is_unresolved else ""
 
-    def format_keep_command(self, root: Path, flags: Sequence[str] = ()) -> str | None:
+    def _find_entry_with_other_needs(self, kept: Sequence[KeptRecord]) -> KeptRecord | None:
+        return find_entry_with_other_needs((one for one in kept if one.system == self.system), self.standing)
+
+    def format_keep_command(
+        self, root: Path, flags: Sequence[str] = (), kept: Sequence[KeptRecord] = ()
+    ) -> str | None:
         """Return the command that keeps the failure, or None if it is kept already or its run is gone."""
         if self.standing.status != "new" or not (root / self.main.run).is_dir():
             return None
         key = [f"--key={self.main.key}"] if self.shares_run else []
+        into = [f"--into={entry.name}"] if (entry := self._find_entry_with_other_needs(kept)) else []
         run = shorten_path(root / self.main.run)
-        return shlex.join(["splitbrain", "keep", run, *key, *flags, "--reason=..."])
+        return shlex.join(["splitbrain", "keep", run, *key, *into, *flags, "--reason=..."])
 
 
 def build_hunt_failure(group: FailureGroup, root: Path) -> ListedFailure:

@@ -78,7 +78,7 @@ def format_failure(
         "report:": directory / "report.html",
         "issue:": main.find_issue(root),
         "again:": again,
-        "keep:": failure.format_keep_command(root, flags),
+        "keep:": failure.format_keep_command(root, flags, [tally.kept for tally in kept]),
     }
     rest = [*filter(None, [failure.describe_runs(), " ".join(remarks).strip()])]
     rest += [f"{label:7} {target}" for label, target in links.items() if target]

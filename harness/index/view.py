@@ -233,10 +233,12 @@ def suggest_command(root: Path, bug: Bug, group: FailureGroup | None = None) -> 
     return _suggest_rerun(root, [*bug.runs, bug.last], group)
 
 
-def suggest_commands(root: Path, failure: ListedFailure) -> list[SuggestedCommand]:
+def suggest_commands(
+    root: Path, failure: ListedFailure, kept: Sequence[KeptTally] = ()
+) -> list[SuggestedCommand]:
     """Return the commands that repeat a failure and that keep it, as far as its runs still exist."""
     commands = [*filter(None, [_suggest_rerun(root, failure.runs, failure.group)])]
-    if keep := failure.format_keep_command(root):
+    if keep := failure.format_keep_command(root, kept=[tally.kept for tally in kept]):
         advice = TRUST_ADVICE if may_need_trust_flag(root / failure.main.run) else ""
         commands.append(SuggestedCommand(f"Keep it, so that it is no longer red{advice}", keep))
     return commands

@@ -7,6 +7,7 @@ import pytest
 
 from splitbrain.harness.cli.machine_output import add_night
 from splitbrain.harness.index.hunt import format_summary, summarize
+from splitbrain.harness.index.listing import build_hunt_failure
 from splitbrain.harness.index.problems import find_problem, list_problems
 from splitbrain.harness.store import night
 from splitbrain.harness.store.records import FailureRecord
@@ -95,6 +96,14 @@ def test_a_new_failure_is_never_merged_into_an_open_one():
     assert find_problem(record, mixed.folder).name == STALE
     assert find_problem(record, mixed.folder, LOST).standing.name == "old"
     assert read_summary(record).count("--into=old") == 1
+
+
+def test_the_keep_command_adds_a_route_to_an_entry_with_other_needs(tmp_path):
+    record = make_hunt([make_run(LOST)], kept=[make_kept()])
+    failure = build_hunt_failure(list_problems(record)[0], tmp_path)
+    (tmp_path / failure.main.run).mkdir(parents=True)
+    assert "--into=old" in failure.format_keep_command(tmp_path, kept=record.kept)
+    assert "--into" not in failure.format_keep_command(tmp_path)
 
 
 def test_only_red_runs_decide_the_outcome_whatever_their_role():
