@@ -177,7 +177,8 @@ class FaultEffectiveness:
             advice = (
                 " Raise --concurrency, so that each node has a client."
                 if unserved.kind == "majority-unasked"
-                else " If a failover takes longer, raise `failover` in the system file."
+                else " If a failover takes longer, raise `failover` in the system file. If the system has "
+                "none, write `without = []` under [available]."
             )
             if not self.has_system_file and unserved.kind != "majority-unasked":
                 advice = ""

@@ -6,18 +6,28 @@ Rules
 2. A cell is known if it has only open failures, or an outage that is itself exempted or is the finding of an
    advisory cell. Other findings and exemptions explain no outage.
 3. A cell whose fault missed has tested nothing, whatever its outcome. A failure counts even then.
+4. A hunt aims faults at every node, also at one that nothing replaces. Unless the system declares a failover,
+   an outage during such a fault is a measurement, and costs no verdict.
 """
 
 from __future__ import annotations
 
 from typing import Literal
 
-from splitbrain.harness.store import KEPT
+from msgspec.structs import replace
+
+from splitbrain.harness.faults.timeline import find_last_heal_time_ns
+from splitbrain.harness.history import History
+from splitbrain.harness.judge.judgement import decide
+from splitbrain.harness.store import KEPT, Results
 from splitbrain.harness.store.failure_kinds import NOT_RECOVERED
 from splitbrain.harness.store.night import STOPPED, EntryRecord
+from splitbrain.harness.verdict import Verdict
 
 CellStatus = Literal["failed", "known", "passed", "no verdict", "missed", "not tried"]
 """The stronger evidence comes first."""
+
+_NO_FAILOVER = "No operation succeeded during the faults. The system promises no failover."
 
 
 def judge_cell(entry: EntryRecord) -> CellStatus:
@@ -43,3 +53,21 @@ def judge_cell(entry: EntryRecord) -> CellStatus:
 
 def has_verdict(entry: EntryRecord) -> bool:
     return judge_cell(entry) in ("failed", "known", "passed")
+
+
+def is_about_unserved_majority(verdict: Verdict) -> bool:
+    return any(evidence.kind == "majority-unserved" for evidence in verdict.evidence)
+
+
+def accept_missing_failover(results: Results, history: History) -> None:
+    """Apply rule 4 to a trial's results, unless its faults met a system that had never served."""
+    heal_ns = find_last_heal_time_ns(history) or 0
+    has_doubt = any(map(is_about_unserved_majority, results.verdicts))
+    if has_doubt and any(event.type == "ok" and event.time < heal_ns for event in history.ops):
+        results.verdicts = [
+            replace(one, valid="valid", summary=_NO_FAILOVER) if is_about_unserved_majority(one) else one
+            for one in results.verdicts
+        ]
+        decision = decide(results.verdicts, results.problems, safety_only=False)
+        if results.outcome == "unknown" and decision.outcome in (*KEPT, "unknown"):
+            results.outcome, results.summary = decision.outcome, decision.summary

@@ -9,6 +9,7 @@ Rules
    it. An open failure is a known result, and serves as well. A trial that was cut off has exercised nothing.
    Where a failure would only be a finding, a doubt does not count either. While a cell still has to test
    the fault alone, it takes `REPEATS_MIN` attempts of cells, or `_MIXED_REPEATS_MIN` trials in all.
+   One attempt of a cell is enough if it has not seen the failover that the system declares.
 4. No crash image may stay in doubt, and the budget must not have ended a long wait for the system, unless
    a failure of that trial would only be a finding.
 """
@@ -167,8 +168,13 @@ def _list_doubts(record: NightRecord) -> list[NeverPassed]:
     return [
         NeverPassed(subject, trials)
         for subject, trials in sorted(doubted.items())
-        if len(trials) >= REPEATS_MIN and subject not in settled
+        if subject not in settled
+        and (len(trials) >= REPEATS_MIN or (subject.kind == "cell" and _has_lacked_failover(trials[0])))
     ]
+
+
+def _has_lacked_failover(entry: EntryRecord) -> bool:
+    return any(run.trial and run.trial.was_unserved and run.outcome == "unknown" for run in entry.runs)
 
 
 def _list_never_passed(record: NightRecord) -> list[NeverPassed]:

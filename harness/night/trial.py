@@ -16,6 +16,7 @@ from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.faults.places import add_service, read_notes
 from splitbrain.harness.faults.timeline import list_effective_faults, list_injected_faults
 from splitbrain.harness.history import History
+from splitbrain.harness.judge.cells import is_about_unserved_majority
 from splitbrain.harness.judge.exercise import find_exercise, is_idle, name_fault
 from splitbrain.harness.judge.losses import count_losses
 from splitbrain.harness.night.log_templates import read_templates
@@ -87,8 +88,10 @@ def collect_statistics(directory: Path, results: Results, events: Mapping[str, s
         losses=count_losses(results),
         load=_read_measured_load(directory),
         late_checks=[name for one in results.verdicts for name in one.details.get(LATE, ())],
-        was_unserved=results.outcome == "unknown"
-        and any(one.kind == "majority-unserved" for verdict in results.verdicts for one in verdict.evidence),
+        was_unserved=any(
+            is_about_unserved_majority(verdict) and results.outcome == verdict.valid
+            for verdict in results.verdicts
+        ),
     )
 
 

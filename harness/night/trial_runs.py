@@ -22,13 +22,14 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import store
+from splitbrain.harness import assembly, store
 from splitbrain.harness.execution import (
     TrialSupervisor,
 )
 from splitbrain.harness.execution.supervisors import TerminalSupervisor
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.advisory import demote_failures
+from splitbrain.harness.judge.cells import accept_missing_failover
 from splitbrain.harness.judge.losses import count_losses, is_far_larger
 from splitbrain.harness.night import causes, plan, trial
 from splitbrain.harness.night.context import TrialContext
@@ -193,6 +194,8 @@ class TrialRuns(EntryRuns):
         return self.context.vain_sharings < _VAIN_SHARINGS_MAX and super()._may_try_sharing()
 
     def _review(self, done: RunRecord, record: TestRecord, history: History, results: Results) -> bool:
+        if results.outcome not in store.KEPT and not _declares_failover(record):
+            accept_missing_failover(results, history)
         super()._review(done, record, history, results)
         if self.entry.cell is not None and self.entry.is_advisory:
             demote_failures(results, history, self.entry.cell.row)
@@ -267,3 +270,8 @@ class TrialRuns(EntryRuns):
             trial.delete_run_files_except_records(directory)
         elif not ([done] == self.entry.trial_runs and self.list_new_causes(done)):
             trial.delete_node_data(directory)
+
+
+def _declares_failover(record: TestRecord) -> bool:
+    roles = assembly.build_test(record).options.roles
+    return roles.failover_seconds is not None or roles.available is not None

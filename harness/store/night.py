@@ -165,7 +165,7 @@ class TrialRecord(msgspec.Struct, kw_only=True):
     late_checks: list[str] = []
     """The checks of an application that held only after the default of `within`."""
     was_unserved: bool = False
-    """Whether the run has no verdict because a connected majority served nothing during its faults."""
+    """Whether a connected majority served nothing during the faults. If it had to, the run has no verdict."""
     workload_symptoms: list[str] = []
     """Those of `symptoms` that the hunt keeps apart from the same symptom in other workloads."""
     former_names: dict[str, str] | None = None
