@@ -11,6 +11,8 @@ from typing import Literal, TypeVar
 
 import msgspec
 
+from splitbrain.harness.store.failure_kinds import format_title
+
 Status = Literal["new", "open", "back again"]
 CrossCheck = Literal["not needed", "not run", "no verdict", "passed", "failed"]
 """The result of a *cross-check*: the rerun of an open failure without the faults that it is known to need."""
@@ -108,6 +110,12 @@ class KeptRecord(msgspec.Struct, frozen=True, kw_only=True):
 def is_open(standings: Sequence[Standing]) -> bool:
     """Return whether a run has failed, and only with open failures."""
     return bool(standings) and all(standing.status == "open" for standing in standings)
+
+
+def describe_keys_beside_open(standings: Sequence[Standing]) -> str:
+    """Return the titles of the other failures of a run that has an open one, or else ""."""
+    titles = [format_title(standing.key) for standing in standings if standing.status != "open"]
+    return "; ".join(titles) if len(titles) < len(standings) else ""
 
 
 def count_outcome(
