@@ -10,8 +10,9 @@ Rules
 3. Each exit is judged alone, so a later crash does not turn an excused exit into a failure.
 4. If a node exited repeatedly after the disturbance, it must then outlast `MARGIN` times the writes between
    its last two exits. Otherwise the run may have ended between two exits, and that is a doubt.
-5. A service that a fault restarts while a dependency is down may exit without such a policy, but not by a
-   fatal signal. That is a finding, if it comes back when it is started again (`harness.run.early_starts`).
+5. A service that a fault restarts while a dependency is away or still starting may exit without such a
+   policy, but not by a fatal signal. That is a finding, if it comes back when it is started again
+   (`harness.run.early_starts`).
 """
 
 from __future__ import annotations

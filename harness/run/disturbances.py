@@ -10,6 +10,7 @@ import math
 from array import array
 from bisect import bisect_right
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -23,6 +24,7 @@ from splitbrain.harness.faults.timeline import (
 )
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.history.table import READS
+from splitbrain.harness.judge.restarts import STABLE_SECONDS
 from splitbrain.harness.worlds.signals import LinuxSignal
 
 _FATAL_SIGNALS = frozenset(
@@ -32,6 +34,8 @@ _FATAL_SIGNALS = frozenset(
 """A program may send itself any other signal in order to stop. SIGKILL usually means a lack of memory."""
 _FIRING_SECONDS = 0.5
 """The margin for the time at which a fault fired, because a node's clock has measured it."""
+_EXIT_SECONDS = 2.0
+"""How long a process may take to exit after its dependency has refused it."""
 _READS = READS | {"check"}
 _SUCCESS_SECONDS = 0.1
 """The resolution of the times at which a node has served."""
@@ -53,7 +57,14 @@ class Disturbance(NamedTuple):
     links: frozenset[Link] = frozenset()
     isolates_own_nodes: bool = False
     is_crash: bool = False
-    keeps_down: bool = False
+    denies_access: bool = False
+    """Whether its nodes, or the ends of its links, cannot be reached while it lasts."""
+
+    def list_unreachable(self, node: str) -> frozenset[str]:
+        """Return the others that the node could not reach meanwhile."""
+        hit = self.nodes if self.nodes and node not in self.nodes else frozenset()
+        others = hit | {end for link in self.links if node in link for end in link}
+        return others if self.denies_access else frozenset()
 
     def describe_for(self, node: str, dependencies: frozenset[str]) -> str | None:
         """Return a phrase such as "the kill of db", or None if the node's dependencies were not concerned."""
@@ -67,10 +78,27 @@ class Disturbance(NamedTuple):
         return None
 
 
+@dataclass(slots=True)
+class Restart:
+    """What was seen of a node since its last exit. `harness.run.early_starts` keeps it up to date."""
+
+    down: float
+    """Since when it has not been ready."""
+    started: float
+    """When it was last seen without a process."""
+    ready: float
+    """When it became ready, or is expected to."""
+    is_by_harness: bool
+    """Whether the harness has caused the exit."""
+    is_verified: bool = False
+    """Whether it has passed its `ready`."""
+
+
 class DependencyTimeline:
     """The faults of a run, the times at which each node has served, and those of the acknowledged writes."""
 
     def __init__(self) -> None:
+        self.restarts: dict[str, Restart] = {}
         self._events: list[Op] = []
         self._successes: dict[str | None, list[float]] = {}
         self._writes = array("d")
@@ -87,6 +115,31 @@ class DependencyTimeline:
             times.append(at)
         if is_write:
             self._writes.append(at)
+
+    def begin_restart(self, node: str, at: float, *, is_by_harness: bool) -> Restart:
+        last = self.restarts.get(node)
+        down = last.down if last and last.ready > at else at
+        self.restarts[node] = Restart(down, at, at + STABLE_SECONDS, is_by_harness)
+        return self.restarts[node]
+
+    def find_missing_at_start(self, node: str, dependencies: frozenset[str], at: float) -> frozenset[str]:
+        """Return the dependencies whose absence explains that the node's restarted process ended at `at`."""
+        started = self.restarts[node].started
+        served = self.find_first_success(node, started)
+        # A node that has clients is still starting until it serves one. Of another, only the start is known.
+        starting = min(at, served) if self.find_first_success(node, 0.0) < started else started
+        missing = {
+            other
+            for other, restart in self.restarts.items()
+            if restart.down <= starting and started < restart.ready
+            if at <= min(restart.ready + _EXIT_SECONDS, served)
+        }
+        for one in self.list_disturbances():
+            is_in_time = at <= min(one.end + STABLE_SECONDS, self.find_first_success(node, one.end))
+            is_at_start = one.begin < started or one.begin <= at <= starting
+            if is_at_start and started < one.end and is_in_time:
+                missing |= one.list_unreachable(node)
+        return dependencies & missing
 
     def count_writes(self, begin: float, end: float) -> int:
         return bisect_right(self._writes, end) - bisect_right(self._writes, begin)
@@ -122,26 +175,6 @@ def find_last_disturbance(
     return max(begun, key=lambda one: (min(one.end, at), one.begin), default=None)
 
 
-def find_outage_at_start(
-    disturbances: Sequence[Disturbance], node: str, dependencies: frozenset[str], life: tuple[float, float]
-) -> Disturbance | None:
-    """Return the outage of dependencies during which another fault started the node's process.
-
-    `life` has the times at which the node's previous process and this one ended.
-    """
-    kills = [(kill, kill.nodes) for kill in disturbances if kill.keeps_down and kill.nodes]
-    ends = [kill.end for kill, nodes in kills if node in nodes and kill.begin <= life[0] <= kill.end]
-    if not ends:
-        return None
-    started = min(max(ends), life[1])
-    outages = (
-        kill._replace(nodes=nodes & dependencies)
-        for kill, nodes in kills
-        if node not in nodes and nodes & dependencies and kill.begin < started < kill.end
-    )
-    return max(outages, key=lambda outage: outage.end, default=None)
-
-
 def _to_disturbance(fault: Fault, begin: float, end: float) -> Disturbance:
     record = fault.record
     links = frozenset(record.cut or record.links or ())
@@ -149,6 +182,5 @@ def _to_disturbance(fault: Fault, begin: float, end: float) -> Disturbance:
     # A fault on a request names one end of its link, and a hold may stop a node's heartbeats.
     isolates = fault.kind_definition.pauses or (isinstance(record, TrapRecord) and record.fired is not None)
     hit = nodes if nodes or links else None
-    return Disturbance(
-        f"{fault.kind} fault", begin, end, hit, links, isolates, keeps_down=fault.kind_definition.kills
-    )
+    denies = fault.kind_definition.isolates_nodes
+    return Disturbance(f"{fault.kind} fault", begin, end, hit, links, isolates, denies_access=denies)

@@ -21,7 +21,6 @@ from splitbrain.harness.run.disturbances import (
     DependencyTimeline,
     Disturbance,
     find_last_disturbance,
-    find_outage_at_start,
     is_fatal_signal,
 )
 from splitbrain.harness.run.failed_stops import FailedStops
@@ -36,7 +35,7 @@ from splitbrain.harness.worlds.cluster import ClusterWithSlowRestarts
 from splitbrain.harness.worlds.services import RestartPolicy, SupervisingCluster, Supervision
 
 _DEPENDENCY_START_SECONDS = 60.0
-"""For how long after its heal a dependency may still be too unready for its caller to start."""
+"""For how long a dependency that has no `ready` may stay too unready for its caller to start."""
 
 
 class _Crash(NamedTuple):
@@ -50,8 +49,10 @@ class _Crash(NamedTuple):
     """Whether the disturbance in `facts` is the crash of a dependency."""
     repeats: int = 0
     """How often the node had already exited by itself since the end of that disturbance."""
-    outage: Disturbance | None = None
-    """The outage behind `ExitRecord.started_without`."""
+    missing: frozenset[str] = frozenset()
+    """The nodes behind `ExitRecord.started_without`."""
+    missing_at: float = 0.0
+    """The last exit at which they were known to be absent."""
 
 
 class CrashTracker:
@@ -92,13 +93,14 @@ class CrashTracker:
             if not (exit_.expected or exit_.lost):
                 cause = find_cause(log, begin, exit_.status, node, cluster.nodes, self._patterns.is_sidecar)
                 facts = ExitRecord(at=seconds or 0.0)
-                if _get_supervision(cluster, node) is not None and exit_.returncode is not None:
+                if get_supervision(cluster, node) is not None and exit_.returncode is not None:
                     is_orderly = not is_fatal_signal(exit_.returncode) and all(
                         self._scanner.find_ignoring_pattern(one, cluster, node)
                         for one in find_bugs(log, begin)
                     )
                     facts = replace(facts, is_covered=will_restart(cluster, node), is_orderly=is_orderly)
-                self._crashes.append(_Crash(exit_, seconds, cause, self._exit_times.get(node, 0.0), facts))
+                crash = _Crash(exit_, seconds, cause, self._exit_times.get(node, 0.0), facts)
+                self._crashes.append(self._add_missing_dependencies(cluster, crash))
             elif not exit_.lost:
                 self._stops.record_stop(cluster, exit_, log, begin)
             self._offsets[node] = log.seek(0, 2)
@@ -136,24 +138,26 @@ class CrashTracker:
         last = {one.exit.node: one for one in crashes if one.exit.node not in crashed}
         return {node: one.facts for node, one in last.items() if not one.follows_crash}
 
+    def list_dependencies(self, cluster: Cluster, node: str) -> frozenset[str]:
+        """Return the nodes of other services that the node may need in order to start."""
+        supervision, services = get_supervision(cluster, node), self.services
+        others = frozenset(host for host in services if services[host] != services.get(node))
+        return others & supervision.dependencies if supervision else frozenset()
+
     def find_missing_dependencies(self, cluster: Cluster, node: str) -> frozenset[str]:
-        """Return the nodes without which a fault made the node start, if that explains its last exit."""
-        if not self.services.get(node):
-            return frozenset()
-        outages = {crash.exit.node: crash.outage for crash in self._add_disturbances(cluster)}
-        outage = outages.get(node)
-        return outage.nodes if outage and outage.nodes else frozenset()
+        """Return the nodes without which a fault made the node start, if that explains its last crash."""
+        return next((one.missing for one in reversed(self._crashes) if one.exit.node == node), frozenset())
 
     def _add_disturbances(self, cluster: Cluster) -> list[_Crash]:
         """Return the unexpected exits, each with what had happened to the node's dependencies."""
-        if not any(one.facts.is_orderly or self.services.get(one.exit.node) for one in self._crashes):
+        if not any(one.facts.is_orderly for one in self._crashes):
             return [*self._crashes]
         disturbances, crashes = self.timeline.list_disturbances(), list[_Crash]()
         starting: dict[str, float] = {}
         """The last exit of each node that has kept exiting since the set-up."""
         for crash in self._crashes:
             node, at = crash.exit.node, crash.facts.at
-            supervision = _get_supervision(cluster, node)
+            supervision = get_supervision(cluster, node)
             if crash.facts.is_orderly and supervision is not None and (needed := supervision.dependencies):
                 if not at or at - starting.get(node, -math.inf) < STABLE_SECONDS:
                     starting[node] = at
@@ -163,36 +167,32 @@ class CrashTracker:
                     crash = crash._replace(follows_crash=last.is_crash)
                 elif starting.get(node) == at:
                     crash = self._add_disturbance(crash, "while its dependencies were starting", 0.0, crashes)
-            if supervision is not None:
-                crash = self._add_outage_at_start(crash, supervision, disturbances, crashes)
             if judge_exit(crash.facts) is None:
                 disturbances.append(Disturbance("crash", at, at, frozenset({node}), is_crash=True))
             crashes.append(crash)
         return crashes
 
-    def _add_outage_at_start(
-        self, crash: _Crash, supervision: Supervision, disturbances: list[Disturbance], earlier: list[_Crash]
-    ) -> _Crash:
-        node, at, services = crash.exit.node, crash.facts.at, self.services
-        if crash.exit.returncode is None or is_fatal_signal(crash.exit.returncode):
+    def _add_missing_dependencies(self, cluster: Cluster, crash: _Crash) -> _Crash:
+        node, at, timeline = crash.exit.node, crash.facts.at, self.timeline
+        restart, code = timeline.restarts.get(node), crash.exit.returncode
+        if restart is None or code is None or is_fatal_signal(code):
             return crash
-        others = supervision.dependencies & {
-            host for host in services if services[host] != services.get(node)
-        }
-        previous = [one for one in earlier if one.exit.node == node and one.facts.at == crash.since]
-        if previous:
-            outage, seconds = previous[-1].outage, _DEPENDENCY_START_SECONDS
-        else:
-            outage, seconds = (
-                find_outage_at_start(disturbances, node, others, (crash.since, at)),
-                STABLE_SECONDS,
-            )
-        if outage is None or at > min(
-            outage.end + seconds, self.timeline.find_first_success(node, outage.end)
-        ):
+        own = (one for one in reversed(self._crashes) if one.exit.node == node)
+        previous = None if restart.is_by_harness else next(own, crash)
+        if previous and not previous.missing:
             return crash
-        missing = " and ".join(sorted({services[host] for host in outage.nodes or ()}))
-        return crash._replace(facts=replace(crash.facts, started_without=missing), outage=outage)
+        missing, since = timeline.find_missing_at_start(node, self.list_dependencies(cluster, node), at), at
+        if previous and not missing:  # only `ready` proves that a dependency's start is over
+            since = previous.missing_at
+            if at <= min(
+                since + _DEPENDENCY_START_SECONDS, timeline.find_first_success(node, restart.started)
+            ):
+                restarts = timeline.restarts.items()
+                missing = previous.missing & {other for other, one in restarts if not one.is_verified}
+        names = " and ".join(sorted({self.services[host] for host in missing}))
+        return crash._replace(
+            facts=replace(crash.facts, started_without=names), missing=missing, missing_at=since
+        )
 
     def _add_disturbance(self, crash: _Crash, phrase: str, end: float, earlier: list[_Crash]) -> _Crash:
         node, at = crash.exit.node, crash.facts.at
@@ -259,7 +259,7 @@ class CrashTracker:
         self._scanner.report_errors(cluster, problems, self._stops.list_errors(), crash_names)
 
 
-def _get_supervision(cluster: Cluster, node: str) -> Supervision | None:
+def get_supervision(cluster: Cluster, node: str) -> Supervision | None:
     if isinstance(cluster, ClusterWithSlowRestarts):  # pods declare no dependencies
         return Supervision(RestartPolicy("always"), frozenset(cluster.nodes) - {node})
     return cluster.get_supervision(node) if isinstance(cluster, SupervisingCluster) else None
@@ -281,7 +281,7 @@ def _report_tolerated_exits(cluster: Cluster, crashes: list[_Crash], problems: P
     first = crashes[0]
     node, reason = first.exit.node, _quote_cause(first)
     times = f"{len(crashes)} times, first " if len(crashes) > 1 else ""
-    supervision = _get_supervision(cluster, node)
+    supervision = get_supervision(cluster, node)
     has_policy = supervision is not None and supervision.policy.condition != "no"
     what = f"Recovery of {node} without its restart policy" if has_policy else f"The first start of {node}"
     why = first.facts.disturbance
@@ -291,7 +291,7 @@ def _report_tolerated_exits(cluster: Cluster, crashes: list[_Crash], problems: P
 
 def _advise_on_crash(cluster: Cluster, crash: _Crash) -> str:
     """Return what a restart policy has to do with the crash, as the end of its message."""
-    supervision, facts = _get_supervision(cluster, crash.exit.node), crash.facts
+    supervision, facts = get_supervision(cluster, crash.exit.node), crash.facts
     if supervision is None or not facts.is_orderly or judge_exit(facts) is not None:
         return ""
     if supervision.policy.condition == "no":
@@ -334,5 +334,5 @@ def _report_crash(cluster: Cluster, crashes: list[_Crash], problems: Problems) -
         status=status,
         detail=cause.last_line,
         error=error,
-        exits=tuple(one.facts for one in crashes) if _get_supervision(cluster, node) else (),
+        exits=tuple(one.facts for one in crashes) if get_supervision(cluster, node) else (),
     )

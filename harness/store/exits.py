@@ -23,7 +23,7 @@ class ExitRecord(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
     recovery_seconds: float | None = None
     """The time in which the system had to recover. None if the run ended before its recovery."""
     started_without: str = ""
-    """The service that was down when a fault restarted the node, if the exit followed from that."""
+    """The service that was not ready when a fault restarted the node, if the exit followed from that."""
     has_come_back: bool = True
     """False if the node stayed down after this exit, or never served again."""
     writes_before: int = 0
