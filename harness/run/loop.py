@@ -313,7 +313,7 @@ class _TestRunner:
                 )
                 watch = ExitWatch(self.test, cluster, self.phases.driver, self.exits)
                 self.phases.after_recovery = watch.continue_workload
-                with closing(EarlyStarts(self.phases.environment, self.exits)):
+                with closing(EarlyStarts(self.phases.environment, self.exits, recorder.now)):
                     await self.phases.run(lambda: self._begin_history(cluster, speed, recorder))
                     await watch.finish()
                 self._measured_writes.report_missing_writes(self.test, self.problems)
@@ -580,7 +580,9 @@ class _TestRunner:
             self.collector.update(cluster)
         self.exits.record_exit(cluster, exit_, 0.0 if self.phase == "setup" else recorder.now() / 1e9)
         is_final = self.test.resumption and not (
-            exit_.expected or is_running_or_restarting(cluster, exit_.node)
+            exit_.expected
+            or is_running_or_restarting(cluster, exit_.node)
+            or self.exits.find_missing_dependencies(cluster, exit_.node)
         )
         if is_final and self.phases is not None:  # the image has failed, so the recovery need not time out
             self.phases.driver.abandon()

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 
 from splitbrain.harness.systems import Options, await_nodes
@@ -153,19 +153,26 @@ class Launcher:
         for service in order:
             replicas = [self.replicas[host] for host in self._list_hosts(service)]
             if service.is_job:
-                await self._await_ready(started, START_SECONDS)
+                with self._tolerate_exits(started, is_restart):
+                    await self._await_ready(started, START_SECONDS)
                 await replicas[0].prepare()
                 continue
             await self._start_in_turn(replicas, is_restart)
             started += replicas
             if service is order[-1]:
                 break
-            await self._await_own_signs(replicas)
+            with self._tolerate_exits(replicas, is_restart):
+                await self._await_own_signs(replicas)
             earlier = {one.service.name for one in started}
             if is_patient and not service.port and self._dependencies[service.name] <= earlier:
                 waits = (one.try_await_ready(_SHARED_PORT_SECONDS) for one in replicas if one.has_port)
                 is_patient = all(await asyncio.gather(*waits))
         self.is_starting = False
+
+    def _tolerate_exits(self, replicas: Sequence[Replica], is_restart: bool) -> AbstractContextManager[None]:
+        """Let a restart go on if a caller exits. The run decides whether it has only started too early."""
+        has_caller = any(self._dependencies[one.service.name] for one in replicas)
+        return suppress(SetupError) if is_restart and has_caller else nullcontext()
 
     async def _start_in_turn(self, replicas: Sequence[Replica], is_restart: bool) -> None:
         loop, service = asyncio.get_running_loop(), replicas[0].service

@@ -12,6 +12,7 @@ from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.launcher import Launcher
 from splitbrain.harness.systems.described.presets import describe_missing_program
+from splitbrain.harness.systems.described.replica import Replica
 from splitbrain.harness.systems.described.roles import assign_roles as assign_roles
 from splitbrain.harness.systems.options import is_setting
 from splitbrain.harness.systems.unsettled import Unsettled
@@ -70,6 +71,9 @@ class WithServices(DescribedPart):
                 cluster, self.get_context(cluster, options), self.description, options, here
             )
         return self._launcher
+
+    def find_replica(self, cluster: Cluster, options: Options, node: str) -> Replica | None:
+        return self._get_launcher(cluster, options).replicas.get(node)
 
     def _list_values(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, object]:
         return self._get_launcher(cluster, options).list_values(options, node)
