@@ -1,7 +1,7 @@
 """Turns the failures after a new address into a finding, in a hunt whose user has not named that fault.
 
-Some deployments have fixed addresses. A failure from before the fault, or one that the project keeps as open,
-stays a failure.
+Some deployments have fixed addresses. A failure from before the fault stays a failure, and so does a run that
+has only open failures.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from splitbrain.harness.faults.timeline import list_effective_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.store import FAILED, Results
 from splitbrain.harness.store.failures import list_all_failures
+from splitbrain.harness.store.standings import describe_keys_beside_open
 from splitbrain.harness.verdict import FINDINGS, Excuse, Verdict
 
 _EXCUSE = Excuse("exemption", "fixed-addresses", "The system does not promise to survive a new address.")
@@ -21,15 +22,15 @@ _REMEDY = 'To make this a failure, set `must_survive = ["readdress"]` under [hun
 def demote_failures(results: Results, history: History, service: str) -> None:
     """Make the run `allowed`, with a finding, if the new address of `service` can explain its failures."""
     starts = [fault.start.begun.time / 1e9 for fault in list_effective_faults(history) if fault.start]
-    is_kept = any(standing.status == "open" for standing in results.standings)
-    if results.outcome not in FAILED or not starts or is_kept:
+    if results.outcome not in FAILED or not starts or results.is_open:
         return
     failures = [failure for failure in list_all_failures(results, history) if failure.excuse is None]
     if any(failure.interval and failure.interval[1] < min(starts) for failure in failures):
         return
     sources = {id(failure.source) for failure in failures}
     title = f"The system fails if {service} gets a new address"
-    sentence = f"{title}: {results.summary.removesuffix('.')}. {_REMEDY}"
+    why = describe_keys_beside_open(results.standings) or results.summary.removesuffix(".")
+    sentence = f"{title}: {why}. {_REMEDY}"
     results.problems = [
         replace(problem, excuse=_EXCUSE) if id(problem) in sources else problem
         for problem in results.problems

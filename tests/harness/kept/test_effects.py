@@ -3,6 +3,7 @@
 import pytest
 
 from splitbrain.harness.history import NEMESIS, History, Op
+from splitbrain.harness.judge.advisory import demote_failures
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.night.cross_check import JudgedRun, cross_check
 from splitbrain.harness.night.gate import Gate
@@ -151,3 +152,12 @@ def test_the_cross_check_has_no_fault_that_only_kills(build_record, kind, value,
 def test_a_loss_explains_only_that_its_own_writes_were_not_seen(build_record, doubts, rest):
     results = judge(keep(), build_record("kill"), [("kill", DB)], [18, 19], doubts=doubts).results
     assert (results.standings[0].doubt, results.counted_outcome) == (rest, "unknown" if rest else "allowed")
+
+
+@pytest.mark.parametrize("has_outage", [False, True])
+def test_an_open_loss_leaves_an_outage_after_a_new_address_a_finding(build_record, has_outage):
+    problems = [ProblemRecord(kind="recovery", message="no answer")] * has_outage
+    run = judge(keep(), build_record("readdress"), [("readdress", DB)], [19], problems)
+    demote_failures(run.results, run.history, "db")
+    assert (run.results.counted_outcome, run.results.is_open) == ("allowed", not has_outage)
+    assert ("gets a new address: Did not recover" in run.results.summary) == has_outage
