@@ -66,9 +66,12 @@ class Hunt:
         record = self.read_record()
         return "" if record is None else summarize(record).headline
 
-    def run(self, *options: str, output: IO[bytes] | None = None) -> int:
-        """Spend the whole budget, and return the hunt's exit code, or 128 plus the signal that killed it."""
-        with self._start(*options, stdout=output, stderr=output) as process:
+    def run(self, *options: str, output: IO[bytes] | None = None, document: IO[bytes] | None = None) -> int:
+        """Spend the whole budget, and return the hunt's exit code, or 128 plus the signal that killed it.
+
+        `document` gets the output of `--json`.
+        """
+        with self._start(*options, stdout=document or output, stderr=output, json=bool(document)) as process:
             code = process.wait()
         return code if code >= 0 else 128 - code
 
@@ -174,12 +177,14 @@ class Hunt:
         return options
 
     def _start(
-        self, *extra: str, stdout: _Output = None, stderr: _Output = None
+        self, *extra: str, stdout: _Output = None, stderr: _Output = None, json: bool = False
     ) -> AbstractContextManager[subprocess.Popen[bytes]]:
         """Start or resume the hunt."""
         options = [*self._release.options, f"--budget={self._budget}", *extra]
         if self.read_record() is not None:
             options = ["--resume", "--trust"]
+        if json:
+            options.append("--json")
         return self._spawn(["hunt", *options], stdout, stderr)
 
     @contextmanager

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "splitbrain" / "known-bugs"
+NPM_FLAGS = ("--no-save", "--no-package-lock", "--ignore-scripts", "--no-audit", "--no-fund")
 
 _MARKER = "installed"
 _LOG = "install.log"
@@ -84,24 +85,26 @@ def _run(directory: Path, *command: str, **environment: str) -> None:
         raise InstallError(f"`{shlex.join(command)}` exited with {result.returncode}; see {log}")
 
 
-def _conda(package: str, program: str) -> Source:
+def conda_source(package: str, program: str, *others: str) -> Source:
     def install(version: str, directory: Path) -> None:
         channel = ("--override-channels", "--channel", "conda-forge")
         prefix = str(directory / "env")
-        _run(directory, "micromamba", "create", "-y", "-p", prefix, *channel, f"{package}=={version}")
+        packages = (f"{package}=={version}", *others)
+        _run(directory, "micromamba", "create", "-y", "-p", prefix, *channel, *packages)
 
     return Source(install, lambda directory: [str(directory / "env" / program)])
 
 
-def debian_source(program: str, *packages: str) -> Source:
-    """Unpack packages of Debian 12. The shared libraries that they need must be installed."""
+def debian_source(program: str, *packages: str, libraries: Sequence[str] = ()) -> Source:
+    """Unpack packages of Debian 12, and `libraries` in any version. Other libraries must be installed."""
 
     def install(version: str, directory: Path) -> None:
         _run(directory, "apt-cache", "madison", packages[0])
         listed = re.search(rf"\| +((?:\d+:)?{re.escape(version)}-\S+)", (directory / _LOG).read_text())
         if listed is None:
             raise InstallError(f"apt has no {packages[0]} {version}: it needs the package lists of Debian 12")
-        _run(directory, "apt-get", "download", *(f"{package}={listed[1]}" for package in packages))
+        pinned = [f"{package}={listed[1]}" for package in packages]
+        _run(directory, "apt-get", "download", *pinned, *libraries)
         for archive in sorted(directory.glob("*.deb")):
             _run(directory, "dpkg-deb", "--extract", archive.name, ".")
 
@@ -121,12 +124,19 @@ def _go(module: str, program: str) -> Source:
     return Source(install, lambda directory: [str(directory / "bin" / program)])
 
 
-def _pypi(requirement: str, program: str, *others: str) -> Source:
+def pypi_source(requirement: str, program: str, *others: str) -> Source:
     def install(version: str, directory: Path) -> None:
         _run(directory, sys.executable, "-m", "venv", ".")
         _run(directory, str(directory / "bin" / "pip"), "install", f"{requirement}=={version}", *others)
 
     return Source(install, lambda directory: [str(directory / "bin" / program)])
+
+
+def npm_source(package: str, program: str) -> Source:
+    def install(version: str, directory: Path) -> None:
+        _run(directory, "npm", "install", f"--prefix={directory}", *NPM_FLAGS, f"{package}@{version}")
+
+    return Source(install, lambda directory: [str(directory / "node_modules" / ".bin" / program)])
 
 
 def _maven(artifact: str, *libraries: str) -> Source:
@@ -161,17 +171,17 @@ _SOURCES: Mapping[str, Source] = {
         "org.slf4j:slf4j-api:2.0.13",
         "org.slf4j:slf4j-simple:2.0.13",  # the servers log nothing without a binding
     ),
-    "redis": _conda("redis-server", "bin/redis-server"),
-    "redis-cluster": _conda("redis-server", "bin/redis-server"),
-    "patroni": _pypi("patroni[etcd3]", "patroni", "psycopg2-binary"),
-    "pysyncobj": _pypi("pysyncobj", "python"),
-    "postgres": _conda("postgresql", "bin/postgres"),
-    "mongodb": _conda("mongodb", "bin/mongod"),
-    "rabbitmq": _conda("rabbitmq-server", "bin/rabbitmq-server"),
+    "redis": conda_source("redis-server", "bin/redis-server"),
+    "redis-cluster": conda_source("redis-server", "bin/redis-server"),
+    "patroni": pypi_source("patroni[etcd3]", "patroni", "psycopg2-binary"),
+    "pysyncobj": pypi_source("pysyncobj", "python"),
+    "postgres": conda_source("postgresql", "bin/postgres"),
+    "mongodb": conda_source("mongodb", "bin/mongod"),
+    "rabbitmq": conda_source("rabbitmq-server", "bin/rabbitmq-server"),
 }
 
 _EXCEPTIONS: Mapping[tuple[str, str], Source] = {
-    ("etcd", "3.4.3"): _conda("etcd", "bin/etcd"),
+    ("etcd", "3.4.3"): conda_source("etcd", "bin/etcd"),
     ("etcd", "3.4.23"): debian_source("usr/bin/etcd", "etcd-server"),
     ("nats", "2.9.10"): debian_source("usr/sbin/nats-server", "nats-server"),
     ("redis-cluster", "7.0.15"): debian_source("usr/bin/redis-server", "redis-server", "redis-tools"),

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.known_bugs.releases import CACHE, InstallError, Release
+from benchmarks.known_bugs.releases import CACHE, NPM_FLAGS, InstallError, Release
 from benchmarks.outages.bugs import SIDES, Bug, Side
 
 WORK = CACHE.with_name("outages")
@@ -52,8 +52,7 @@ class Installation(Release):
 
     def _list_commands(self) -> list[list[str]]:
         if self.bug.registry == "npm":
-            flags = ["--no-save", "--no-package-lock", "--ignore-scripts", "--no-audit", "--no-fund"]
-            return [["npm", "install", f"--prefix={self.directory}", *flags, *self.requirements]]
+            return [["npm", "install", f"--prefix={self.directory}", *NPM_FLAGS, *self.requirements]]
         return [
             [sys.executable, "-m", "venv", "venv"],
             [str(self.directory / "venv/bin/python"), "-m", "pip", "install", *self.requirements],
