@@ -22,6 +22,12 @@ _BACKENDS = re.compile(
     "phpmyadmin|flower|zipkin"
 )
 """Programs that often publish a port, but are not the application."""
+_THIRD_PARTY_IMAGES = re.compile(
+    rf"{_BACKENDS.pattern}|postgresql|timescaledb(-ha)?|(mysql|clickhouse|percona)-server|mongodb|"
+    "redis-stack(-server)?|(cp-)?(kafka|zookeeper)|redpanda|etcd|consul|vault|opensearch|solr|meilisearch|"
+    "cassandra|scylla|cockroach|couchdb|neo4j|influxdb|pgbouncer|keycloak|nginx|haproxy|traefik"
+)
+"""Whole names of images, because `redis-worker` is more likely the user's own."""
 _BACKEND_PORTS = frozenset((1433, 2181, 2379, 3306, 4222, 5432, 5672, 6379, 9042, 9092, 9200, 11211, 27017))
 _POSTGRES_IMAGES = ("postgres", "postgis", "pgvector", "timescaledb")
 _USUAL_PORTS = (80, 8080, 8000, 3000, 5000)
@@ -54,6 +60,16 @@ class Choices:
         databases = filter(self._is_postgres, self.services)
         self.database = max(databases, key=self._rank_as_database, default=None)
         """The application's PostgreSQL server, if it has one."""
+        self.third_party = [one for one in self.services if one != self.entry and self._is_third_party(one)]
+        """The services that run another project's program."""
+
+    def _is_third_party(self, name: str) -> bool:
+        """Return whether a service runs a well-known image's own program, and no script of the user's."""
+        service, image = self._all[name], _get_image_name(self._all[name])
+        if "build" in service or not _THIRD_PARTY_IMAGES.fullmatch(image):
+            return False
+        is_script = re.search(r"(?<!docker-entrypoint)\.sh\b", _join_command(service))
+        return not is_script and (image not in _POSTGRES_IMAGES or self._is_postgres(name))
 
     def _rank_as_entry(self, name: str) -> tuple[int, ...]:
         service, ports = self._all[name], _list_ports(self._all[name])

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import os
 import shlex
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from string import Template
 
 from splitbrain.harness.cli._choices import Choices
+from splitbrain.harness.cli._services import format_key
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker.compose_file import Project
 
@@ -32,6 +34,7 @@ def draft_system_file(project: Project, directory: Path, named: str | None = Non
         port=choices.port or _DEFAULT_PORT,
         unfit="".join(f"\n# {name} {why}." for name, why in choices.left_out.items()),
         services=f"[{', '.join(map(_quote, choices.services))}]",
+        third_party=_draft_third_party(choices.third_party),
         check=_draft_check(project, choices.database),
     )
 
@@ -44,6 +47,7 @@ def describe_draft(project: Project) -> list[str]:
         f"requests:  {choices.entry}, port {port}",
         f"faults:    {', '.join(choices.services)}",
         *(f"no faults: {name} {why}" for name, why in choices.left_out.items()),
+        *([f"not yours: {', '.join(choices.third_party)} (third_party)"] if choices.third_party else ()),
         f"check:     {f'a query in {choices.database}' if choices.database else 'a request'}",
         "egress:    denied",
         *(f"           {one}" for one in closed.list_warnings()),
@@ -53,6 +57,12 @@ def describe_draft(project: Project) -> list[str]:
     except SetupError as error:
         lines.append(f"refused:   {error}")
     return lines
+
+
+def _draft_third_party(names: Sequence[str]) -> str:
+    """Return the tables that mark these services, after an empty line, or "" if there are none."""
+    tables = "".join(f"\n[service.{format_key(name)}]\nthird_party = true" for name in names)
+    return tables and f"\n\n# Other projects' programs get faults, but no crash images of their own.{tables}"
 
 
 def _draft_check(project: Project, database: str | None) -> str:

@@ -46,11 +46,22 @@ def add_doctor_command(commands: Any) -> None:
         description="Test which worlds, faults and systems work on this machine, and say how to get the "
         "others. On a Docker engine, this builds splitbrain's image and starts a container.",
     )
+    doctor.add_argument(
+        "--system",
+        metavar="FILE",
+        help="instead, print this system file's services with the keys of their presets, and name a missing "
+        "program",
+    )
     add_json_option(doctor)
     doctor.set_defaults(run=_run_doctor_command)
 
 
 def _run_doctor_command(options: argparse.Namespace) -> int:
+    if options.system is not None:
+        from splitbrain.harness.cli._services import print_services
+
+        print_services(options.system, options.document)
+        return 0
     worlds: dict[str, Any] = {}
     options.document["worlds"] = worlds
     lacks_linux = remedies.explain_missing_linux("running real processes")

@@ -247,7 +247,8 @@ class _ActionReader:
         """Check a service's name. Those of Compose and Kubernetes are checked in the set-up."""
         if name == "":
             raise self._reader.fail(f"{self._key}.service", "it is empty")
-        if name and self._services and not self._find_service(name):
+        has_all = self._services and self._reader.content.keys().isdisjoint({"compose", "manifests"})
+        if name and has_all and not self._find_service(name):
             why = f"no service {name!r}; there are {', '.join(self._services)}"
             raise self._reader.fail(f"{self._key}.service", why)
         return name

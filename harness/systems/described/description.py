@@ -31,6 +31,8 @@ class Description(Deployment, Traffic, Guarantees, Administration):
 
     file: str = ""
     text: str = field(default="", repr=False, compare=False)
+    content: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    """The file's TOML, with the keys of its presets."""
     name: str = "compose"
     hunt: HuntTable = field(default_factory=HuntTable)
     options: Mapping[str, Any] = field(default_factory=dict)

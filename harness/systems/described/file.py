@@ -25,7 +25,7 @@ from splitbrain.harness.systems.described.description import Description as Desc
 from splitbrain.harness.systems.described.description import HuntTable as HuntTable
 from splitbrain.harness.systems.described.guarantees import GuaranteeKeys, read_guarantees
 from splitbrain.harness.systems.described.load_rate import RateKeys, list_rate_options
-from splitbrain.harness.systems.described.presets import expand_presets
+from splitbrain.harness.systems.described.preset import expand_presets
 from splitbrain.harness.systems.described.reading import InvalidSystemFile as InvalidSystemFile
 from splitbrain.harness.systems.described.reading import Reader
 from splitbrain.harness.systems.described.templates import PLACEHOLDER as PLACEHOLDER
@@ -89,6 +89,7 @@ def _read_parts(reader: Reader) -> Description:
     }
     return Description(
         file=reader.file,
+        content=reader.content,
         name=top.name or Path(reader.file).stem,
         hunt=hunt,
         options={name: value for name, value in options.items() if value},

@@ -11,7 +11,7 @@ from splitbrain.harness.systems.described.addresses import explain_given_address
 from splitbrain.harness.systems.described.base import DescribedPart
 from splitbrain.harness.systems.described.description import Description
 from splitbrain.harness.systems.described.launcher import Launcher
-from splitbrain.harness.systems.described.presets import describe_missing_program
+from splitbrain.harness.systems.described.preset import describe_missing_program
 from splitbrain.harness.systems.described.replica import Replica
 from splitbrain.harness.systems.described.roles import assign_roles as assign_roles
 from splitbrain.harness.systems.options import is_setting

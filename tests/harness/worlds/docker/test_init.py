@@ -113,3 +113,22 @@ def test_init_says_why_its_draft_would_be_refused(capsys):
 def test_the_query_has_a_dollar_sign_only_once():
     draft("web: {image: a, ports: [80]}", "db: {image: postgres, environment: [POSTGRES_USER=a$$b]}")
     assert "-U 'a$b'" in Path("splitbrain.toml").read_text()
+
+
+@pytest.mark.parametrize(
+    ("other", "is_marked"),
+    [
+        ("image: 'postgres:16'", True),
+        ("image: docker.io/bitnami/postgresql", True),
+        ("image: 'rabbitmq:4-management'", True),
+        ("image: redis, command: redis-server --appendonly yes", True),
+        ("image: acme/redis-worker", False),
+        ("image: redis, build: .", False),
+        ("image: postgres, entrypoint: /backup.sh", False),
+        ("image: 'python:3'", False),
+    ],
+)
+def test_well_known_images_are_marked_as_third_party(capsys, other, is_marked):
+    description = draft("web: {image: a, ports: [80]}", f"my.db: {{{other}}}")
+    assert [one.name for one in description.start_order if one.is_third_party] == ["my.db"] * is_marked
+    assert ("not yours: my.db" in capsys.readouterr().out) == is_marked

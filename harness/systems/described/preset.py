@@ -1,7 +1,7 @@
 """Fills in the services that have a `preset`.
 
-Each TOML file here has the keys of one service, and a table `[installation]` that says where its programs
-come from.
+Each TOML file in presets/ has the keys of one service, and a table `[installation]` that says where its
+programs come from.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from splitbrain.harness.systems.described.reading import Reader
 from splitbrain.harness.systems.described.service import Service
 from splitbrain.harness.systems.described.templates import fill_placeholders
 
-_DIRECTORY = Path(__file__).parent
-_INHERITED_PATH = "{env:PATH:-}"
+_DIRECTORY = Path(__file__).with_name("presets")
+_INHERITED_PATH = "{env:PATH:-/usr/bin:/bin}"
 _SYSTEM_DIRECTORIES = ("/usr/bin", "/usr/sbin", "/bin", "/sbin")
 
 
@@ -88,7 +88,8 @@ def _expand(reader: Reader, table: Any, prefix: str) -> Any:
     if isinstance(own, dict) and isinstance(shared, dict):
         path = str((shared | own).get("PATH", _INHERITED_PATH))
         longer = "image" not in reader.content and _extend_path(path, installation, reader.directory)
-        merged["env"] = {**keys.get("env", {}), **own, **({"PATH": longer} if longer else {})}
+        if env := {**keys.get("env", {}), **own, **({"PATH": longer} if longer else {})}:
+            merged["env"] = env
     return merged
 
 
