@@ -11,6 +11,8 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.described.system import create_system_from_file
 from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.netns.cluster import Netns
+from tests.support.commands import ROOT, get_only_run, replace_in, run_test
+from tests.support.shop import copy_shop
 
 pytestmark = pytest.mark.usefixtures("real_processes")
 
@@ -130,3 +132,12 @@ def test_a_stop_sends_the_service_s_signal_even_if_the_harness_ignores_it(tmp_pa
         run_on_cluster(tmp_path, f'[service.db]\ncommand = "sleep 999"\n{key}', test)
     finally:
         signal.signal(signal.SIGINT, earlier)
+
+
+def test_an_api_on_postgres_and_redis_needs_14_lines(tmp_path):
+    text = (copy_shop(tmp_path) / "api.toml").read_text()
+    assert len(text.splitlines()) <= 14
+    assert text in (ROOT / "docs/reference/services.md").read_text()
+    replace_in(tmp_path / "api.toml", '"python3 ', f'"{sys.executable} ')
+    document = run_test(tmp_path, "--system=api.toml", "--nemesis=none", "--time-limit=2")
+    assert get_only_run(document)["outcome"] == "valid", document["text"]
