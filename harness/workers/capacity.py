@@ -7,6 +7,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from splitbrain.harness.workers.quota import find_quota
+
 CGROUP = Path("/sys/fs/cgroup")
 """The root of the cgroup file system. In a container, it is the container's own cgroup."""
 MEMINFO = Path("/proc/meminfo")
@@ -18,9 +20,8 @@ def count_usable_cores() -> int:
     """Return the number of cores that this process may keep busy, given its affinity and its container's
     quota."""
     seen = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    with suppress(OSError, ValueError):  # the quota is "max" if there is none
-        quota, period = (CGROUP / "cpu.max").read_text().split()
-        seen = min(seen, math.ceil(int(quota) / int(period)))
+    if quota := find_quota(CGROUP):
+        seen = min(seen, math.ceil(quota.cores))
     return max(seen, 1)
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from splitbrain.harness.workers import capacity
+from splitbrain.harness.workers.quota import find_quota
 
 STAT = Path("/proc/stat")
 LOAD_MAX = 0.75
@@ -80,7 +81,8 @@ class LoadGate:
 
 def sample_cpu_counters() -> CpuSample:
     """Read the operating system's CPU time counters. They stay at 0 on systems other than Linux."""
-    return CpuSample(time.monotonic(), *_read_busy_and_total_ticks(), _read_container_cpu_seconds_per_core())
+    quota_seconds = quota.read_used_seconds() if (quota := find_quota(capacity.CGROUP)) else 0.0
+    return CpuSample(time.monotonic(), *_read_busy_and_total_ticks(), quota_seconds)
 
 
 def _read_busy_and_total_ticks() -> tuple[int, int]:
@@ -94,11 +96,3 @@ def _read_busy_and_total_ticks() -> tuple[int, int]:
                 used = user + nice + system + irq + softirq + steal
                 busy, total = busy + used, total + used + idle + iowait
     return busy, total
-
-
-def _read_container_cpu_seconds_per_core() -> float:
-    with suppress(OSError, ValueError, KeyError):  # the quota is "max" if there is none
-        quota, period = map(int, (capacity.CGROUP / "cpu.max").read_text().split())
-        counters = dict(map(str.split, (capacity.CGROUP / "cpu.stat").read_text().splitlines()))
-        return int(counters["usage_usec"]) / 1e6 / (quota / period)
-    return 0.0
