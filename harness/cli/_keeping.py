@@ -184,7 +184,8 @@ def _rerun(
     except KeyboardInterrupt:
         raise CommandError("stopped by Ctrl-C; nothing was kept", INTERRUPTED) from None
     for note in describe_undecided(search.observations):
-        print_error(f"note: {note}")
+        for line in f"note: {note}".splitlines():  # a failed set-up quotes the node's log
+            print_error(line)
     return search.experiment, search.repeats, strays
 
 

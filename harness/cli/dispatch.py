@@ -112,6 +112,7 @@ def _run_command(name: str, options: argparse.Namespace) -> int:
 
 def _report_error(name: str, error: Exception, options: argparse.Namespace) -> int:
     """Print the error that ended a command, and return the exit code. Only now are its types imported."""
+    from splitbrain.harness.confirmation import RerunsCannotStart
     from splitbrain.harness.faults.plan import NemesisError
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.options import WrongOption, fault_plans, read_options
@@ -134,7 +135,7 @@ def _report_error(name: str, error: Exception, options: argparse.Namespace) -> i
         return INTERNAL_ERROR
     text = f"splitbrain {name}: {fault_plans.describe_with_plan_line(error, read_options(options).nemesis)}"
     # A world's error may quote a program's output. Any other line break comes from the input, and is escaped.
-    for line in text.splitlines() if isinstance(error.__cause__, SetupError) else [text]:
+    for line in text.splitlines() if isinstance(error.__cause__, SetupError | RerunsCannotStart) else [text]:
         print_error(line)
     return code
 
