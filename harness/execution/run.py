@@ -9,7 +9,8 @@ from splitbrain.harness import store
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.systems.support import client_program
 from splitbrain.harness.test import Test
-from splitbrain.harness.worlds import World
+from splitbrain.harness.worlds import SetupError, World
+from splitbrain.harness.worlds.world import WorldWithConstantSurroundings
 
 
 class MissingDependency(Exception):
@@ -27,7 +28,13 @@ def find_missing_run_dependency(test: Test, world: World) -> str | None:
         missing = test.system.find_setup_problem(test.options)
     if missing is None and test.options.client:
         called = tuple(getattr(test.system, "called_functions", ()))
-        missing = client_program.find_program_problem(tuple(test.options.client), called)
+        command, isolate = tuple(test.options.client), None
+        if isinstance(world, WorldWithConstantSurroundings):
+            try:
+                isolate = world.prepare_client_probe(command)
+            except SetupError as error:
+                return str(error)
+        missing = client_program.find_program_problem(command, called, isolate)
     return missing
 
 

@@ -23,6 +23,7 @@ from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test
 from splitbrain.harness.workload_profile import get_profile
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds.capabilities import FIXED_HOMES_PATH
 from splitbrain.harness.worlds.real.launches import FILE_BYTES_MAX, Launch, LaunchLog
 from splitbrain.harness.worlds.services import SupervisingCluster
 
@@ -77,7 +78,8 @@ def write_setup_record(directory: Path, test: Test, cluster: Cluster, secrets: S
             hide_in_code(text, secrets) if Path(name).suffix in SOURCE_SUFFIXES else secrets.hide_source(text)
         )
         text = text.encode(errors="replace").decode()
-        return redaction.shorten_paths(text, [directory.resolve() / "nodes", *filter(None, [here])])
+        homes = [directory.resolve() / "nodes", Path(FIXED_HOMES_PATH)]
+        return redaction.shorten_paths(text, [*homes, *filter(None, [here])])
 
     def describe_action(action: Action, node: str) -> str:
         return clean(format_action(action, _list_values(test, cluster, node)))

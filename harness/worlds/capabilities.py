@@ -10,7 +10,7 @@ SILENT_KILL = "silent kill"
 NEW_ADDRESS = "new address"
 DISK_JOURNAL = "disk journal"
 FIXED_HOMES_PATH = "/run/splitbrain-nodes"
-"""Where nodes see their homes if another run will use their files, which may contain absolute paths."""
+"""Where a system file's nodes see their homes, and all nodes do if another run will use their files."""
 FIXED_HOMES = "fixed homes"
 """Asks `netns` to give each node the same home directory in every run. `DISK_JOURNAL` implies it."""
 

@@ -613,6 +613,15 @@ class ClusterOfExistingNodes(Protocol):
 
 
 @runtime_checkable
+class ClusterWithShortHomes(Protocol):
+    """A cluster whose `get_home_directory` may depend on the run, and be too long for a Unix socket."""
+
+    def get_short_home_directory(self, node: str) -> str:
+        """Return the same directory by its constant path, which nodes and clients in the network can use."""
+        ...
+
+
+@runtime_checkable
 class ClusterWithClientHosts(Protocol):
     """A cluster that runs the clients of `create_client_in_network` in shared processes."""
 

@@ -140,6 +140,20 @@ class WorldWithNamedPaths(Protocol):
     """The words of the user's commands, and the values of the settings. Any of them may have a path."""
 
 
+@runtime_checkable
+class WorldWithConstantSurroundings(Protocol):
+    """A world that can show programs the same paths in every run. The harness sets its attributes first."""
+
+    has_short_homes: bool
+    """Whether nodes work in the directory that `ClusterWithShortHomes` returns."""
+    client_words: Sequence[str]
+    """The command of the client program, if there is one. It gets its own temporary directories."""
+
+    def prepare_client_probe(self, command: Sequence[str]) -> Callable[[], None]:
+        """Return a `preexec_fn` that isolates a client program outside a cluster. Raises SetupError."""
+        ...
+
+
 AMONG_NODES = "nodes:"
 """In `--share`, the prefix of a temporary directory that a run's nodes and client programs have in common."""
 WITHIN_RUN = "run:"

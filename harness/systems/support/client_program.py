@@ -161,17 +161,25 @@ def _describe_silence(seconds: float) -> str:
 
 
 @cache
-def find_program_problem(command: tuple[str, ...], called: tuple[str, ...] = ()) -> str | None:
+def find_program_problem(
+    command: tuple[str, ...], called: tuple[str, ...] = (), isolate: Callable[[], None] | None = None
+) -> str | None:
     """Start the program on this machine, and return why its greeting is wrong, or None.
 
-    It gets no request. `called` has the functions that a system file calls by name.
+    It gets no request. `called` has the functions that a system file calls by name. `isolate` is called in
+    the new process, before the program starts.
     """
     name, timeout = _describe_program(command), limits.get_setup_timeout(GREETING_SECONDS)
     try:
         with (
             tempfile.TemporaryFile() as errors,
             start_guarded(
-                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, bufsize=0
+                command,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=errors,
+                bufsize=0,
+                preexec_fn=isolate,
             ) as process,
         ):
             assert process.stdout is not None

@@ -60,7 +60,7 @@ class AddressBook:
     def _format_file(self) -> bytes:
         lines = ["127.0.0.1 localhost"]
         for node, address in self.addresses.items():
-            width = _ADDRESS_WIDTH + 1 + len(self._names[node])
-            line = "#" if node in self._absent else f"{address} {self._names[node]}"
+            width = _ADDRESS_WIDTH + 2 + len(self._names[node])
+            line = f"{'#' * (node in self._absent)}{address} {self._names[node]}"  # `resolver` reads both
             lines.append(line.ljust(width))
         return "".join(f"{line}\n" for line in lines).encode()

@@ -12,6 +12,8 @@ Rules
    in a nested one. Outside, they all belong to the user who runs the harness.
 4. After a cut heals, an established TCP connection resumes at the kernel's next retransmission, which may
    take up to twice as long as the cut lasted. Recovery bounds must allow for that, as on any network.
+5. A client program has its own temporary directories too. In a run without one, clients and load scripts use
+   the machine's, where adapters and users look for their files.
 """
 
 from __future__ import annotations
@@ -27,6 +29,8 @@ from collections import defaultdict
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
+from glob import glob
+from itertools import chain, repeat
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 from weakref import WeakSet
@@ -95,6 +99,7 @@ _PROBE_SECONDS = 60.0
 _END_TIMEOUT_SECONDS = 30.0
 _LISTING_TIMEOUT_SECONDS = 5.0
 _LOG = "netns.log"
+_CLIENT_PROGRAM = "the client program"
 
 _hub_server: HubServer | None = None
 
@@ -103,8 +108,8 @@ class Netns(metaclass=KeepsOldNames):
     """The `netns` world.
 
     Implements `World`, `ConfigurableWorld`, `WorldWithLazyFaultSetup`, `TrafficShapingWorld`,
-    `WorldWithServices`, `WorldWithNamedPaths`, `WorldWithPrivateDirectories` and
-    `WorldWithHostSpecificCapabilities`.
+    `WorldWithServices`, `WorldWithNamedPaths`, `WorldWithPrivateDirectories`,
+    `WorldWithConstantSurroundings` and `WorldWithHostSpecificCapabilities`.
     """
 
     name = "netns"
@@ -117,6 +122,8 @@ class Netns(metaclass=KeepsOldNames):
         self.options: dict[str, str | None] = dict.fromkeys(("share", "egress"))
         self.tell: Callable[[str], None] = lambda line: None
         self.user_words: Sequence[str] = ()
+        self.client_words: Sequence[str] = ()
+        self.has_short_homes = False
         self.private_entries: Sequence[PrivateEntry] = ()
 
     def list_configured_hosts(self) -> None:
@@ -141,7 +148,7 @@ class Netns(metaclass=KeepsOldNames):
 
     def _list_shared_entries(self) -> list[str]:
         """Return the temporary directories, and their entries, that the run names. Raises SetupError."""
-        entries, common = [], self._find_common_directories()
+        entries = []
         for path in self._list_share_items():
             if path.startswith((AMONG_NODES, WITHIN_RUN)):
                 continue
@@ -153,9 +160,11 @@ class Netns(metaclass=KeepsOldNames):
                     f"absolute paths in {', '.join(temporary.list_temporary_directories())}"
                 )
             entries += [entry] if entry else []
-        # A word with spaces is a script, in which a new path is usually the node's own file.
-        entries += sorted(temporary.find_named_entries(one for one in self.user_words if " " not in one))
-        shared = []
+        return self._widen_missing_entries([*entries, *_find_entries_in_words(self.user_words)], "nodes")
+
+    def _widen_missing_entries(self, entries: Sequence[str], users: str) -> list[str]:
+        """Replace each that does not exist by its directory, and say so of `users`. Raises SetupError."""
+        shared, common = [], self._find_common_directories()
         for entry in entries:
             if entry in common:
                 raise SetupError(f"--share names {entry} with and without a prefix; remove one of them")
@@ -165,10 +174,22 @@ class Netns(metaclass=KeepsOldNames):
                 # Only an existing path can be mounted, and this one may become a file or a directory.
                 shared.append(directory)
                 self.tell(
-                    f"the run names {entry}, which does not exist yet, so its nodes share all of "
+                    f"the run names {entry}, which does not exist yet, so its {users} share all of "
                     f"{directory}; create it first, or use a path in each node's own directory"
                 )
         return shared
+
+    def _list_client_entries(self, command: Sequence[str]) -> list[str]:
+        """Return what a client program shares with the machine because its command names it."""
+        existing = filter(os.path.lexists, temporary.find_named_entries([*command, *os.environ.values()]))
+        return [*existing, *self._widen_missing_entries(_find_entries_in_words(command), "clients")]
+
+    def prepare_client_probe(self, command: Sequence[str]) -> Callable[[], None]:
+        quiet = Netns()  # the run reports what it shares
+        quiet.options = self.options
+        return temporary.Isolation(
+            frozenset({*quiet._list_shared_entries(), *quiet._list_client_entries(command)})
+        )
 
     def find_setup_problem(self) -> str | None:
         """Return why this machine cannot run the `netns` world and how to fix that, or None if it can.
@@ -229,8 +250,12 @@ class Netns(metaclass=KeepsOldNames):
         cluster._common = self._find_common_directories()
         self.private_entries = cluster._private_entries  # which it fills when it closes
         cluster._has_fixed_homes = bool(self.needed & {DISK_JOURNAL, FIXED_HOMES})
-        if cluster._has_fixed_homes and os.path.dirname(FIXED_HOMES_PATH) in cluster._shared:
+        if cluster._has_fixed_homes or self.has_short_homes:
+            cluster._short_homes = _choose_short_homes(cluster._shared)
+        if cluster._has_fixed_homes and cluster._short_homes != FIXED_HOMES_PATH:
             raise SetupError("crash images need a private /run on each node; share only existing paths in it")
+        if self.client_words:
+            cluster._client_entries = self._list_client_entries(self.client_words)
         try:
             await cluster._boot(self.services)
             for node in cluster._hosts if DISK_JOURNAL in self.needed else ():
@@ -246,6 +271,18 @@ class Netns(metaclass=KeepsOldNames):
             await cluster.close()
             raise
         return cluster
+
+
+def _find_entries_in_words(words: Sequence[str]) -> list[str]:
+    # A word with spaces is a script, in which a new path is usually the program's own file.
+    return sorted(temporary.find_named_entries(one for one in words if " " not in one) - {FIXED_HOMES_PATH})
+
+
+def _choose_short_homes(shared: Sequence[str]) -> str | None:
+    """Return a constant path for the homes. Its mount point must not be created on the machine."""
+    usual, name = os.path.split(FIXED_HOMES_PATH)
+    private = [one for one in temporary.list_temporary_directories() if one not in shared]
+    return os.path.join(usual if usual in private else private[-1], name) if private else None
 
 
 class _SupportedFeatures(NamedTuple):
@@ -348,6 +385,10 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         self._reported_paths: set[str] = set()
         self._started: set[str] = set()
         self._has_fixed_homes = False
+        self._short_homes: str | None = None
+        """The directory in which the nodes see their homes, unless that is the run's."""
+        self._client_entries: Sequence[str] | None = None
+        """What the client program shares in addition to `_shared`, or None if there is no such program."""
         self.first_wipe_ns: int | None = None
         """When a disk was first wiped or swapped, on the machine's monotonic clock."""
 
@@ -379,7 +420,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             {
                 "name": node,
                 "directory": str(self._get_home_path(node)),
-                "home": self.get_home_directory(node),
+                "home": self.get_short_home_directory(node),
                 "address": self.address(node),
                 "fd": fd,
                 "disk": self._supports_disk_faults,
@@ -426,14 +467,19 @@ class NetnsCluster(GoroutineHolds, CallWatching):
 
     def get_home_directory(self, node: str) -> str:
         path = self._get_home_path(node)
-        return f"{FIXED_HOMES_PATH}/{node}" if self._has_fixed_homes else str(path)
+        return self.get_short_home_directory(node) if self._has_fixed_homes else str(path)
+
+    def get_short_home_directory(self, node: str) -> str:
+        path = self._get_home_path(node)
+        return f"{self._short_homes}/{node}" if self._short_homes else str(path)
 
     def _get_home_path(self, node: str) -> Path:
         self._index[node]
         return self._directory / node
 
     def _resolve_name(self, node: str, name: str) -> Path:
-        return self._get_home_path(node) / os.fspath(name).removeprefix(f"{FIXED_HOMES_PATH}/{node}/")
+        prefix = f"{self.get_short_home_directory(node)}/"
+        return self._get_home_path(node) / os.fspath(name).removeprefix(prefix)
 
     async def write(self, node: str, name: str, data: bytes) -> None:
         self.launch_log.add_file(node, name, data)
@@ -496,7 +542,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
         assert self._helper is not None
         (hub,) = _list_children(self._helper.pid)
         # Each node's init has the node's home as its working directory.
-        home = self.get_home_directory(node)
+        home = self.get_short_home_directory(node)
         init = next(pid for pid in _list_children(hub) if os.readlink(f"/proc/{pid}/cwd") == home)
         return f"nsenter --target {init} --user --preserve-credentials --net --mount --pid --uts --ipc sh"
 
@@ -521,7 +567,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
 
     def _report_private_paths(self, texts: Sequence[str]) -> None:
         """Report the new temporary paths in a node's command, because the user may expect to see them."""
-        for path in sorted(temporary.find_named_entries(texts) - self._reported_paths - {FIXED_HOMES_PATH}):
+        for path in sorted(temporary.find_named_entries(texts) - self._reported_paths - {self._short_homes}):
             if os.path.dirname(path) not in (*self._shared, *self._common) and not os.path.lexists(path):
                 self._reported_paths.add(path)
                 self._tell(f"{path} is private to each node; create it before the run to share it")
@@ -561,6 +607,7 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             "at": None if at_node is None else self._index[at_node],
             "argv": [sys.executable, "-P", "-m", client_proxy.MODULE],
             "env": _build_hub_environment(),
+            "shared": self._list_shared_with_clients(),
         }
         ours, theirs = socket.socketpair()
         log = self._directory / "clients.log"
@@ -572,15 +619,25 @@ class NetnsCluster(GoroutineHolds, CallWatching):
             ours.close()
             raise
 
+    def _list_shared_with_clients(self) -> list[str]:
+        """Apply rule 5. The directory with the homes must be private, so its entries are shared singly."""
+        wanted = self._client_entries
+        shared = [*(temporary.list_temporary_directories() if wanted is None else wanted)]
+        if (directory := os.path.dirname(self._short_homes or "")) in shared:
+            shared.remove(directory)
+            shared += glob(f"{directory}/*", include_hidden=True)
+        return shared
+
     async def _collect_private_entries(self) -> None:
         async with asyncio.timeout(_LISTING_TIMEOUT_SECONDS):
             listings = await self._get_hub().send_request_for_result({"op": "private entries"})
-        for node, rows in zip(self._hosts, listings, strict=True):
+        clients = () if self._client_entries is None else repeat(_CLIENT_PROGRAM)
+        for node, rows in zip(chain(self._hosts, clients), listings, strict=False):
             for path, kind, was_read in rows:
                 directory = max(filter(Path(path).is_relative_to, temporary.list_temporary_directories()))
                 top = os.path.join(directory, Path(path).relative_to(directory).parts[0])
                 is_wanted = bool(self._hosts_by_named_path[top] - {node})
-                if directory not in self._common and top != FIXED_HOMES_PATH:
+                if directory not in self._common and top != self._short_homes:
                     self._private_entries.append(
                         PrivateEntry(
                             node, directory, path, kind, was_read, is_wanted, top in self._paths_in_commands

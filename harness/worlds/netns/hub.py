@@ -23,18 +23,19 @@ Requests are JSON, as in `node.init`. The first one creates the world:
 
     {"op": "boot", "parent": pid, "nodes": [{"name": "n1", "directory": path, "address": a, "fd": fd}, ...],
      "hosts": path of the file to mount over /etc/hosts}
-    {"op": "private entries"}                 returns `netns.private_entries` of each node
+    {"op": "private entries"}                 returns `netns.private_entries` of each node, and then of
+                                              each client host in the hub's network
     {"op": "socket"}                          returns a TCP socket in the hub's network
     {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
     {"op": "dropped"}                         returns the cut's count of packets, except for its "probe ports"
     {"op": "shape", "shapes": [[{...}, [[0, 1], ...]], ...]}     shape these links, and unshape others
     {"op": "watch", "names": [...]}           watch calls; client hosts then get a port on the bridge
     {"op": "calls", "step": ...}              a request to `links.call_watcher`
-    {"op": "clients", "at": node or null, "argv": [...], "env": {...}}
+    {"op": "clients", "at": node or null, "argv": [...], "env": {...}, "shared": more than the nodes share}
         + two file descriptors: start a client host in the node's network, or in the hub's. The first
         is its socket to the harness, which becomes descriptor 3. The second receives its output.
 
-`links.bridge` implements cuts and shapes.
+`links.bridge` implements cuts and shapes, and `netns.resolver` the hub's name server.
 """
 
 from __future__ import annotations
@@ -51,6 +52,7 @@ from typing import TYPE_CHECKING, NamedTuple, NoReturn, NotRequired, TypedDict
 
 from splitbrain.harness import remedies
 from splitbrain.harness.worlds import linux
+from splitbrain.harness.worlds.netns import resolver
 from splitbrain.harness.worlds.netns.private_entries import list_private_entries
 from splitbrain.harness.worlds.netns.temporary import TemporaryDirectories
 from splitbrain.harness.worlds.node import init
@@ -82,7 +84,7 @@ class NodeSpec(TypedDict):
     common: NotRequired[Mapping[str, str | None]]
     """Those that it shares with the hub and the other nodes. All nodes have the same, and `shared` too."""
     home: NotRequired[str]
-    """The path by which the node knows `directory`. Its parent is created in a private directory."""
+    """Another path of `directory`, in which the node works. Its parent is created in a private directory."""
 
 
 class UnsupportedError(Exception):
@@ -187,7 +189,24 @@ def create_nodes_and_hub(parent: int, nodes: Sequence[NodeSpec], hosts: str | No
     if hosts is not None and os.path.exists("/etc/hosts"):
         with _convert_os_errors("mount a file of host names"):
             linux.mount(hosts, "/etc/hosts", None, linux.MS_BIND)
-    return Hub(nodes)
+    with _convert_os_errors("mount a resolver configuration"):
+        resolver.mount_configuration(HUB_ADDRESS)
+    hub = Hub(nodes)
+    if hosts is not None:
+        _start_name_server(Path(hosts))
+    return hub
+
+
+def _start_name_server(hosts: Path) -> None:
+    """Serve in a separate process, so that no request to the hub delays a lookup."""
+    with _convert_os_errors("start a name server"), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.bind((HUB_ADDRESS, resolver.PORT))
+        if os.fork() == 0:
+            try:
+                _close_fds_except(sock.fileno())
+                resolver.NameServer(hosts).serve(sock)
+            finally:
+                os._exit(1)
 
 
 def _enter_user_namespace() -> None:
@@ -256,6 +275,18 @@ def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
                 raise
 
 
+def _find_homes(node: NodeSpec) -> tuple[str, str] | None:
+    """Return the directory that has all nodes' homes, and its other path, if it has one."""
+    real, other = map(os.path.dirname, (node["directory"], node.get("home", node["directory"])))
+    return None if real == other else (real, other)
+
+
+def _mount_homes(homes: tuple[str, str] | None) -> None:
+    if homes is not None:
+        os.makedirs(homes[1], exist_ok=True)
+        linux.mount(*homes, None, linux.MS_BIND | linux.MS_REC)
+
+
 def _fork_node(node: NodeSpec, temporary: TemporaryDirectories) -> tuple[int, int]:
     """Fork the node's init process, and return its pid and the read end of a pipe.
 
@@ -273,10 +304,8 @@ def _fork_node(node: NodeSpec, temporary: TemporaryDirectories) -> tuple[int, in
         try:
             init.enter_node_namespaces(node["name"], "/")
             temporary.mount_remaining()
-            if (home := node.get("home", node["directory"])) != node["directory"]:
-                os.makedirs(os.path.dirname(home), exist_ok=True)
-                linux.mount(os.path.dirname(node["directory"]), os.path.dirname(home), None, linux.MS_BIND)
-            os.chdir(home)  # only now, because it may be in a temporary directory
+            _mount_homes(_find_homes(node))
+            os.chdir(node.get("home", node["directory"]))  # only now: it may be in a temporary directory
         except OSError as error:
             os.write(ready_write, json.dumps([error.errno, str(error)]).encode())
             os._exit(1)
@@ -304,6 +333,7 @@ def _create_bridge_and_veth_pairs(pids: Sequence[int], addresses: Sequence[str])
         with _open_netlink() as hub:
             hub.link("add", ifname="br0", kind="bridge", address=_make_mac_address(0xFFFE), state="up")
             hub.addr("add", index=socket.if_nametoindex("br0"), address=HUB_ADDRESS, prefixlen=PREFIX_LENGTH)
+            hub.link("set", index=socket.if_nametoindex("lo"), state="up")  # for the clients' DNS queries
         for i, (pid, address) in enumerate(zip(pids, addresses, strict=True)):
             _attach_to_bridge(i, pid, address)
     except OSError as error:
@@ -381,10 +411,16 @@ class Hub:
     """
 
     def __init__(self, nodes: Sequence[NodeSpec]) -> None:
+        self._homes = _find_homes(nodes[0])
         with _convert_os_errors("mount a temporary directory for the nodes"):
+            if self._homes is not None:  # a node's faulty disk then appears by both paths, also to clients
+                real, _ = self._homes
+                linux.mount(real, real, None, linux.MS_BIND | linux.MS_REC)
+                linux.mount("none", real, None, linux.MS_SHARED)
             self._temporary = TemporaryDirectories(nodes[0].get("shared", ()), nodes[0].get("common", {}))
         started = [_fork_node(node, self._temporary) for node in nodes]
-        self._init_pids = [pid for pid, _ in started]
+        self._pids = [pid for pid, _ in started]
+        """The nodes' inits, and then the parents of the client hosts in the hub's network."""
         for _, ready_read in started:
             with _convert_os_errors("make the namespaces of a node"):
                 if error := json.loads(os.read(ready_read, 4096)):
@@ -412,13 +448,19 @@ class Hub:
         self.bridge.watch_calls(names, [BridgePort(_format_port_name(_CLIENTS), _make_mac_address(_CLIENTS))])
 
     def spawn_client_host(
-        self, node_number: int | None, argv: Sequence[str], env: Mapping[str, str], fds: Sequence[int]
+        self,
+        node_number: int | None,
+        argv: Sequence[str],
+        env: Mapping[str, str],
+        fds: Sequence[int],
+        shared: Sequence[str] = (),
     ) -> None:
         """Start the process in which clients run.
 
         It uses the network of node `node_number`, or the hub's if `node_number` is None. `fds` are the
         process's socket to the harness and its log file. The process is outside every node's pid namespace,
-        so that killing or pausing a node does not affect it.
+        so that killing or pausing a node does not affect it. Its temporary directories are its own, except
+        for what the nodes share and for `shared`.
         """
         sock, log = fds
         self._temporary.prepare_process([*argv, *env.values()])
@@ -430,12 +472,22 @@ class Hub:
         with _enter_network_namespace(
             self._client_network if node_number is None else self._networks[node_number]
         ):
-            linux.spawn_detached(
-                [*argv, "3"],
-                env,
-                file_actions=actions,
-                setsigdef=(signal.SIGCHLD, *init.IGNORED_BY_PYTHON),
-            )
+            if (pid := os.fork()) == 0:
+                try:
+                    linux.unshare(linux.CLONE_NEWNS)
+                    self._temporary.mount_remaining(shared)
+                    _mount_homes(self._homes)
+                    defaults = (signal.SIGCHLD, *init.IGNORED_BY_PYTHON)
+                    linux.spawn_detached([*argv, "3"], env, file_actions=actions, setsigdef=defaults)
+                    _close_fds_except()
+                    with suppress(ChildProcessError):
+                        os.wait()  # the private entries are listed through this process
+                except OSError as error:
+                    os.write(log, f"the clients' process cannot start: {error}\n".encode())
+                finally:
+                    os._exit(0)
+        if node_number is None:
+            self._pids.append(pid)
 
     def serve(self, control: socket.socket) -> NoReturn:
         """Handle requests until the harness disconnects, then exit, which destroys the world."""
@@ -458,7 +510,7 @@ class Hub:
                         control.send(json.dumps({"told": self.bridge.count_dropped_packets()}).encode())
                         continue
                     case "private entries":
-                        entries = [list_private_entries(pid) for pid in self._init_pids]
+                        entries = [list_private_entries(pid) for pid in self._pids]
                         control.send(json.dumps({"told": _shorten(entries)}).encode())
                         continue
                     case "shape":
@@ -470,7 +522,9 @@ class Hub:
                         control.send(json.dumps({"told": self.bridge.ask_watcher(request)}).encode())
                         continue
                     case "clients":
-                        self.spawn_client_host(request["at"], request["argv"], request["env"], fds)
+                        self.spawn_client_host(
+                            request["at"], request["argv"], request["env"], fds, request["shared"]
+                        )
                     case op:
                         raise OSError(f"unknown request {op!r}")
             except (NftablesError, OSError) as error:

@@ -16,12 +16,10 @@ from glob import glob
 from itertools import islice
 from pathlib import Path
 
-from splitbrain.harness.worlds.netns.temporary import MACHINE, list_temporary_directories
+from splitbrain.harness.worlds.netns.temporary import JVM_COUNTERS, MACHINE, list_temporary_directories
 
 _ENTRIES_MAX = 50
 """The limit for each entry of a temporary directory, and for the number of those entries."""
-_JVM_COUNTERS = "hsperfdata_"
-"""Every JVM creates and lists such a directory."""
 _STATX_BTIME, _AT_FDCWD, _AT_SYMLINK_NOFOLLOW = 0x800, -100, 0x100
 
 _libc = ctypes.CDLL(None)
@@ -50,7 +48,7 @@ def list_private_entries(init_pid: int) -> list[Row]:
 
 def _is_own(directory: str, name: str) -> bool:
     """Return False for a mount, link or unchanged copy of one of the machine's entries."""
-    if name == MACHINE or name.startswith(_JVM_COUNTERS):
+    if name == MACHINE or name.startswith(JVM_COUNTERS):
         return False
     try:
         found, original = os.lstat(f"{directory}/{name}"), os.lstat(f"{directory}/{MACHINE}/{name}")

@@ -1,4 +1,4 @@
-"""Gives a node its own /tmp, /var/tmp, /run and /dev/shm, in which the machine's files still appear.
+"""Gives a node or a client program its own /tmp, /var/tmp, /run and /dev/shm, with the machine's files.
 
 Each of these directories is covered by a tmpfs, so what the node creates there is its own and ends with the
 run. The machine's entries are then put into that tmpfs.
@@ -6,6 +6,7 @@ run. The machine's entries are then put into that tmpfs.
 Rules
 -----
 1. A directory is shared, with all that is below it. The store and pytest's `tmp_path` are usually in one.
+   The JVM's counters are left out: their files are named by process ids, which repeat in each namespace.
 2. A file is copied, so that the node can replace a leftover such as a pid file. A file that is too large, or
    that the user may not read, is mounted read-only.
 3. A socket or a pipe is left out, because it leads to a program outside the run.
@@ -28,6 +29,7 @@ import shutil
 import stat
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
@@ -38,6 +40,9 @@ MACHINE = ".splitbrain-machine"
 
 PUBLISHED = ".splitbrain-run-"
 """The prefix of the machine's entries that hold a run's common directory (`netns.published`)."""
+
+JVM_COUNTERS = "hsperfdata_"
+"""The prefix of a directory that every JVM creates and lists."""
 
 _COPY_BYTES_MAX = 1 << 20
 _COPIES_BYTES_MAX = 16 << 20
@@ -93,14 +98,16 @@ class TemporaryDirectories:
         """
         self._shared = set(shared)
         self._directories: list[_PrivateDirectory] = []
-        self._remaining = [one for one in list_temporary_directories() if one not in (*shared, *common)]
+        self._remaining = [one for one in list_temporary_directories() if one not in common]
         for path in sorted(common):
             self._add(_PrivateDirectory(path, is_common=True, source=common[path]))
 
-    def mount_remaining(self) -> None:
-        """Mount the others, in a node's new mount namespace. Raises OSError."""
+    def mount_remaining(self, also_shared: Iterable[str] = ()) -> None:
+        """Mount the others, in the new mount namespace of a node or of clients. Raises OSError."""
+        self._shared.update(also_shared)
         for path in self._remaining:
-            self._add(_PrivateDirectory(path))
+            if path not in self._shared:
+                self._add(_PrivateDirectory(path))
 
     def _add(self, directory: _PrivateDirectory) -> None:
         self._directories.append(directory)
@@ -112,6 +119,26 @@ class TemporaryDirectories:
         for directory in self._directories:
             with suppress(OSError):  # the node has unmounted or hidden the machine's directory
                 directory.update(named)
+
+
+@dataclass(frozen=True)
+class Isolation:
+    """A `preexec_fn` that gives a program outside a cluster its own temporary directories, if it can."""
+
+    shared: frozenset[str]
+
+    def __call__(self) -> None:
+        with suppress(OSError):
+            try:
+                linux.unshare(linux.CLONE_NEWNS)
+            except PermissionError:
+                uid, gid = os.geteuid(), os.getegid()
+                linux.unshare(linux.CLONE_NEWUSER | linux.CLONE_NEWNS)
+                Path("/proc/self/setgroups").write_text("deny")
+                Path("/proc/self/uid_map").write_text(f"{uid} {uid} 1")
+                Path("/proc/self/gid_map").write_text(f"{gid} {gid} 1")
+            linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
+            TemporaryDirectories([*self.shared], {}).mount_remaining()
 
 
 class _PrivateDirectory:
@@ -143,6 +170,7 @@ class _PrivateDirectory:
             entry.name: entry
             for entry in os.scandir(self._machine)
             if entry.name != MACHINE
+            and (not entry.name.startswith(JVM_COUNTERS) or f"{self._path}/{entry.name}" in named)
             and not (is_published(entry.path) if entry.is_symlink() else entry.name.startswith(PUBLISHED))
         }
         for name in self._seen.keys() - entries:
