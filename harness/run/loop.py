@@ -112,7 +112,11 @@ from splitbrain.harness.worlds.errors import BEFORE_WORKLOAD, InvariantReport
 from splitbrain.harness.worlds.instants import VirtualTimeLoop
 from splitbrain.harness.worlds.services import WorldWithServices
 from splitbrain.harness.worlds.skew import ClusterTimeScale
-from splitbrain.harness.worlds.world import ConfigurableWorld, WorldWithNamedPaths
+from splitbrain.harness.worlds.world import (
+    ConfigurableWorld,
+    WorldWithConstantSurroundings,
+    WorldWithNamedPaths,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,6 +202,9 @@ def configure_world(world: World, test: Test) -> None:
     if isinstance(world, WorldWithNamedPaths):
         options, words = test.options, get_command_words(test.system)
         world.user_words = [*(options.agent or ()), *(options.extra or {}).values(), *words]
+    if isinstance(world, WorldWithConstantSurroundings):
+        world.has_short_homes = isinstance(test.system, DescribedSystem)
+        world.client_words = test.options.client or ()
     if test.options.roles.services and isinstance(world, WorldWithServices):
         world.services = test.options.roles.services
 

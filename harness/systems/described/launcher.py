@@ -23,6 +23,7 @@ from splitbrain.harness.systems.described.replica import START_SECONDS, Replica
 from splitbrain.harness.systems.described.service import Service
 from splitbrain.harness.systems.waiting import warn_in_setup
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.harness.worlds.cluster import ClusterWithShortHomes
 from splitbrain.harness.worlds.services import (
     ClusterWithStopSignals,
     RestartPolicy,
@@ -62,6 +63,7 @@ class Launcher:
         self._description = description
         self._options = options
         self._here = here
+        self._short_homes = cluster if isinstance(cluster, ClusterWithShortHomes) else None
         self._ready: set[str] = set()
         self.replicas: dict[str, Replica] = {}
         listening = options.client_nodes if description.via is None else ()
@@ -115,7 +117,7 @@ class Launcher:
 
     def list_values(self, options: Options, host: str) -> Mapping[str, object]:
         """Return the values of a host's placeholders, without the addresses that are not known."""
-        cluster, description = self.cluster, self._description
+        description = self._description
         replica, peers = self.replicas.get(host), self.list_peers(host)
         first = self.find_contact(host) if replica and replica.has_rejoined else peers[0]
         named = {one.name: self._list_hosts(one)[:1] for one in description.start_order if one.name}
@@ -131,9 +133,14 @@ class Launcher:
             "here": self._here,
         }
         with suppress(SetupError, KeyError):
-            values["data"] = f"{cluster.get_home_directory(host)}/data"
-            values |= {f"data:{peer}": f"{cluster.get_home_directory(peer)}/data" for peer in peers}
+            values["data"] = self._get_data_directory(host)
+            values |= {f"data:{peer}": self._get_data_directory(peer) for peer in peers}
         return values
+
+    def _get_data_directory(self, host: str) -> str:
+        if self._short_homes is not None:
+            return f"{self._short_homes.get_short_home_directory(host)}/data"
+        return f"{self.cluster.get_home_directory(host)}/data"
 
     def _find_addresses(self, hosts_by_name: Mapping[str, Sequence[str]]) -> dict[str, str]:
         found = {}
