@@ -2,6 +2,7 @@
 
 Clients send each operation with a unique ID. After the recovery, the checks are repeated until their results
 have stopped changing. A check that holds is repeated too, because a worker may yet do a job again.
+Once all checks hold, that time is spent on more operations (`harness.run.watch`), and the checks follow them.
 A count that must grow is read first, and a few more operations follow it. Its growth then shows that the
 application works after the last fault. A script in `load` starts with the first probe, in the set-up, and
 is stopped after that first count. If it is the only load, the clients just connect to the nodes.
@@ -18,10 +19,10 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers._invariant.run import ON_REPLICA, Run, get_check_name, get_replica
-from splitbrain.checkers._invariant.violations import list_unfinished_work
+from splitbrain.checkers._invariant.violations import find_violations, list_unfinished_work
 from splitbrain.checkers.deadlines import allow_for_backoff
 from splitbrain.checkers.evidence.operations import OperationsRecover
-from splitbrain.checkers.evidence.requirement import Requirement
+from splitbrain.checkers.evidence.requirement import ObservedRun, Requirement
 from splitbrain.checkers.invariant import (
     SHOWN_MAX,
     STOP_LOAD,
@@ -63,6 +64,7 @@ OVERTIME_SECONDS = 120.0
 """How much longer than a default `within` the run waits for work. A job queue's leases often last 90 s."""
 _ROUNDS = 6
 """How often each check is made in the time `within`."""
+_CONFIRMATION_SECONDS_MAX = 1.0
 _Phase = Literal["early", "final", "overtime"]
 _PAGE_PROBES = 4
 """How often each operation is sent to make a listing outgrow a page, but not reach the next usual size."""
@@ -88,10 +90,7 @@ class InvariantWorkload(Workload):
         if not (invariant := _get_invariant(test)).operations:
             return gen.repeat(Operation("probe", key="connection"))
         # The IDs do not come from the seed, because a replay may find the data of an earlier run.
-        first_id, names = _choose_first_id(test), _iter_operation_names(invariant)
-        turns = (Operation("submit", new_id, name) for new_id, name in enumerate(names, first_id))
-        creators = {name: deletion.creator for name, deletion in invariant.deletions.items()}
-        return Deletions(gen.to_generator(turns), creators) if creators else turns
+        return _build_submissions(invariant, _choose_first_id(test))
 
     def get_burst_size(self, test: Test) -> int:
         return GROUP_SIZE if _get_invariant(test).list_grouped_operations() else 1
@@ -113,6 +112,40 @@ class InvariantWorkload(Workload):
     def get_final_seconds(self, test: Test) -> float:
         invariant = _get_invariant(test)
         return _compute_settling_seconds(invariant) + (0.0 if invariant.is_within_given else OVERTIME_SECONDS)
+
+    def get_watch_seconds(self, test: Test) -> float:
+        invariant = _get_invariant(test)
+        return invariant.within_seconds if invariant.operations else 0.0
+
+    def has_settled(self, test: Test, completion: Op, read_history: Callable[[], History]) -> bool:
+        """Return whether a round has ended in which every check holds, and shows the last operations."""
+        keys = [str(check.key) for check in _build_round(test)]
+        if (completion.f, completion.type, completion.key) != ("check", "ok", keys[-1]):
+            return False
+        run = Run(history := read_history())
+        polls, sent_ns = run.polls.latest, max((one.end.time for one in run.submissions), default=0)
+        if not all(key in polls and polls[key].invoke.time >= sent_ns for key in keys):
+            return False
+        if any(find_violations(run, run.polls, are_final=True)) or any(
+            map(run.may_be_one_page, polls.values())
+        ):
+            return False
+        return all(one.status != "missing" for one in EffectsAreSeen().check(ObservedRun(history, 0.0)))
+
+    def build_further_operations(self, test: Test, history: History) -> Source:
+        """Return operations whose IDs follow those of the main phase, in a new group."""
+        sent = (one.invoke.value for one in Run(history).submissions)
+        last = max((one for one in sent if one < TRICKLE_IDS.start), default=FIRST_IDS.start)
+        return _build_submissions(_get_invariant(test), (last // GROUP_SIZE + 1) * GROUP_SIZE)
+
+    def build_deciding_reads(self, test: Test, history: History) -> Source:
+        invariant, checks = _get_invariant(test), _build_round(test)
+        limit_ns = gen.nanoseconds(_compute_settling_seconds(invariant))
+        deciding = [replace(one, value={**one.value, "is_deciding": True}) for one in checks]
+        return gen.then(
+            gen.sleep(min(invariant.within_seconds / _ROUNDS, _CONFIRMATION_SECONDS_MAX)),
+            _CheckGenerator(invariant, checks, test.concurrency, limit_ns, (), Run(history).polls, deciding),
+        )
 
     def build_observations(self, test: Test) -> Source:
         """Return reads of the counts during the faults. Later operations would cover up a loss."""
@@ -180,6 +213,13 @@ def _get_invariant(test: Test) -> Invariant:
     if not isinstance(invariant := getattr(test.system, "invariant", None), Invariant):
         raise SetupError("the workload invariant needs a system file with [operations] and [checks]")
     return invariant
+
+
+def _build_submissions(invariant: Invariant, first_id: int) -> Source:
+    names = _iter_operation_names(invariant)
+    turns = (Operation("submit", new_id, name) for new_id, name in enumerate(names, first_id))
+    creators = {name: deletion.creator for name, deletion in invariant.deletions.items()}
+    return Deletions(gen.to_generator(turns), creators) if creators else turns
 
 
 def _has_stalled_count(run: Run) -> bool:
@@ -279,6 +319,8 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
     steps: Sequence[Operation]
     """The operations that come first, one at a time."""
     polls: Polls = Polls()
+    first_round: Sequence[Operation] = ()
+    """What replaces `checks` in the first round."""
     count: int = 0
     began_ns: int = 0
     next_ns: int = 0
@@ -297,7 +339,8 @@ class _CheckGenerator(msgspec.Struct, frozen=True):
         if self.pending is not None or not context.free & context.get_thread_bit(thread):
             return PENDING
         process = context.processes[thread]
-        step = self.steps[0] if self.steps else self.checks[self.count % len(names)]
+        checks = self.first_round if self.count < len(self.first_round) else self.checks
+        step = self.steps[0] if self.steps else checks[self.count % len(names)]
         operation = Operation(step.f, step.value, step.key, process, max(context.time, self.next_ns))
         if self.steps:
             return operation, replace(self, steps=self.steps[1:])

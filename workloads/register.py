@@ -137,14 +137,13 @@ class Register(Workload):
 
     def list_requirements(self, test: Test) -> Sequence[Requirement]:
         if is_eventual(test):  # the final reads show whether the later writes reach every node
-            return OperationsRecover(["write"]), WritesAreSeen(after_heal=False), OldDataIsServed(KEPT_KEY)
+            return OldDataIsServed(KEPT_KEY), OperationsRecover(["write"]), WritesAreSeen(after_heal=False)
         kept = LastReadsAreComplete(
             "showed the run's first write", partial(_shows_first_write, test), key=KEPT_KEY
         )
-        return [
-            *require_visible_writes(test, "write"),
-            kept if _can_lag_hide_loss(test) else OldDataIsServed(KEPT_KEY),
-        ]
+        visible = require_visible_writes(test, "write")
+        # An unwritable key comes first, because it explains the errors of the last writes.
+        return [*visible, kept] if _can_lag_hide_loss(test) else [OldDataIsServed(KEPT_KEY), *visible]
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         promise, options = test.promise, test.options

@@ -58,6 +58,8 @@ class Query(msgspec.Struct, frozen=True, omit_defaults=True):
     """Those of them that take the ID out of this listing."""
     skew: float = 0.0
     """The seconds by which the nodes' clocks can delay work. The run has waited so much longer."""
+    is_deciding: bool = False
+    """Whether the run has spent `within` on a watch, so that an unchanged result is final at once."""
 
     def describe_within(self) -> str:
         allowance = f"plus {self.skew:g} s of clock skew" if self.skew else ""
@@ -128,8 +130,11 @@ class Polls(msgspec.Struct, frozen=True):
         return groups
 
     def is_final(self, name: str) -> bool:
-        poll = self.latest.get(name)
-        return poll is not None and poll.invoke.time >= self.changed_ns + poll.query.within * 1e9
+        if (poll := self.latest.get(name)) is None:
+            return False
+        return poll.invoke.time >= self.changed_ns + (
+            0 if poll.query.is_deciding else poll.query.within * 1e9
+        )
 
 
 class Submission(NamedTuple):

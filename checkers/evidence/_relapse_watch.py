@@ -12,6 +12,8 @@ from splitbrain.harness.judge.recovery import ATTEMPTS_MIN
 
 _CALM_NS_MAX = 10_000_000_000
 """An outage after a longer calm is taken for a single incident, such as a stall of the machine."""
+_REPEATED_CALM_NS_MAX = 30_000_000_000
+"""The same if the recovery has already had a relapse."""
 _RELAPSES_MIN = 2 * OUTAGES_MIN
 """The checker counts two relapses as one outage if the answers between them did not make up for the first."""
 
@@ -23,6 +25,8 @@ class _Service:
     errors_ns: list[int] = field(default_factory=list)
     """The times of the errors since the last answer."""
     relapses_ns: list[int] = field(default_factory=list)
+    first_ns: int = 0
+    """When the recovery's first attempt ended."""
 
     def is_silent(self) -> bool:
         errors_ns = self.errors_ns
@@ -43,6 +47,7 @@ class RelapseWatch:
 
     def record(self, subject: Subject, at_ns: int, *, is_answer: bool) -> None:
         service, self._now_ns = self._services[subject], at_ns
+        service.first_ns = service.first_ns or at_ns
         if is_answer:
             service.errors_ns.clear()
             if service.served_since_ns is None:
@@ -51,7 +56,8 @@ class RelapseWatch:
         elif service.served_since_ns is not None:
             service.errors_ns.append(at_ns)
             if service.is_silent():
-                if (calm_ns := service.errors_ns[0] - service.served_since_ns) <= _CALM_NS_MAX:
+                calm_ns = service.errors_ns[0] - service.served_since_ns
+                if calm_ns <= (_REPEATED_CALM_NS_MAX if service.relapses_ns else _CALM_NS_MAX):
                     self._calms_ns[subject] = max(self._calms_ns[subject], calm_ns)
                 service.relapses_ns.append(at_ns)
                 service.served_since_ns = None
@@ -61,6 +67,9 @@ class RelapseWatch:
         return self._now_ns < self._until_ns
 
     def has_series(self, bound_ns: int, deadline_ns: int) -> bool:
-        """Return whether the relapses after the deadline are enough for a verdict."""
-        lates = ([at for at in one.relapses_ns if at > deadline_ns] for one in self._services.values())
-        return any(len(late) >= _RELAPSES_MIN and late[-1] - late[0] > bound_ns for late in lates)
+        """Return whether the relapses are enough for a verdict, and have outlasted the deadline."""
+        services = self._services.values()
+        lates = ([at for at in one.relapses_ns if at > one.first_ns + bound_ns] for one in services)
+        return any(
+            len(late) >= _RELAPSES_MIN and late[-1] > max(deadline_ns, late[0] + bound_ns) for late in lates
+        )

@@ -3,7 +3,8 @@
 Rules
 -----
 1. Three of them after the deadline are a failure, if they cost more answers than the standard tolerates.
-   One or two may be stalls of the machine, or elections.
+   One or two may be stalls of the machine, or elections. If the deadline is only a default, the last of them
+   must also come after the longest wait.
 2. That is only a doubt if the baseline was short enough to fit between two of them.
 3. A series is unresolved if the period ended before its next outage was due.
 """
@@ -48,7 +49,8 @@ class Relapses:
             return None
         heal_ns, bound_ns, limit_ns = self.outages[0].bounds
         gaps_ns = [new.since_ns - int(old.attempts.began_ns[-1]) for old, new in pairwise(self.outages)]
-        if self._count_after(heal_ns + max(bound_ns, limit_ns)) >= OUTAGES_MIN:
+        is_lasting = bool(self.outages[-1].errors.between(heal_ns + limit_ns))
+        if is_lasting and self._count_after(heal_ns + bound_ns) >= OUTAGES_MIN:
             return "failed" if baseline_ns > min(gaps_ns) else "doubtful"
         down_ns = sum(int(one.attempts.began_ns[-1]) - one.since_ns for one in self.outages)
         is_series = len(self.outages) >= OUTAGES_MIN or down_ns > bound_ns

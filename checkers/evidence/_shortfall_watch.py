@@ -66,6 +66,9 @@ class ShortfallWatch:
     def is_complete(self) -> bool:
         return not (self._list_awaited() or self._relapses.is_waiting())
 
+    def awaits_relapse(self) -> bool:
+        return self._relapses.is_waiting()
+
     def has_shortfall(self) -> bool:
         return any(tally.shortfall.debt for tally in self._list_awaited())
 
@@ -123,7 +126,7 @@ class ShortfallWatch:
         has_relapsed = is_in_debt and tally.shortfall.relapses > 0
         has_few_answers = tally.answers < recovery.ANSWERS_AFTER_FAULTS
         if subject.node:  # the other nodes' answers say nothing about this one
-            return tally.shortfall.relapses > 0 and has_few_answers
+            return has_relapsed or (tally.shortfall.relapses > 0 and has_few_answers)
         if subject.kind:
             is_watched = is_in_debt or subject in self._required
             return (is_watched and tally.answers < recovery.ATTEMPTS_MIN) or (

@@ -9,6 +9,7 @@ import msgspec
 
 from splitbrain.checkers.deadlines import allow_for_backoff, compute_skew_seconds
 from splitbrain.checkers.evidence.detection import FailureOutlastsBound
+from splitbrain.checkers.evidence.old_data import find_unwritable_keys
 from splitbrain.checkers.evidence.operations import OperationsRecover, ServiceCollector, classify_operation
 from splitbrain.checkers.evidence.requirement import (
     BASELINE_MAX,
@@ -21,11 +22,12 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import ErrorCode
 from splitbrain.harness.faults.kinds import FaultRecord
 from splitbrain.harness.faults.operations import FaultOperation
-from splitbrain.harness.faults.timeline import ClusterFaultState, is_fault_start
+from splitbrain.harness.faults.timeline import ClusterFaultState, find_last_heal_time_ns, is_fault_start
 from splitbrain.harness.generator import Context, Generator, Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.run.client_restarts import HEALTHY_CODES
 from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.systems.declared import get_recovery_limit_seconds
 from splitbrain.harness.test import Test
 
 _ELEMENTS_MAX = 100
@@ -85,6 +87,20 @@ def extend_default_deadline(driver: PhaseDriver, seconds: float) -> float:
     return allow_for_backoff(driver.recorder.read_history(), seconds)
 
 
+def find_deadline_ns(test: Test, driver: PhaseDriver) -> int:
+    """Return when errors that begin now have outlasted the time to recover. This reads the whole history."""
+    history, limit = driver.recorder.read_history(), get_recovery_limit_seconds(test.system) or 0.0
+    bound = test.system.get_max_recovery_seconds(test.options)
+    limit_ns = gen.nanoseconds(limit and allow_for_backoff(history, limit))
+    return max(driver.now() + gen.nanoseconds(bound), (find_last_heal_time_ns(history) or 0) + limit_ns)
+
+
+def list_abandoned_keys(driver: PhaseDriver) -> list[int | str | None]:
+    """Return the keys whose writes have all failed since the last heal, those with the most writes first."""
+    writes = find_unwritable_keys(ObservedRun(driver.recorder.read_history(), 0.0))
+    return sorted(writes, key=lambda key: -len(writes[key]))
+
+
 def measure_skew_seconds(test: Test, history: History, at_ns: int) -> float:
     """Return by how much the nodes' clocks can delay the work that is under way at this time."""
     return round(compute_skew_seconds(history, len(test.nodes), at_ns), 1)
@@ -139,6 +155,10 @@ class EvidenceCollection:
     def has_shortfall(self) -> bool:
         """Return whether some operation still gets fewer answers than before the faults."""
         return any(one.has_shortfall() for one in self._services)
+
+    def awaits_relapse(self) -> bool:
+        """Return whether the next outage of a series may still come."""
+        return any(one.shortfalls.awaits_relapse() for one in self._services)
 
     def has_undecided_shortfall(self, bound_ns: int, deadline_ns: int) -> bool:
         bounds = bound_ns + self.grace_ns, deadline_ns + self.grace_ns

@@ -14,6 +14,7 @@ from splitbrain.harness.run.evidence import extend_default_deadline, measure_ske
 from splitbrain.harness.run.lateness import note_missed_default
 from splitbrain.harness.run.old_data import revisit_old_data
 from splitbrain.harness.run.slow_reads import GrowingTimeout
+from splitbrain.harness.run.watch import Recover, WaitsForQuiet, watch_service
 from splitbrain.harness.systems import MayRejectReadinessProbes, declared
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.readiness import is_running_or_restarting
@@ -71,9 +72,17 @@ class Converging(Protocol):
 
 
 async def run_final_phase(
-    test: Test, cluster: Cluster, driver: PhaseDriver, *, has_recovered: bool = False
+    test: Test,
+    cluster: Cluster,
+    driver: PhaseDriver,
+    *,
+    has_recovered: bool = False,
+    recover: Recover | None = None,
 ) -> None:
-    """Perform the workload's final operations, such as final reads, on every running node."""
+    """Perform the workload's final operations, such as final reads, on every running node.
+
+    With `recover`, the service is watched while they wait (`harness.run.watch`).
+    """
     driver.begin_phase("final")
     began_ns = driver.now()
     if has_recovered and test.resumption is None:
@@ -81,7 +90,11 @@ async def run_final_phase(
     running = {node for node in test.options.client_nodes if cluster.is_process_running(node)}
     if test.choose_extra_reads:
         await read_on_each_node(test, driver, test.choose_extra_reads(driver.recorder.read_history().ops))
-    await _run_final_operations(test, driver, build_final_operations(test, running))
+    workload = test.workload
+    if recover and isinstance(workload, WaitsForQuiet) and workload.get_watch_seconds(test):
+        await _read_around_watch(test, workload, cluster, driver, recover)
+    else:
+        await _run_final_operations(test, driver, build_final_operations(test, running))
     if (others := list_nodes_without_clients(test)) and not driver.problems.is_fatal():
         driver.interpreter.add_threads(others)
         await _run_final_operations(test, driver, build_final_operations_for_clientless_nodes(test, running))
@@ -92,6 +105,34 @@ async def run_final_phase(
     if is_eventual and isinstance(test.workload, Converging) and not driver.problems.is_fatal():
         watch = test.workload.watch_convergence(test, driver.recorder.read_history())
         await _read_until_converged(test, cluster, driver, watch, running)
+
+
+async def _read_around_watch(
+    test: Test, workload: WaitsForQuiet, cluster: Cluster, driver: PhaseDriver, recover: Recover
+) -> None:
+    """Make the final reads before and after a watch. Reads that do not settle take their whole time."""
+    read_history = driver.recorder.read_history
+
+    async def read(*, may_settle: bool) -> bool:
+        def has_settled(completion: Op) -> bool:
+            return may_settle and workload.has_settled(test, completion, read_history)
+
+        running = {node for node in test.options.client_nodes if cluster.is_process_running(node)}
+        is_settled = await _run_final_operations(
+            test, driver, build_final_operations(test, running), has_settled
+        )
+        return is_settled and not (driver.problems.is_fatal() or driver.problems.has_kind("interrupted"))
+
+    if not await read(may_settle=True):
+        return
+    is_serving = await watch_service(test, workload, driver, recover)
+    if driver.problems.is_fatal():
+        return
+    driver.begin_phase("final")  # a replay repeats the operations up to here
+    if await read(may_settle=is_serving):
+        await _run_final_operations(
+            test, driver, gen.clients(workload.build_deciding_reads(test, read_history()))
+        )
 
 
 async def _await_late_work(test: Test, workload: AwaitsLateWork, driver: PhaseDriver, began_ns: int) -> None:
@@ -161,10 +202,12 @@ async def _run_final_operations(
     test: Test,
     driver: PhaseDriver,
     source: Source,
-    on_completion: Callable[[Op], None] = lambda event: None,
+    on_completion: Callable[[Op], bool | None] = lambda event: None,
     *,
     extra_seconds: float = 0.0,
-) -> None:
+) -> bool:
+    """Perform the operations, until `on_completion` returns True. Return whether it has."""
+    is_done = False
     unserved = driver.problems.has_kind("recovery")
     # A node that has not recovered in time is asked once more, and not for long.
     seconds = min(FINAL_TIMEOUT, 2 * test.operation_timeout) if unserved else FINAL_TIMEOUT
@@ -176,12 +219,13 @@ async def _run_final_operations(
     timeout = GrowingTimeout(driver.interpreter, _TIMEOUT_FACTOR_MAX * test.operation_timeout)
 
     def record(event: Op) -> bool:
-        nonlocal deadline, seconds
+        nonlocal deadline, seconds, is_done
         if may_grow and driver.now() < deadline and (added_ns := timeout.record(event)):
             driver.interpreter.extend_deadline(added_ns)
             deadline, seconds = deadline + added_ns, seconds + added_ns / 1e9
-        on_completion(event)
-        return outcomes.record_completion(event)
+        outcomes.record_completion(event)
+        is_done = is_done or bool(on_completion(event))
+        return is_done
 
     # A read of all data may take seconds. If it were restarted each second, it might never finish.
     await driver.run_generator(source, deadline=deadline, stop_when=record, patient=True)
@@ -189,6 +233,7 @@ async def _run_final_operations(
     if failures is not None and not unserved and driver.now() >= deadline:
         # Checkers see only the nodes that answered, and would call the whole cluster valid.
         driver.problems.add("no-success", failures, code="final-operations-failed")
+    return is_done
 
 
 def list_nodes_without_clients(test: Test) -> tuple[str, ...]:

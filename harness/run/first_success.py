@@ -2,10 +2,13 @@
 
 If the first success comes before the first fault is due, nothing changes. Otherwise the whole schedule and
 the time limit count from that success, so the faults keep their lengths and their order.
+
+An application's replicas share a low rate, so its faults also wait a little for a baseline of each replica.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 
@@ -16,9 +19,13 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Source, St
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.test import Test
+from splitbrain.harness.workload_profile import get_profile
 
 WAIT_SECONDS_MAX = 60.0
 """The longest wait. A run with a shorter time limit waits only that long."""
+_BASELINE_ATTEMPTS = 24
+"""With fewer attempts before the faults, a node is allowed more errors after them."""
+_BASELINE_WAIT_NS = 3_000_000_000
 
 
 @runtime_checkable
@@ -33,7 +40,8 @@ class FirstSuccessWait:
         self._test, self._driver = test, driver
         self._longest_ns = nanoseconds(min(test.time_limit, WAIT_SECONDS_MAX))
         self._due_ns = 0
-        self._is_waiting = False
+        self._planned_ns: int | None = None
+        """During the wait, the time in the schedule at which the faults stand still."""
         self._delay_ns: int | None = None
 
     def apply(self, faults: Source) -> Source:
@@ -51,16 +59,25 @@ class FirstSuccessWait:
             return self._delay_ns or 0
         counts, interpreter = self._driver.recorder.counts, self._driver.interpreter
         has_success = any(count["ok"] for count in counts.values())
-        if not self._is_waiting:
-            if has_success or not counts:  # some workloads send requests only after the faults
+        is_ready = has_success and (now_ns >= self._due_ns + _BASELINE_WAIT_NS or self._has_baseline())
+        if self._planned_ns is None:
+            if is_ready or not counts:  # some workloads send requests only after the faults
                 self._delay_ns = 0
                 return 0
-            self._is_waiting = True
+            self._planned_ns = self._due_ns if has_success else 0
             interpreter.move_deadline(self._longest_ns)
-        if has_success or now_ns >= self._longest_ns:
-            self._delay_ns = now_ns
-            interpreter.move_deadline(now_ns - self._longest_ns)
+        if is_ready or now_ns - self._planned_ns >= self._longest_ns:
+            self._delay_ns = now_ns - self._planned_ns
+            interpreter.move_deadline(self._delay_ns - self._longest_ns)
         return self._delay_ns
+
+    def _has_baseline(self) -> bool:
+        test = self._test
+        nodes = {test.get_node_of_thread(thread) for thread in range(test.concurrency)}
+        if len(nodes) == 1 or not get_profile(test.workload).drives_application:
+            return True
+        attempts = Counter(op.node for op in self._driver.earliest)
+        return all(attempts[node] >= _BASELINE_ATTEMPTS for node in nodes)
 
 
 class _DelayedFaults(msgspec.Struct, frozen=True):

@@ -1,11 +1,14 @@
 """Reads and updates a value from before the faults, at the start of the final phase.
 
 A workload that keeps overwriting its keys, or moves on to new ones, would not notice that old data is gone,
-unreadable or frozen. The attempts are limited, because a node that is not the primary may refuse them all.
+unreadable or frozen. It may also have moved on from keys that it could no longer write, so those are written
+too. Each write goes to one node after another, because only the primary may accept it, until the deadline of
+the recovery. The reads are limited to a few rounds.
 """
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, runtime_checkable
 
@@ -13,13 +16,17 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import Op
 from splitbrain.harness.run.driver import PhaseDriver
+from splitbrain.harness.run.evidence import find_deadline_ns, list_abandoned_keys
 from splitbrain.harness.test import Test
 
 _AGE_SECONDS = 1.1
 """The age from which a value must give way to an update, even if timestamps decide."""
 _ROUNDS = 8
 _PAUSE_SECONDS = 0.25
-"""The pause after the first round without a success. It grows by as much with each round."""
+"""The pause after the first round without a success. It grows by as much with each of the first rounds."""
+_UNUSED_VALUE = 1_000_000_000
+"""Above the numbers that a workload writes, and within 32 bits."""
+_ABANDONED_KEYS_MAX = 3
 
 
 @runtime_checkable
@@ -62,19 +69,36 @@ async def revisit_old_data(test: Test, driver: PhaseDriver) -> None:
         await _retry(test, driver, update)
         await driver.idle_until(driver.now() + gen.nanoseconds(_AGE_SECONDS))
         reads = await _retry(test, driver, read)
-    if reads and all(one.value == value for one in reads) and await _retry(test, driver, update):
+    if reads and all(one.value == value for one in reads):
+        if not await _retry(test, driver, update, is_owed=True):
+            return
         await _retry(test, driver, read)
+    if test.promise is not None and test.promise.is_eventual:  # a write would hide that replicas differ
+        return
+    value = _UNUSED_VALUE
+    for abandoned in list_abandoned_keys(driver)[:_ABANDONED_KEYS_MAX]:
+        key = abandoned
+        if not await _retry(test, driver, update, is_owed=True):
+            return
 
 
-async def _retry(test: Test, driver: PhaseDriver, attempt: Callable[[], Awaitable[list[Op]]]) -> list[Op]:
+async def _retry(
+    test: Test, driver: PhaseDriver, attempt: Callable[[], Awaitable[list[Op]]], *, is_owed: bool = False
+) -> list[Op]:
+    """Repeat an attempt until it succeeds. If it `is_owed`, go on until its failure is a missed deadline."""
     deadline_ns = driver.now() + gen.nanoseconds(test.system.get_max_recovery_seconds(test.options))
-    for number in range(_ROUNDS):
-        if number:
-            await driver.idle_until(driver.now() + gen.nanoseconds(number * _PAUSE_SECONDS))
+    is_owed = is_owed and not test.nemesis.safety_only
+    for number in itertools.count() if is_owed else range(_ROUNDS):
+        await driver.idle_until(driver.now() + gen.nanoseconds(min(number, _ROUNDS) * _PAUSE_SECONDS))
         if driver.problems.is_fatal() or driver.problems.has_kind("interrupted"):
             break
-        if (successes := await attempt()) or driver.now() >= deadline_ns:
+        began_ns = driver.now()
+        if successes := await attempt():
             return successes
+        if is_owed and not number:
+            deadline_ns = find_deadline_ns(test, driver)
+        if (began_ns if is_owed else driver.now()) >= deadline_ns and (number >= _ROUNDS or not is_owed):
+            break
     return []
 
 

@@ -112,6 +112,8 @@ class PhaseRunner:
         """The nodes that it has taken out."""
         self._is_in_baseline = True
         self._has_recovered = False
+        self._served_ns = 0
+        """When the last outage of the latest recovery ended."""
         self._setbacks: list[aftermath.ClockSetback] = []
         interpreter = Interpreter(
             concurrency=test.concurrency,
@@ -249,8 +251,9 @@ class PhaseRunner:
         if script is not None and script.healed_ns and not problems.is_fatal():
             await self.driver.idle_until(script.recovered_ns)
         if test.has_load and not problems.is_fatal() and (script is None or script.final):
+            recover = self._recover_from_relapse if self._may_watch() else None
             await final_phase.run_final_phase(
-                test, self.cluster, self.driver, has_recovered=self._has_recovered
+                test, self.cluster, self.driver, has_recovered=self._has_recovered, recover=recover
             )
             if isinstance(test.system, Replicated) and not problems.is_fatal():
                 await self.driver.run_generator(gen.nemesis(Operation(COMPARE)))
@@ -274,6 +277,16 @@ class PhaseRunner:
             problems.add("client", why, code="client-frozen")
         if test.options.assertions:
             await self.driver.run_generator(gen.nemesis(Operation(COLLECT_ASSERTIONS)))
+
+    def _may_watch(self) -> bool:
+        """Return whether the run may send more operations. A replay and crash images have fixed ones."""
+        test = self.test
+        is_fixed = any(one is not None for one in (test.script, test.resumption, test.cluster_observer))
+        return self._has_recovered and not (is_fixed or test.nemesis.safety_only)
+
+    async def _recover_from_relapse(self, clients: Generator) -> int | None:
+        await self._run_recovery_phase(self.test, clients, is_relapse=True)
+        return self._served_ns if self._has_recovered else None
 
     def _report_untried_actions(self) -> None:
         """Note the actions of a system file that never ran. Replays and crash images need not try all."""
@@ -444,7 +457,9 @@ class PhaseRunner:
         await self._heal_all_faults()
         return left
 
-    async def _run_recovery_phase(self, test: Test, clients: Generator) -> Generator | None:
+    async def _run_recovery_phase(
+        self, test: Test, clients: Generator, *, is_relapse: bool = False
+    ) -> Generator | None:
         aftermath.report_nodes_left_stopped(self.cluster, self.problems, self.left_out)
         if self.problems.is_fatal():
             return None
@@ -454,8 +469,8 @@ class PhaseRunner:
             test, self.cluster, self.driver, self.left_out, self.crowding, since_ns, self._restarts, states
         )
         healed_ns = self.driver.now() if since_ns is None else since_ns
-        left = await phase.run(clients)
-        self._has_recovered = phase.has_succeeded()
+        left = await phase.run(clients, is_relapse=is_relapse)
+        self._has_recovered, self._served_ns = phase.has_succeeded(), phase.find_served_ns()
         if not phase.has_succeeded():
             self._unfamiliar.excuse(self.problems)
             if test.resumption is not None and test.script is None:

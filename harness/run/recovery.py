@@ -45,6 +45,8 @@ _PROBE_RATE_MIN = 2.0
 _REQUESTS_MIN = 10
 """A load that sends a node fewer requests within the time to recover may fail to test that bound."""
 _WATCH_SECONDS = 30.0
+_SERIES_SECONDS = 90.0
+"""The same for outages that keep returning, of which a verdict needs three."""
 _TIMEOUT_FACTOR_MAX = 4
 """How many operation timeouts a probe may get once the default of `recovery` is over."""
 
@@ -134,12 +136,16 @@ class RecoveryPhase:
         self._earliest_ns, self._observation_ns = self._compute_minimum_times(fault_free_since_ns)
         self._deadline_ns = max(self._earliest_ns, self._healed_ns + max(self._observation_ns, self._wait_ns))
 
-    async def run(self, clients: Generator) -> Generator | None:
-        """Run the clients until the system has recovered. Return a generator of their remaining work."""
+    async def run(self, clients: Generator, *, is_relapse: bool = False) -> Generator | None:
+        """Run the clients until the system has recovered. Return a generator of their remaining work.
+
+        Errors after an earlier recovery, a relapse, get the full load at once, because probes are not judged.
+        """
         self.driver.begin_phase("recovery")
         self._clients = self._evidence.watch(clients)
         self._settling.start(is_needed=not self.left_out)  # a system cannot settle while nodes are missing
-        state: _State | None = self._probe_quietly
+        self._is_sparing = self._spares = self._spares and not is_relapse
+        state: _State | None = self._run_clients if is_relapse else self._probe_quietly
         try:
             while state is not None:
                 state = await state()
@@ -263,7 +269,9 @@ class RecoveryPhase:
     async def _watch_errors(self) -> _State:
         """Run the clients past the deadline, to see whether occasional errors or a new outage last."""
         self._is_sparing = False
-        end_ns = self.driver.now() + max(gen.nanoseconds(_WATCH_SECONDS), self._wait_ns)
+        is_series = self._evidence.awaits_relapse()
+        seconds = _SERIES_SECONDS if is_series else _WATCH_SECONDS
+        end_ns = self.driver.now() + max(gen.nanoseconds(seconds), self._wait_ns)
         began_ns = -1
         # The operations that were in flight at a stop may time out, and so raise the question again.
         while self._clients is not None and began_ns < self.driver.now() < end_ns:
@@ -273,6 +281,22 @@ class RecoveryPhase:
             )
             if self.problems.is_fatal() or not self._has_undecided_errors():
                 break
+        return self._await_calm if is_series or self._evidence.awaits_relapse() else self._outlast_load
+
+    async def _await_calm(self) -> _State:
+        """Let the current outage of a series end. The checker could not tell it from a lasting one."""
+        answers = 0
+
+        def is_calm(event: Op) -> bool:
+            nonlocal answers
+            answers = answers + 1 if event.type == "ok" or event.code in HEALTHY_CODES else 0
+            return answers >= _REQUESTS_MIN
+
+        if not self.problems.has_kind("interrupted"):
+            deadline_ns = self.driver.now() + self._wait_ns
+            self._clients = await self.driver.run_generator(
+                self._clients, deadline=deadline_ns, stop_when=is_calm
+            )
         return self._outlast_load
 
     async def _outlast_load(self) -> _State:
@@ -290,8 +314,7 @@ class RecoveryPhase:
         return self._conclude
 
     async def _conclude(self) -> None:
-        served_ns = max(self._served_ns, self._evidence.find_end_of_shortfalls_ns())
-        seconds = (max(served_ns, self._settling.settled_ns or 0) - self._healed_ns) / 1e9
+        seconds = (max(self.find_served_ns(), self._settling.settled_ns or 0) - self._healed_ns) / 1e9
         is_serving = self._has_recovered() and not self._evidence.has_shortfall()
         if is_serving and self._first_bound_seconds < seconds <= self._limit_seconds:
             note_missed_default(self.test, self.problems, "recover", seconds)
@@ -314,6 +337,10 @@ class RecoveryPhase:
         """Return whether the system has recovered, and the workload has its evidence."""
         return self._has_recovered() and self._evidence.is_complete()
 
+    def find_served_ns(self) -> int:
+        """Return when the last outage ended, or 0 if there was none."""
+        return max(self._served_ns, self._evidence.find_end_of_shortfalls_ns())
+
     def _has_recovered(self) -> bool:
         return not self._silent and self._settling.settled_ns is not None
 
@@ -323,7 +350,7 @@ class RecoveryPhase:
         if self.test.nemesis.safety_only or self.problems.has_kind("interrupted"):
             return False
         # A healthy system can also lack evidence, for example because its items are sold out.
-        is_failing = bool(self._failing) or self._evidence.has_shortfall()
+        is_failing = bool(self._failing) or self._evidence.has_shortfall() or self._evidence.awaits_relapse()
         is_catching_up = is_failing or not self.test.requires_fresh_reads
         is_late = not self._has_recovered() or (is_catching_up and not self._evidence.is_complete())
         awaited = set(self.test.nodes) - self.left_out

@@ -36,7 +36,7 @@ class PhaseTimes:
     rejoined: float
     """When the nodes that were kept down after the heal were restarted; 0 if there were none."""
     recovered: float
-    """When the final phase began, or the run ended without one."""
+    """When the final phase last began, or the run ended without one."""
 
     @staticmethod
     def from_run(phases: PhaseRecorder, history: History) -> PhaseTimes:
@@ -51,7 +51,7 @@ class PhaseTimes:
         # A violation may have ended the run. The replay must not begin the next phase at that very instant.
         end = round(times[-1] + 0.001, 9)
         rejoined = 0.0 if "core" not in names else times[heals[0]] if heals else end
-        recovered = next((times[i] for i, name in enumerate(names) if name == "final"), end)
+        recovered = max((times[i] for i, name in enumerate(names) if name == "final"), default=end)
         if names[after_faults - 1] == "heal":
             return PhaseTimes(phases.began[after_faults - 1][1], times[after_faults - 1], rejoined, recovered)
         return PhaseTimes(len(history), end, rejoined, recovered)

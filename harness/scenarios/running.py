@@ -206,7 +206,7 @@ def build_scenario_from_run(
     departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
     course = PhaseTimes.from_run(phases, history)
     faults, left_out = record_faults(history, course.heal_event)
-    final = phases.first.get("final", len(history))
+    final = max((event for name, event, _ in phases.began if name == "final"), default=len(history))
     early = test.nemesis.startup.generator if test.nemesis.startup else []
     assert isinstance(early, list)
     return Scenario(

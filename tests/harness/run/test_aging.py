@@ -2,11 +2,14 @@
 
 import shutil
 import sys
+from collections import Counter
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
 
 from benchmarks.judgement import runs
+from benchmarks.judgement.system_file import STORE
 from splitbrain import History
 
 SHOP = """
@@ -83,3 +86,53 @@ def test_errors_are_excused_only_if_they_are_as_frequent_without_faults(
     assert shop.check(run) == outcome
     assert "Refused" not in run["summary"]
     assert outcome != "valid" or "Service without errors" in str(run["untested"])
+
+
+@pytest.mark.parametrize(
+    ("mode", "replicas", "outcome"),
+    [
+        ("lease", 1, "no liveness"),
+        ("stall", 1, "valid"),
+        ("flap", 1, "no liveness"),
+        ("compaction", 1, "valid"),
+        ("slot", 3, "no liveness"),
+        ("ramp", 3, "valid"),
+        ("drops", 1, "invalid"),
+        ("slow-worker", 1, "valid"),
+    ],
+)
+def test_the_service_is_watched_while_the_checks_wait(shop, mode, replicas, outcome):
+    run = shop.test(mode, "kill:db", replicas=replicas)
+    assert run["outcome"] == outcome == shop.check(run), run["summary"]
+
+
+def test_the_watch_takes_the_place_of_the_wait_and_ends_before_the_deciding_reads(shop):
+    run = shop.test("ok", "kill:db")
+    invokes = [op for op in run["history"].ops if op.type == "invoke" and op.f in ("submit", "check")]
+    first, *_, last = (op.time / 1e9 for op in invokes if op.f == "check")
+    sent = [op.time / 1e9 for op in invokes if op.f == "submit"]
+    assert (run["outcome"], has_control(run)) == ("valid", False)
+    assert first + 19 < sent[-1] < last - 0.5 < first + 22
+    assert len({op.value for op in invokes if op.f == "submit"}) == len(sent)
+
+
+def test_no_operation_follows_checks_that_never_hold(shop):
+    run = shop.test("stuck", "kill:db", settings='recovery = "10s"')
+    functions = [op.f for op in run["history"].ops]
+    assert run["outcome"] == "invalid"
+    assert "submit" not in functions[functions.index("check") :]
+
+
+def test_each_replica_gets_a_baseline(shop):
+    ops = shop.test("ok", "kill:db", replicas=3)["history"].ops
+    before = Counter(op.node for op in takewhile(lambda op: op.f != "start-kill", ops) if op.type == "ok")
+    assert len(before) == 3 and min(before.values()) >= 24
+
+
+@pytest.mark.parametrize(
+    ("mode", "outcome"), [("sealed", "no liveness"), ("half-sealed", "no liveness"), ("thawing", "valid")]
+)
+def test_keys_from_before_the_faults_must_be_writable_again(shop, mode, outcome):
+    run = shop.test(mode, "kill:db", "--rate=50", settings='promises = ["register"]', actions=STORE)
+    assert run["outcome"] == outcome == shop.check(run), run["summary"]
+    assert outcome == "valid" or "could not be written again" in run["summary"]
