@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import struct
 
-from splitbrain.harness.worlds.links.held_packets import ACK, RST, SEQUENCE_SPACE, TcpSegment
+from splitbrain.harness.worlds.links.held_packets import ACK, PIECE_BYTES_MAX, RST, SEQUENCE_SPACE, TcpSegment
 
 RECEIVER, SENDER = slice(10, 16), slice(16, 22)
 """The MAC addresses in a frame."""
 IP_OFFSET = 24
+_NEEDS_CHECKSUM, _SEGMENTATION = 1, {4: 1, 6: 4}
+"""The flag, and the type of TCP's segmentation for each version of IP (linux/virtio_net.h)."""
+_CHECKSUM = 16
+"""The checksum's offset in a TCP header."""
 
 
 def subtract_sequences(later: int, earlier: int) -> int:
@@ -16,8 +20,16 @@ def subtract_sequences(later: int, earlier: int) -> int:
 
 
 def build_frame(model: bytes, segment: TcpSegment) -> bytes:
-    """Return a frame without offloads, which has the Ethernet header of the frame `model`."""
-    return bytes(RECEIVER.start) + model[RECEIVER.start : IP_OFFSET] + segment.encode()
+    """Return a frame that has the Ethernet header of the frame `model`.
+
+    A long payload stays whole, and leaves its checksum and its segmentation to the kernel, as a sender does.
+    """
+    offloads, is_long = bytes(RECEIVER.start), len(segment.payload) > PIECE_BYTES_MAX
+    if is_long:
+        tcp = IP_OFFSET - RECEIVER.start + len(segment.ip_header)
+        kind, headers = _SEGMENTATION[segment.ip_header[0] >> 4], tcp + len(segment.tcp_header)
+        offloads = struct.pack("=BBHHHH", _NEEDS_CHECKSUM, kind, headers, PIECE_BYTES_MAX, tcp, _CHECKSUM)
+    return offloads + model[RECEIVER.start : IP_OFFSET] + segment.encode(is_offloaded=is_long)
 
 
 def reverse_frame(frame: bytes, segment: TcpSegment) -> tuple[bytes, TcpSegment]:

@@ -98,17 +98,21 @@ class TcpSegment(NamedTuple):
             TcpSegment(self.ip_header, bytes(rest), self.payload[size:]),
         )
 
-    def encode(self) -> bytes:
-        """Return the IP packet, with its lengths and checksums."""
-        ip, tcp = bytearray(self.ip_header), bytearray(self.tcp_header + self.payload)
+    def encode(self, *, is_offloaded: bool = False) -> bytes:
+        """Return the IP packet, with its lengths and checksums. An offloaded one sums only the addresses."""
+        ip, tcp = bytearray(self.ip_header), bytearray(self.tcp_header)
+        size = len(tcp) + len(self.payload)
         if ip[0] >> 4 == 6:
-            ip[4:6] = len(tcp).to_bytes(2)
+            ip[4:6] = size.to_bytes(2)
         else:
-            ip[2:4], ip[10:12] = (len(ip) + len(tcp)).to_bytes(2), bytes(2)
+            ip[2:4], ip[10:12] = (len(ip) + size).to_bytes(2), bytes(2)
             ip[10:12] = compute_checksum(ip)
-        tcp[16:18] = bytes(2)
-        tcp[16:18] = compute_checksum(self.addresses + struct.pack("!HH", PROTOCOLS["tcp"], len(tcp)) + tcp)
-        return bytes(ip + tcp)
+        tcp[16:18], pseudo_header = bytes(2), self.addresses + struct.pack("!HH", PROTOCOLS["tcp"], size)
+        if is_offloaded:
+            tcp[16:18] = (int.from_bytes(pseudo_header) % 0xFFFF).to_bytes(2)
+        else:
+            tcp[16:18] = compute_checksum(pseudo_header + tcp + self.payload)
+        return bytes(ip + tcp) + self.payload
 
 
 def compute_checksum(data: bytes | bytearray) -> bytes:

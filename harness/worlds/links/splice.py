@@ -11,6 +11,8 @@ Rules
 4. Segments have no options. Linux accepts that on a connection with timestamps.
 5. After a forged response, the caller gets nothing until the callee's TCP has answered a keepalive. So a
    callee that is gone, unreachable or rebooted sends no error. The caller's retransmissions repeat the probe.
+6. A splice must not slow its connection for life. Long segments stay whole. The sender obeys the receiver's
+   window, so as many bytes may be in flight as it has sent, except while the splice retransmits.
 """
 
 from __future__ import annotations
@@ -24,7 +26,6 @@ from splitbrain.harness.worlds.links.frames import build_frame, reverse_frame, s
 from splitbrain.harness.worlds.links.held_packets import (
     ACK,
     FIN,
-    PIECE_BYTES_MAX,
     RST,
     SEQUENCE_SPACE,
     SYN,
@@ -32,8 +33,10 @@ from splitbrain.harness.worlds.links.held_packets import (
 )
 
 _PUSH = 0x08
-_FLIGHT_BYTES_MAX = 32 << 10
-"""Used in place of the receiver's window, whose scale is unknown if the handshake was not seen."""
+_FLIGHT_BYTES = 32 << 10
+"""The least room in an open window, whose scale is unknown if the handshake was not seen."""
+_SEGMENT_BYTES_MAX = (1 << 16) - 256
+"""The longest payload that fits into an IP packet with any headers."""
 _FIRST_WINDOW = 64
 _RETRY_SECONDS_MIN, _RETRY_SECONDS_MAX = 0.2, 3.2
 
@@ -59,6 +62,8 @@ class Pipe:
         self._unacknowledged = bytearray()
         self._marks = deque[tuple[int, int]]()
         """Pairs of `written` and `received`."""
+        self._shift = self._retried = 0
+        """`written` less `received` at the last confirmed mark, and `sent_max` at the last retry."""
 
     def write(self, data: bytes | bytearray) -> None:
         if not self.is_closed:
@@ -92,18 +97,22 @@ class Pipe:
             self._marks.append((self.written, self.received))
         self._confirmed = max(self._confirmed, min(0, self.delivered))
         while self._marks and self._marks[0][0] <= self.delivered:
-            _, self._confirmed = self._marks.popleft()
+            written, self._confirmed = self._marks.popleft()
+            self._shift = written - self._confirmed
         return self._confirmed
 
     def take_due_pieces(self, now: float) -> Iterator[tuple[int, int, bytes]]:
         """Yield the position, flags and payload of each segment to send."""
         first = max(0, self.delivered)
-        room = _FLIGHT_BYTES_MAX if self.window else 0
+        room = _FLIGHT_BYTES if self.window else 0
         if now >= self.retry_at:
-            self.sent, self.retry_at, room = first, math.inf, max(room, 1)
+            self.sent, self.retry_at, room, self._retried = first, math.inf, max(room, 1), self.sent_max
             self._retry_seconds = min(2 * self._retry_seconds, _RETRY_SECONDS_MAX)
+        elif self.window and first >= self._retried:
+            room = max(room, self.received + self._shift - first)
         while (position := self.sent) < min(self.written, first + room):
-            payload = bytes(self._unacknowledged[position - first : position - first + PIECE_BYTES_MAX])
+            offset = position - first
+            payload = bytes(self._unacknowledged[offset : min(room, offset + _SEGMENT_BYTES_MAX)])
             self.sent += len(payload) or 1
             self.sent_max = max(self.sent_max, self.sent)
             yield position, _PUSH if payload else FIN, payload
@@ -148,9 +157,7 @@ class Splice:
         back.acknowledge(segment.acknowledgement, int.from_bytes(segment.tcp_header[14:16]))
         start = pipe.locate(segment.sequence, pipe.received)
         if start < 0 and segment.payload:
-            old = segment.payload[:-start]
-            for offset in range(0, len(old), PIECE_BYTES_MAX):
-                self._pass(pipe, start + offset, _PUSH, old[offset : offset + PIECE_BYTES_MAX])
+            self._pass(pipe, start, _PUSH, segment.payload[: min(-start, _SEGMENT_BYTES_MAX)])
         if start < pipe.confirm() and segment.length:  # an acknowledgement was lost
             pipe.reported = None
         elif start < pipe.confirm():  # a keepalive, or a probe of a closed window

@@ -249,6 +249,19 @@ def test_bytes_that_were_lost_before_an_edit_are_not_acknowledged(watcher):
     assert [(one.sequence, one.payload) for one in list_sent_segments(watcher)] == [(SEQUENCE_SPACE - 2, GET)]
 
 
+def test_an_edited_connection_passes_a_long_response_at_once_in_its_own_segments(watcher):
+    connection = Connection(watcher)
+    list_sent_segments(watcher)
+    refuse(watcher)
+    connection.send("api", GET)
+    list_sent_segments(watcher)
+    pieces = [b"$300000\r\n", *(bytes([number]) * 60_000 for number in range(5))]
+    for piece in pieces:
+        connection.send("db", piece)
+    assert [one.payload for one in list_sent_segments(watcher) if one.payload] == pieces
+    assert sum(len(one.payload) for one in list_sent_segments(watcher, 2)) == 32 << 10
+
+
 def test_a_body_that_looks_like_a_request_is_not_refused(watcher):
     connection = Connection(watcher)
     connection.send("api", b"PUT / HTTP/1.1\r\nContent-Length: 999\r\n\r\n")
