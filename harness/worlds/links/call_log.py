@@ -19,7 +19,7 @@ _CARRYING_CALLS_MAX, _IDS_PER_CALL = 30_000, 20
 """A call with many IDs, such as a listing, counts as several."""
 _PAGE_BYTES = 80_000
 """What fits into one response to the harness."""
-_FIELDS = [one.name for one in fields(WatchedCall) if one.name != "number"]
+_FIELDS = [one.name for one in fields(WatchedCall) if one.name not in ("number", "error_code")]
 
 
 def encode_call(call: WatchedCall) -> dict[str, Any]:

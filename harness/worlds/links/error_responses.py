@@ -84,7 +84,10 @@ class ErrorResponder:
             call = begun.popleft() if begun else WatchedCall(request, link[0], link[1])
             if self.refusals is None or splice.responses.is_closed or link[1] in self.paused:
                 return None
-            if error := self.refusals.choose(call, possible, editor, traits, self._now):
+            error = self.refusals.choose(call, possible, editor, traits, self._now)
+            if error and editor.is_left_to_server(request, error):
+                self.refusals.undecided.add(call)
+            elif error:
                 self._mark(self.refusals, call, error, self._now)
             return error
 
@@ -118,6 +121,10 @@ class ErrorResponder:
         for call in calls:
             if self.refusals and call in self.refusals.blocked and call.outcome == "error" and not call.error:
                 self._mark(self.refusals, call, UNBLOCKED, now)
+            elif self.refusals and call in self.refusals.undecided:
+                self.refusals.undecided.remove(call)
+                if call.error_code in ERRORS:
+                    self._mark(self.refusals, call, call.error_code, now)
 
     def receive(self, edited: EditedConnection, segment: TcpSegment, now: float, *, is_request: bool) -> None:
         self._now = now

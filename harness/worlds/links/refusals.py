@@ -38,6 +38,8 @@ class Refusals:
     round_seconds: float
     blocked: set[WatchedCall] = field(default_factory=set)
     """The commands that were blocked at the start. The harness has Redis itself unblock them."""
+    undecided: set[WatchedCall] = field(default_factory=set)
+    """The scripts that are refused only if they try to write. Their responses tell."""
     _counts: Counter[tuple[str, str, str, str]] = field(default_factory=Counter)
     _hits: dict[str, dict[str, Any]] = field(default_factory=dict)
     _ports: dict[tuple[str, int], bool] = field(default_factory=dict)

@@ -1,5 +1,6 @@
 """Real servers that a test makes send errors, and their usual clients. Both run in a cluster's network."""
 
+import random
 import subprocess
 import threading
 import time
@@ -133,6 +134,26 @@ class Clients:
 
     def ask(self, *words):
         return _attempt(self._redis.execute_command, *words)
+
+    def exchange(self, *batches):
+        """Send each batch of commands at once, and return the bytes of all responses."""
+        connection = self._redis.connection_pool.get_connection()
+        received = b""
+        for batch in batches:
+            connection.send_packed_command(connection.pack_commands([*batch, ["ECHO", "the end"]]))
+            while not received.endswith(b"the end\r\n"):
+                received += connection._sock.recv(1 << 16)
+            received += b"|"
+        self._redis.connection_pool.release(connection)
+        return received
+
+    def transfer(self, direction, size, times):
+        """Read or write a large value several times, and check that it arrives whole."""
+        value = random.randbytes(size)
+        for _ in range(times if direction == "set" else 1):
+            self._redis.set("large", value)
+        for _ in range(times if direction == "get" else 1):
+            assert self._redis.get("large") == value
 
     def ask_together(self, commands, is_transaction):
         pipeline = self._redis.pipeline(is_transaction)

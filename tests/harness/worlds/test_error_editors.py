@@ -98,6 +98,20 @@ def test_only_the_complaint_is_replaced(edit, name):
     assert caller == others + b"-OOM command not allowed when used memory > 'maxmemory'.\r\n" + others
 
 
+def test_a_long_value_is_not_held_until_its_end(edit):
+    start = b"*3\r\n$6\r\nGETSET\r\n$1\r\nk\r\n$20000\r\n" + b"x" * 100
+    assert edit(RedisEditor, start)[0] == start
+
+
+def test_a_server_without_read_only_scripts_refuses_them_all(edit):
+    script = b"*3\r\n$4\r\neval\r\n$8\r\nreturn 1\r\n$1\r\n0\r\n"
+    callee, caller = edit(
+        RedisEditor, script, b"-ERR unknown command `EVAL_RO`, with args beginning with\r\n"
+    )
+    assert callee == script.replace(b"4\r\neval", b"7\r\nEVAL_RO")
+    assert caller == b"-OOM command not allowed when used memory > 'maxmemory'.\r\n"
+
+
 @pytest.mark.parametrize("start", [b"*1\r\n$5\r\nPSYNC\r\n", b"PING\r\n", b"*1\r\n$x\r\n", b"*0\r\n"])
 def test_a_connection_that_cannot_be_followed_passes(edit, start):
     assert edit(RedisEditor, start + INCR)[0] == start + INCR

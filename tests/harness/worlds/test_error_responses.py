@@ -1,11 +1,13 @@
 """Each injected error looks to the official client like the real server's, and has no effect."""
 
 import asyncio
+from hashlib import sha1
 from itertools import count
 
 import pytest
 
 from splitbrain.harness.worlds.links.wire.resp_commands import ERRORS_BY_COMMAND, list_possible_errors
+from splitbrain.harness.worlds.links.wire.resp_scripts import WRITE_ERRORS
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis.unblocking import unblock_clients
 from tests.harness.worlds.request_cases import Pair
@@ -87,6 +89,97 @@ def test_the_real_server_refuses_each_command_that_the_table_names(run_on_server
             if error in errors:
                 assert error in list_possible_errors(words, is_queued=False)
                 assert await pair.clients.ask(*words) == refusal, name
+
+    run_on_servers(check)
+
+
+SET = "return redis.call('set', KEYS[1], 3)"
+SCRIPTS = [
+    SET,
+    f"local old = redis.call('get', KEYS[1])\n\n{SET}",
+    f"if redis.call('get', KEYS[1]) == 'never' then {SET} end return 0",
+    "return redis.call('get', KEYS[1])",
+    "return redis.pcall('set', KEYS[1], 3)",
+    "redis.pcall('set', KEYS[1], 3) return 'caught'",
+    "return redis.call('del', '{k}2')",
+    "redis.call('del', '{k}2') return redis.call('set', '{k}2', 3)",
+    "return redis.call('publish', 'news', 'x')",
+    "return redis.call('xgroup', 'create', '{k}3', 'g', '$', 'mkstream')",
+    "error('its own')",
+    "#!lua\nreturn 1",
+    "#!lua flags=no-writes\nreturn 1",
+    "#!lua flags=allow-oom\nreturn 1",
+]
+LIBRARY = """#!lua name=jobs
+redis.register_function('put', function(keys) return redis.call('set', keys[1], 3) end)
+redis.register_function{function_name='peek', callback=function() return 1 end, flags={'no-writes'}}
+"""
+
+
+@pytest.mark.parametrize("protocol", [2, pytest.param(3, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("error", WRITE_ERRORS)
+def test_a_script_gets_the_bytes_that_the_real_server_sends(run_on_servers, error, protocol):
+    digests = [sha1(script.encode()).hexdigest() for script in SCRIPTS]
+    put, peek = ("EVALSHA", digests[0], 1, "{k}1"), ("EVALSHA", digests[3], 1, "{k}1")
+    commands = [("eval", script, 1, "{k}1") for script in SCRIPTS]
+    commands += [("EVALSHA", digest, 1, "{k}1") for digest in (*digests, "0" * 40)]
+    commands += [(name, function, 1, "{k}1") for name in ("FCALL", "FCALL_RO") for function in ("peek", "no")]
+    commands += [("FCALL", "put", 1, "{k}1"), ("EVAL_RO", SET, 1, "{k}1"), (*put, "x" * 100_000)]
+    batches = [[command] for command in commands] + [[put, READ, peek, WRITE, put]]
+    batches += [[["MULTI"], *queued, ["EXEC"]] for queued in ([put, put], [peek], [put, WRITE])]
+
+    async def observe(pair, cause):
+        await pair.restart_redis(error, protocol)
+        await pair.clients.exchange([("SCRIPT", "LOAD", script) for script in SCRIPTS])
+        await pair.servers.ask("FUNCTION", "LOAD", LIBRARY)
+        await cause(error)
+        return (await pair.clients.exchange(*batches)).split(b"|")
+
+    async def check(pair):
+        real = await observe(pair, pair.servers.cause)
+        assert real[0].startswith(f"-{error}".encode())
+        assert await observe(pair, pair.refuse) == real
+        assert [*await pair.accept()] == [error]
+        assert await pair.clients.ask(*READ) == "b'1'"
+        assert await pair.clients.ask(*put) == "b'OK'"
+
+    run_on_servers(check)
+
+
+def test_only_a_script_that_tried_to_write_counts_as_refused(run_on_servers):
+    async def check(pair):
+        await pair.restart_redis()
+        digest = await pair.servers.ask("SCRIPT", "LOAD", "-- The watcher has not seen it.\n" + SET)
+        await pair.refuse("READONLY")
+        await pair.clients.ask("EVAL", "return 1", 0)
+        assert "NoScript" in await pair.clients.ask("EVALSHA", "0" * 40, 0)
+        assert "ReadOnly" in await pair.clients.ask("EVALSHA", digest, 1, "{k}1")
+        assert await pair.accept() == {"READONLY": 1}
+
+    run_on_servers(check)
+
+
+def test_a_transaction_with_a_refused_script_has_no_other_effect(run_on_servers):
+    async def check(pair):
+        await pair.restart_redis()
+        await pair.refuse("READONLY", pattern="EVAL")
+        script = ("EVAL", SET, 1, "{k}1")
+        assert "ReadOnly" in await pair.clients.ask_together([script, WRITE], True)
+        assert await pair.clients.ask("MGET", "{k}1", "{k}2") == "[b'1', None]"
+        assert "Error" not in await pair.clients.ask_together([WRITE, script], True)
+
+    run_on_servers(check)
+
+
+@pytest.mark.parametrize("direction", ["get", "set"])
+def test_long_values_pass_an_edited_connection_whole(run_on_servers, direction):
+    async def check(pair):
+        await pair.restart_redis()
+        await pair.refuse("OOM")
+        assert "OutOfMemory" in await pair.clients.ask("MSET", "{k}1", "x" * 2_000_000, "{k}2", 2)
+        await pair.accept()
+        await pair.clients.transfer(direction, 2_000_001, 3)
+        assert await pair.clients.ask("MGET", "{k}1", "{k}2") == "[b'1', None]"
 
     run_on_servers(check)
 

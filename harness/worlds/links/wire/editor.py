@@ -34,6 +34,9 @@ class CopiedStream(Stream):
         self._mode = mode
         self._release()
 
+    def replace_held(self, old: str, new: str) -> None:
+        self._held = self._held.replace(old.encode(), new.encode(), 1)
+
     def take(self, size: int) -> Parser[bytes]:
         data = yield from super().take(size)
         self._held += data
@@ -84,6 +87,11 @@ class Editor(ABC):
     def list_errors(cls, traits: Collection[Trait]) -> Sequence[str]:
         """Return the errors that a server with these traits can send."""
         return cls.ERRORS
+
+    @classmethod
+    def is_left_to_server(cls, request: str, error: str) -> bool:
+        """Return whether only the server's response tells if the request has got the chosen error."""
+        return False
 
     @abstractmethod
     def _begin(self, calls: PendingCalls) -> None: ...

@@ -21,7 +21,7 @@ Trait = Literal["closes", "keeps alive", "cluster", "sentinel"]
 
 @dataclass(slots=True, eq=False)
 class WatchedCall:
-    """A call in progress. Apart from `number`, it has the fields of `harness.store.calls.Call`."""
+    """A call in progress. It has the fields of `harness.store.calls.Call`, `number` and `error_code`."""
 
     request: str
     caller: str = ""
@@ -36,6 +36,8 @@ class WatchedCall:
     number: int = 0
     """Its position among all calls of the run."""
     error: str = ""
+    error_code: str = ""
+    """The first word of Redis's error response."""
 
     @property
     def has_response(self) -> bool:

@@ -8,8 +8,10 @@ from splitbrain.harness.worlds.links.wire.pending import (
     REMEMBERED_MAX,
     PendingCalls,
     UnreadableConnection,
+    WatchedCall,
     add_ids,
 )
+from splitbrain.harness.worlds.links.wire.resp_scripts import SCRIPT_BYTES_MAX, learn_script
 from splitbrain.harness.worlds.links.wire.stream import Parser, Stream
 
 START = re.compile(rb"\*\d+\r\n\$\d+\r\n")
@@ -33,6 +35,11 @@ def parse_requests(stream: Stream, calls: PendingCalls) -> Parser[None]:
             command, arguments = (yield from _read_string(stream)), arguments - 1
         if command.upper() in (b"PSYNC", b"SYNC", b"MONITOR", b"REPLY"):
             raise UnreadableConnection("commands and replies no longer pair up")
+        if name == "SCRIPT" and arguments == 2:
+            command, arguments = (yield from _read_string(stream)), 1
+        if arguments and (name, command.upper()) in (("EVAL", b"EVAL"), ("SCRIPT", b"LOAD")):
+            learn_script((yield from _read_string(stream, SCRIPT_BYTES_MAX)))
+            arguments -= 1
         for _ in range(arguments):
             yield from _skip_value(stream, (yield from stream.read_line()))
         stream.scanner.begin_message()
@@ -64,7 +71,7 @@ def parse_responses(stream: Stream, calls: PendingCalls) -> Parser[None]:
             if awaited in TRANSACTION_ENDS:
                 is_in_transaction = False
                 calls.answer_deferred(is_error=True)
-            calls.answer(is_error=line[0] in b"-!" or awaited == "EXEC")
+            _note_error(calls.answer(is_error=awaited == "EXEC"), line)
             yield from _skip_value(stream, line)
         calls.leave_transaction()
 
@@ -79,12 +86,17 @@ def _read_results(stream: Stream, calls: PendingCalls, count: int) -> Parser[Non
         yield from _skip_value(stream, line)
         for call in (*own, *execs):
             add_ids(call.response_ids, stream.scanner.found)
-            if line[0] in b"-!":
-                call.outcome = "error"
+        _note_error([*own, *execs], line)
 
 
-def _read_string(stream: Stream) -> Parser[bytes]:
-    return (yield from stream.read(int((yield from stream.read_line())[1:]) + 2))[:-2]
+def _note_error(calls: list[WatchedCall], line: bytes) -> None:
+    for call in calls if line[0] in b"-!" else ():
+        call.outcome, call.error_code = "error", line[1:].partition(b" ")[0].decode("latin-1")
+
+
+def _read_string(stream: Stream, kept: int = 4096) -> Parser[bytes]:
+    size = int((yield from stream.read_line())[1:])
+    return (yield from stream.read(size + 2, min(size, kept)))
 
 
 def _skip_value(stream: Stream, line: bytes) -> Parser[None]:

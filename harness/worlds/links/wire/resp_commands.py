@@ -42,7 +42,7 @@ _COMMANDS_BY_ERRORS = {
         """,
     (*_NO_DATA, "MISCONF"): "PING",
     _NO_DATA: "DBSIZE FUNCTION|LIST KEYS RANDOMKEY SCAN SCRIPT|EXISTS SCRIPT|FLUSH WAIT",
-    # A script gets the errors of writes only once it tries one, which cannot be known from outside.
+    # `resp_scripts` adds the errors of writes, which depend on the script.
     ("BUSY", "LOADING"): "EVAL EVAL_RO EVALSHA EVALSHA_RO FCALL FCALL_RO SCRIPT|LOAD",
     ("BUSY",): """
         CLIENT|GETNAME CLIENT|ID CLIENT|SETNAME ECHO INFO PSUBSCRIBE PUBLISH PUNSUBSCRIBE ROLE SELECT
