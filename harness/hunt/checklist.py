@@ -9,6 +9,7 @@ Rules
 3. A cell that does not fit into the rest of the budget gives way to a shorter one.
 4. A cell without a verdict gets a second attempt. That begins with fewer trials beside it, and lets only half
    as many start. It waits for the untried cells, unless it is a first kill or can settle such a doubt.
+   Recordings do not count among those trials, because one may last until the end of the budget.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.harness import store
+from splitbrain.harness.faults.kinds.images import CRASH_IMAGES
 from splitbrain.harness.hunt.cells import CellBuilder, Row
 from splitbrain.harness.hunt.columns import COLUMNS, CRASH, Column, compute_long_seconds
 from splitbrain.harness.hunt.images import ImageShare
@@ -133,12 +135,12 @@ class Checklist:
 
     def choose_cell(self, seconds: float, *, has_search: bool) -> Trial | None:
         """Return the cell that should start now. Its main phase may last `seconds`."""
-        running, attempts = self._list_running(), self._map_attempts()
+        running, attempts = self._list_neighbors(), self._map_attempts()
         for entry in running:
             if entry.cell and not attempts[entry.cell][1:]:
                 self._neighbors[entry.cell] = max(self._neighbors[entry.cell], len(running))
         for task in self._list_untried(seconds) if self.has_room(seconds) else ():
-            if has_search and not task.is_first and self._is_search_due(running):
+            if has_search and not task.is_first and self._is_search_due(self._list_running()):
                 return None
             if trial := self._build_trial(task, 1):
                 self._neighbors[task.planned.cell] = len(running)
@@ -182,7 +184,7 @@ class Checklist:
 
         First attempts count only with `counts_all`, or the last long faults would keep the machine idle.
         """
-        attempts, running = self._map_attempts(), self._list_running()
+        attempts, running = self._map_attempts(), self._list_neighbors()
         counted = [entry for entry in running if not entry.cell or attempts[entry.cell][1:]]
         retried = [entry.cell for entry in counted if entry.cell and not entry.trial_runs]
         count = len(running if counts_all else counted)
@@ -238,6 +240,9 @@ class Checklist:
 
     def _list_running(self) -> list[EntryRecord]:
         return [entry for entry in self._record.entries if entry.state == "running"]
+
+    def _list_neighbors(self) -> list[EntryRecord]:
+        return [entry for entry in self._list_running() if CRASH_IMAGES.name not in entry.plan_names]
 
 
 class _StoredHunt(msgspec.Struct):

@@ -212,6 +212,17 @@ def test_a_kill_of_a_dependency_is_tried_again_right_after_the_first_kills():
     assert hunt.start().cell == Cell("api", "crash")
 
 
+@pytest.mark.parametrize(("plan_name", "must_wait"), [("crash-images", False), ("failover", True)])
+def test_a_second_attempt_does_not_keep_the_hunt_idle_for_a_recording(plan_name, must_wait):
+    hunt = Hunt()
+    hunt.end(doubted := hunt.start(), "unknown")
+    hunt.end(hunt.start())
+    hunt.record.entries.append(other := build_trial("valid", "kill db"))
+    other.state, other.plan_names, other.runs = "running", [plan_name], []
+    second = hunt.start()
+    assert (second and second.cell) == (None if must_wait else doubted.cell)
+
+
 def test_an_early_second_attempt_lets_only_half_as_many_cells_run():
     hunt = Hunt()
     doubted, *others = (hunt.start() for _ in range(7))
