@@ -22,6 +22,7 @@ import msgspec
 from splitbrain.harness.faults.kinds import MAINTENANCE, PAUSE, get_fault_kind
 from splitbrain.harness.faults.plan import FaultPlan, InvalidFault, NemesisError
 from splitbrain.harness.faults.plan_files import is_plan_file, load_plan, locate_mistake
+from splitbrain.harness.faults.plan_rules import IMAGE_VARIANTS
 from splitbrain.harness.faults.plan_text import format_plan
 from splitbrain.harness.faults.survival import find_unknown_kind_error
 from splitbrain.harness.store import (
@@ -37,6 +38,7 @@ from splitbrain.harness.systems import declared
 from splitbrain.harness.systems.abilities import AddsRequiredSettings, StaysAvailable, SurvivesSomeFaults
 from splitbrain.harness.systems.addresses import check_plan_for_fixed_addresses
 from splitbrain.harness.systems.availability import AvailabilityPromise
+from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.losable_nodes import find_unknown_entry_error
 from splitbrain.harness.systems.options import Roles
@@ -175,6 +177,13 @@ def build_test(record: TestRecord, *, from_record: bool = False) -> Test:
         raise NemesisError(
             "--speed: a node would restart on a crash image with its clock set back; leave it out"
         )
+    for word in plan.images.words if plan.images and not from_record else ():
+        replicas = {*options.list_replicas(word)}.intersection(options.nodes)
+        if word not in IMAGE_VARIANTS and replicas.isdisjoint(list_third_party_nodes(system, options)):
+            raise NemesisError(
+                f"crash-images has no {word!r}; its variants are kill, power and posix. It hits all nodes, "
+                "so name only a service that has `third_party` and gets faults"
+            )
     # Simulated time is cheap, so each seed draws a timing.
     if get_world_traits(record.world).is_simulated and plan.has_only_options:
         timing = schedule.vary_timing(timing, Random(f"{record.seed}/timing"))

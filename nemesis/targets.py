@@ -7,6 +7,7 @@ node, so a test fits any cluster. A user may also name one node, and a scenario 
 `leader` waits briefly for a leader, and `next-leader` first waits briefly for the present one to step down.
 If there is no leader, or the target's nodes are dead, another node is hit, and the history records that.
 A node that does not claim to survive the fault (`Environment.spared`) is hit only if it is named.
+The same holds for a third-party service under `AIMED_KINDS`.
 """
 
 from __future__ import annotations
@@ -18,9 +19,10 @@ from dataclasses import replace
 from typing import Any
 
 from splitbrain.harness.faults.kinds import get_fault_kind
-from splitbrain.harness.faults.survival import Survival
+from splitbrain.harness.faults.survival import AIMED_KINDS, Survival
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.addresses import explain_fixed_addresses
+from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.instants import await_idle
@@ -75,6 +77,9 @@ def spare_nodes(environment: Environment, kind: str, value: Any = None) -> Envir
     if get_fault_kind(kind).changes_addresses:
         fixed = frozenset(explain_fixed_addresses(environment.system, environment.options))
         spared = fixed if spared | fixed >= {*environment.cluster.nodes} else spared | fixed
+    if kind in AIMED_KINDS:
+        more = spared.union(list_third_party_nodes(environment.system, environment.options))
+        spared = spared if more >= {*environment.cluster.nodes} else more
     if spared == environment.spared:
         return environment
     return replace(environment, spared=spared, one=None if environment.one in spared else environment.one)

@@ -8,8 +8,9 @@ Rules
 3. The files beside `data`, such as a configuration, are polled. No image lies between two polls that differ.
 4. The journal gets a write through `mmap` only when the kernel writes it back. A power cut can lose such a
    write and a kill cannot, so the failure of a kill's image must not depend on it (`mapped_pages`).
-5. A service is *protected* from a crash if it gets no faults, or `survives` does not cover the crash. The
-   image has its files without any loss, but not its memory. `triage` makes up for that.
+5. A service is *protected* from a crash if it gets no faults, or `survives` does not cover the crash. So is
+   a third-party service, unless the plan names it or no other is left. The image has a protected service's
+   files without any loss, but not its memory. `triage` makes up for that.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.runner import CheckedRun
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.store.unfinished import IMAGE_SCRATCH
+from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.test import Test
 from splitbrain.harness.verdict import RECOVERY_EXEMPT_FROM, UNSURVIVED_FROM
@@ -94,6 +96,8 @@ class Recording:
     continues_workload: bool = True
     fileless: list[str] = field(default_factory=list)
     """The protected replicas that have changed no file. An image has none of their state."""
+    third_party: list[str] = field(default_factory=list)
+    """The protected replicas that the plan could have named."""
     complete: list[str] = field(default_factory=list)
     """The nodes whose journals lead to the directories that they have left."""
 
@@ -253,11 +257,19 @@ class RunRecorder:
             recording.notes.append(f"Some crash images, because {why}.")
 
     def _note_protected_services(self, recording: Recording) -> None:
-        test = self._test
+        test, wish = self._test, recording.record.plan.images
+        named = {node for word in (wish.words if wish else ()) for node in test.options.list_replicas(word)}
+        spared = {*list_third_party_nodes(test.system, test.options)} - named
+        survival = Survival(test.options.roles.survives)
+        if spared.issuperset(survival.list_survivors(test.nodes, recording.crashes[0])):
+            spared = set()
         for crash in (KILL.name, POWER.name):
-            victims = Survival(test.options.roles.survives).list_survivors(test.nodes, crash)
+            victims = {*survival.list_survivors(test.nodes, crash)} - spared
             recording.protected[crash] = [host for host in self._journals if host not in victims]
-        if hosts := sorted({host for crash in recording.crashes for host in recording.protected[crash]}):
+        recording.crashes = tuple(filter(recording.list_victims, recording.crashes))
+        hosts = sorted({host for crash in recording.crashes for host in recording.protected[crash]})
+        recording.third_party = [host for host in hosts if host in spared and host in test.nodes]
+        if hosts:
             recording.notes.append(
                 f"What {', '.join(hosts)} had only in memory, because an image has only the files of a "
                 "service that its crash spares."

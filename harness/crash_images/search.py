@@ -14,8 +14,9 @@ Rules
    A hunt's cut-off ends all checks, unless a failure awaits its live crash. While a thrifty search waits for
    its last thorough checks, which can take minutes, its quick checks go on with the untried places.
 5. Quick checks get half of the pool's fixed slots. In a thrifty search, they get one once each place has had
-   a quick check, in this run or an earlier one. Such a search also ends with its hunt's budget. The places
-   of second crashes get their quick checks after the recording's own places, and before any repetition.
+   a quick check, in this run or an earlier one. Such a search leaves enough of its hunt's budget to confirm a
+   failure. The places of second crashes get their quick checks after the recording's own places, and before
+   any repetition.
 6. Some of the power cuts in turn also undo what only ext4 and XFS would keep, until one of them fails. Unless
    that failure would be red, it waits for the end of the budget.
 """
@@ -64,6 +65,8 @@ _FAST_CONTROL_SECONDS = 20.0
 """If the whole control took less under the search's load, that load does not explain a missed recovery."""
 _TRIAGE_SECONDS = 10.0
 """What a thrifty search leaves of its hunt's budget for the last failures, besides the overtime."""
+_CONFIRMATION_CHECKS = 3
+"""It leaves more if so many checks in a row need it: the failing one, an earlier image, and the repeats."""
 _PROGRESS_SECONDS = 10.0
 _RECORDING_OVERHEAD_SECONDS = 60.0
 """What a hunt needs for another recording, besides its main phase and its checks."""
@@ -91,6 +94,11 @@ class ImageSearch:
                 raise NoImages(
                     f"the nodes wrote only through mmap ({', '.join(recording.mapped_files)}), and flushed "
                     "nothing; a power cut loses such writes unless the program calls msync"
+                )
+            if recording.third_party:
+                raise NoImages(
+                    "only third-party services changed files in their directories `data`; to crash one of "
+                    f"them too, name it, as in --nemesis=crash-images:{recording.third_party[0]}"
                 )
             raise NoImages("no node changed a file in its directory `data`; keep the system's data there")
         self.tally, self._signs = Tally(), Signs()
@@ -138,14 +146,14 @@ class ImageSearch:
 
         `may_prolong` returns whether the hunt can spare more than `seconds` for this recording.
         """
-        triage, printed = self.triage, time.monotonic()
+        triage = self.triage
+        began = printed = time.monotonic()
         self._deadline, self._slots_min, self._is_thrifty = printed + seconds, pool.least, is_thrifty
         self._quick_deadline = triage.deadline - _TRIAGE_SECONDS if is_thrifty else self._deadline
         self._last_stretch = triage.deadline - self._main_seconds - seconds - _RECORDING_OVERHEAD_SECONDS
         self._may_prolong = may_prolong
         self._ask_hunt()
         if is_thrifty:
-            self._deadline = min(self._deadline, self._quick_deadline)
             triage.known_findings = {
                 label.removeprefix(_FINDING) for label in self._earlier if label.startswith(_FINDING)
             }
@@ -158,6 +166,10 @@ class ImageSearch:
                     self.tally.undecided += ["the hunt's budget ran out"] * max(1, abandoned)
                     self.waited_seconds = self._measure_wait(group.running.values())
                     return
+                # A control that still runs takes at least as long as it has taken so far.
+                triage.check_seconds = min(self._control_seconds, time.monotonic() - began)
+                if is_thrifty:
+                    self._deadline = min(self._deadline, self._compute_last_start())
                 self._is_triage_waiting = self._are_only_bounds_awaited(group.running.values())
                 if self._is_paused() or time.monotonic() >= self._deadline or triage.awaits_live_crash():
                     triage.examine_waiting()
@@ -290,11 +302,14 @@ class ImageSearch:
 
         A confirmed failure ends the search, because it is reported only then.
         """
-        usual = self._control_seconds if math.isfinite(self._control_seconds) else 0.0
-        has_time = time.monotonic() + max(usual, _TRIAGE_SECONDS) < self.triage.deadline
+        has_time = time.monotonic() < self._compute_last_start()
         is_useful = not self.triage.confirmed and self._useful_checks >= 0
         has_work = self._is_last_recording() or self.agenda.has_urgent_place()
         return self._is_prolonged and has_time and is_useful and has_work
+
+    def _compute_last_start(self) -> float:
+        """Return the latest time for a new image's check that leaves enough to confirm its failure."""
+        return self.triage.deadline - max(_TRIAGE_SECONDS, _CONFIRMATION_CHECKS * self.triage.check_seconds)
 
     def _is_last_recording(self) -> bool:
         return time.monotonic() >= self._last_stretch

@@ -48,12 +48,14 @@ from splitbrain.harness.judge.doubts import has_missed_time_bound
 from splitbrain.harness.judge.images import is_portability_required
 from splitbrain.harness.judge.losses import count_losses, is_far_larger, list_lost_writes
 from splitbrain.harness.judge.resumed import UNREAD
+from splitbrain.harness.judge.third_party import report_findings
 from splitbrain.harness.log_errors.record import LoggedError
 from splitbrain.harness.store import Results
 from splitbrain.harness.store.anomalies import list_deciding_problems, list_deciding_verdicts
 from splitbrain.harness.store.failure_kinds import LOST_WRITE, format_title, get_kind
 from splitbrain.harness.store.signatures import NOT_RECOVERED, list_keys
 from splitbrain.harness.store.standings import Standing
+from splitbrain.harness.verdict import Verdict
 
 REPEATS = 2
 
@@ -200,6 +202,8 @@ class Tally:
     """The programming errors that a cluster logged and survived, by name, with the place and the log."""
     untested: Counter[str] = field(default_factory=Counter)
     """What the thorough checks that passed could not show."""
+    findings: dict[str, Verdict] = field(default_factory=dict)
+    """The findings about the third-party services that failed on an image which crashed them, by title."""
     allowed: str = ""
     """The first violation that the system's promise allows."""
     doubts: dict[str, str] = field(default_factory=dict)
@@ -226,6 +230,8 @@ class Triage:
         """The symptoms of the portability findings that need no second report."""
         self.list_standings: Callable[[Failure], list[Standing]] = lambda failure: []
         self.deadline = math.inf
+        self.check_seconds = 0.0
+        """About how long a check takes. A reduction must leave that much for the repeats."""
         self._recording, self._signs, self._tally, self._failures_max = recording, signs, tally, failures_max
         self._controls, self._are_images_sound = 0, False
         self._failed_control: Failure | None = None
@@ -349,7 +355,8 @@ class Triage:
             return self._choose_earlier_check(failure)
         if "reduction" in roles:
             return None
-        if time.monotonic() < self.deadline and (losses := failure.reduction.propose()) is not None:
+        has_time = time.monotonic() + 2 * self.check_seconds < self.deadline
+        if has_time and (losses := failure.reduction.propose()) is not None:
             return Check("reduction", failure.point._replace(losses=losses), failure)
         point = failure.point
         if point.is_power_cut:
@@ -452,6 +459,8 @@ class Triage:
 
     def learn(self, check: Check, seen: Observation) -> None:
         """Take in a check that has ended. Raises NoImages if the images lack some of the system's state."""
+        for finding in report_findings(seen.results.problems if seen.results else ()):
+            self._tally.findings.setdefault(finding.summary, finding)
         is_usual = seen.symptoms and {*seen.symptoms} <= self._background and not check.point.is_power_cut
         if seen.outcome == "valid" or is_usual:
             self._signs.passes.update(seen.logged)

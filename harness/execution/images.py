@@ -166,6 +166,8 @@ def check_images(
                     failures[0].results = _add_interrupt(failures[0].results)
                 else:
                     failures[0].results.untested.append(f"Further crash images: {error}.")
+            finally:
+                results.verdicts += search.tally.findings.values()
             statistics = _count_checks(search, table.earlier, unconfirmed)
             statistics.seconds = round(time.monotonic() - began, 1)
             _add_coverage(statistics, search, table.earlier, len(recording.record.nodes))

@@ -13,7 +13,11 @@ from splitbrain.harness.faults.plan import (
     InvalidFault,
     PlannedFault,
     Trigger,
+    is_role_or_position,
 )
+
+IMAGE_VARIANTS = KILL.name, POWER.name, POSIX
+"""Any other word of a request for crash images names a third-party service that they are to crash too."""
 
 
 def check_faults(faults: Sequence[PlannedFault]) -> None:
@@ -29,10 +33,10 @@ def check_faults(faults: Sequence[PlannedFault]) -> None:
 
 def check_images(position: int, fault: PlannedFault) -> PlannedFault:
     """Return a request for crash images. Raises InvalidFault if it has what only a live fault can have."""
-    if unknown := sorted({*fault.words} - {KILL.name, POWER.name, POSIX}):
+    if unknown := sorted(filter(is_role_or_position, fault.words)):
         why = f"{fault.kind} has no {unknown[0]!r}; it hits all nodes; its variants are kill, power and posix"
         raise InvalidFault(position, "target" if fault.victims else "variant", why)
-    if {*fault.words} == {KILL.name, POSIX}:
+    if {*fault.words} & {*IMAGE_VARIANTS} == {KILL.name, POSIX}:
         raise InvalidFault(position, "variant", f"{POSIX} applies to power cuts; remove {KILL.name}")
     if fault.trigger != Trigger() or fault.links or fault.name or fault.every or fault.times:
         raise InvalidFault(position, "kind", f"{fault.kind} takes only `variant`, `duration` and `optional`")

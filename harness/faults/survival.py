@@ -16,7 +16,18 @@ from dataclasses import dataclass, field
 from difflib import get_close_matches
 from typing import Any
 
-from splitbrain.harness.faults.kinds import KINDS, REQUEST, get_fault_kind
+from splitbrain.harness.faults.kinds import (
+    CRASH_POINT,
+    GOROUTINE,
+    KINDS,
+    REQUEST,
+    SYSCALL,
+    SYSCALL_ERROR,
+    get_fault_kind,
+)
+
+AIMED_KINDS = tuple(kind.name for kind in (CRASH_POINT, SYSCALL, SYSCALL_ERROR, GOROUTINE))
+"""The faults that seek bugs inside a program. They hit a third-party service only if the user names it."""
 
 _RESTART, _SUDDEN_END, _UNSYNCED_LOSS, _DAMAGE = "restart", "sudden end", "unsynced loss", "damage"
 

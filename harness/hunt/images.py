@@ -86,9 +86,10 @@ class ImageShare:
         has_only_obstacles = all(one.obstacle and not one.thorough for one in results)
         is_futile = len(results) >= _FUTILE_TRIALS and has_only_obstacles and not self._lacks_backlog()
         obstacles = "; ".join(dict.fromkeys(one.obstacle for one in results))
+        others = ", or only --nemesis asks for its images" if space.third_party else ""
         reasons = {
             "it needs --world=netns and access to /dev/fuse": DISK_JOURNAL not in space.capabilities,
-            "`survives` does not cover a kill of any node": not space.may_kill_callers,
+            f"`survives` does not cover a kill of any node{others}": not space.may_kill_callers,
             "it cannot have the hunt's --speed, --moment or --upgrade-to": (
                 given.speed not in (None, 1) or given.moment or given.upgrade_to
             ),

@@ -286,6 +286,7 @@ class PlaceSearch:
             for j, role in enumerate(roles)
             if _get_kind(fault) in self._list_kinds(space, nodes)
             if space.survival.is_survived(role, _get_kind(fault))
+            if not {*space.third_party}.issuperset([role] if service else space.services or [role])
         }
 
     def _list_kinds(self, space: TrialSpace, nodes: int | None) -> set[str]:

@@ -24,7 +24,7 @@ from splitbrain.harness.faults.kinds import (
     REQUEST,
     get_fault_kind,
 )
-from splitbrain.harness.faults.survival import Survival
+from splitbrain.harness.faults.survival import AIMED_KINDS, Survival
 from splitbrain.harness.hunt import speed
 from splitbrain.harness.hunt.callers import map_callers
 from splitbrain.harness.hunt.experience import FUTILE_TRIALS, TrialStatistics
@@ -53,6 +53,7 @@ from splitbrain.harness.systems.declared import (
     get_search_space,
     get_shrinking_operations,
     list_maintenance_operations,
+    list_third_party_nodes,
 )
 from splitbrain.harness.systems.described import is_system_file
 from splitbrain.harness.systems.options import map_services
@@ -120,7 +121,8 @@ class TrialSpace:
     is_described: bool = False
     """Whether a system file describes the system. Only trials can then show which faults work on it."""
     unkillable: Collection[str] = ()
-    """The nodes that do not survive a kill, and the services that have one."""
+    """The nodes that do not survive a kill or are third parties, and the services that have one."""
+    third_party: Collection[str] = ()
     may_kill_callers: bool = True
     has_slow_failovers: bool = False
     """Whether trials have shown that a failover takes longer than declared, and raised `fault_seconds`."""
@@ -305,6 +307,8 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
             left_out |= unsurvived
     survival, services = Survival(test.options.roles.survives), test.options.roles.services
     fragile = {node for node in test.nodes if not survival.is_survived(node, KILL.name)}
+    third_party = list_third_party_nodes(system, test.options)
+    unaimed = fragile.union(third_party)
     highest_speed = 1
     # Only in `netns` is this machine known to be the one that has to afford the speed.
     if (
@@ -351,8 +355,9 @@ def build_trial_space(fixed: Sequence[str], *, is_local: bool = True) -> TrialSp
         is_application=is_application,
         request_ends=list_request_ends(test.nodes, test.options.roles),
         is_described=is_described,
-        unkillable=fragile | {name for name, hosts in services.items() if fragile.intersection(hosts)},
-        may_kill_callers=len(fragile) < len(test.nodes),
+        unkillable=unaimed | {name for name, hosts in services.items() if unaimed.intersection(hosts)},
+        third_party=third_party,
+        may_kill_callers=not unaimed.issuperset(test.nodes),
         unavailable_operations={
             (name, count)
             for count, sized in tests.items()
@@ -427,9 +432,12 @@ def _explain_missing_abilities(system: System, *, is_described: bool) -> dict[st
 def _explain_unsurvived_kinds(test: Test, kinds: Sequence[str]) -> dict[str, str]:
     """Return those of `kinds` that too few of the nodes are built to survive, each with the reason."""
     survival, reasons = Survival(test.options.roles.survives), {}
+    own = {*test.nodes}.difference(list_third_party_nodes(test.system, test.options))
     for kind in kinds:
         if why := survival.explain_unsurvived(test.nodes, kind):
             reasons[kind] = why
+        elif kind in AIMED_KINDS and not survival.list_survivors(own, kind):
+            reasons[kind] = "only --nemesis aims it at a third-party service"
         elif get_fault_kind(kind).affects_only_links and not survival.list_survivors(test.nodes, kind)[1:]:
             reasons[kind] = f"`survives` covers {kind} on only one node, and a link has two"
     return reasons

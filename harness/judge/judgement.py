@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.history import FAIL, INFO, OK, OPEN, History
 from splitbrain.harness.history.cells import Column, Pool
-from splitbrain.harness.judge import cutoff, doubts, refusals, restarts, resumed
+from splitbrain.harness.judge import cutoff, doubts, refusals, restarts, resumed, third_party
 from splitbrain.harness.judge.outages import SURVIVES, ExemptOutages, note_unsurvivable_faults
 from splitbrain.harness.judge.outcomes import WEIGHT, problem_to_outcome, verdict_to_outcome
 from splitbrain.harness.store import KEPT, Outcome, ProblemRecord, Results
@@ -70,6 +70,7 @@ def judge_run(
     if was_saturated and doubts.can_saturation_explain(verdicts, problems, decision.outcome):
         verdicts = [doubts.downgrade_unreliable_verdict(one, [doubts.SATURATION]) for one in verdicts]
         decision = decide(verdicts, [*problems, doubts.SATURATION], safety_only)
+    decision.verdicts.extend(third_party.report_findings(problems))
     counts = _count_outcomes(history)
     advice = [] if crash else collect_sentences(verdicts, UNTESTED)  # no option makes an image's run longer
     if any(one.kind == "recovery" for one in problems) or decision.outcome == "no liveness":
@@ -103,7 +104,7 @@ def decide(verdicts: Sequence[Verdict], problems: Sequence[ProblemRecord], safet
         replace(one, excuse=exempt.excuse_verdict(one, has_exempt_outage=has_outage) or one.excuse)
         for one in verdicts
     ]
-    verdicts, problems = doubts.doubt_outages(verdicts, problems)
+    verdicts, problems = doubts.doubt_outages(*third_party.excuse_failures(verdicts, problems))
     is_safety_only = bool(exempt.safety_only_from)
     reasons = [*_list_reasons([one for one in verdicts if not exempt.is_unchecked(one)], problems)]
     if not verdicts:
@@ -154,7 +155,7 @@ def _list_reasons(
     for problem in sorted(problems, key=lambda one: one.kind != "client"):
         if problem.excuse is None:
             yield problem_to_outcome(problem), problem.message
-        elif problem.excuse.rule == restarts.MAY_GO_ON:
+        elif problem.excuse.rule in (restarts.MAY_GO_ON, third_party.DOUBT):
             yield "unknown", f"{problem.message.removesuffix('.')}. {problem.excuse.reason}"
     for verdict in sorted(verdicts, key=_rank_violation):
         if verdict.excuse is None or verdict.valid == "allowed":

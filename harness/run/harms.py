@@ -5,12 +5,15 @@ Rules
 1. They come from the history and samples.json alone, so `splitbrain check` finds the same.
 2. They are stored in the verdict "harm", which only a run with something to report has.
 3. A finding fails the run only if the system asks for that, and was built for the faults before it.
+4. A third-party service's finding fails no run, nor does any other if such a service has failed. The verdict
+   names those nodes, because `splitbrain check` has no adapter to ask.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -22,19 +25,22 @@ from splitbrain.harness.faults.timeline import list_injected_faults
 from splitbrain.harness.history import History
 from splitbrain.harness.judge.judgement import amend_results
 from splitbrain.harness.judge.outages import ExemptOutages
+from splitbrain.harness.judge.third_party import list_failures
 from splitbrain.harness.run.busy_loops import find_busy_loops
 from splitbrain.harness.run.checking import CHECK_TIMEOUT, run_checker_with_timeout
 from splitbrain.harness.run.leaks import find_leaks
 from splitbrain.harness.run.rises import Harm
 from splitbrain.harness.run.slowdowns import SlowdownSearch
-from splitbrain.harness.store import ProblemRecord, Results, samples
+from splitbrain.harness.store import ProblemRecord, Results, read_results, samples
 from splitbrain.harness.store.coverage import collect_findings
+from splitbrain.harness.systems.declared import list_third_party_nodes
 from splitbrain.harness.systems.finding_rules import BUSY_LOOP, FORCED_STOP, LATENCY, LEAK
 from splitbrain.harness.test import Test
 from splitbrain.harness.verdict import FINDINGS, UNTESTED, Evidence, Verdict
 
 _FORCED_STOP_TITLE = "A graceful stop needed SIGKILL"
 """The finding of `checkers.faults`, which needs no samples."""
+_THIRD_PARTY = "third party"
 
 
 def add_harms(results: Results, history: History, test: Test, directory: Path) -> Results:
@@ -42,12 +48,21 @@ def add_harms(results: Results, history: History, test: Test, directory: Path) -
     record = samples.read(directory)
     if record is None or not len(history):
         return results
-    verdict = run_checker_with_timeout(_HarmChecker(test, record, results), history, CHECK_TIMEOUT)
+    third_party = list_third_party_nodes(test.system, test.options) or _read_third_party_nodes(directory)
+    checker = _HarmChecker(test, record, results, third_party)
+    verdict = run_checker_with_timeout(checker, history, CHECK_TIMEOUT)
     if FORCED_STOP in record.ignore:
         results = replace(results, verdicts=[*map(_drop_forced_stop, results.verdicts)])
     if verdict.valid == "valid" and not verdict.details:
         return results
     return amend_results(results, [verdict], note=verdict.details.get(UNTESTED, ""))
+
+
+def _read_third_party_nodes(directory: Path) -> Sequence[str]:
+    with suppress(FileNotFoundError):
+        own = (one for one in read_results(directory).verdicts if one.checker == _HarmChecker.name)
+        return [node for verdict in own for node in verdict.details.get(_THIRD_PARTY, ())]
+    return ()
 
 
 def iter_sampled_harms(history: History, test: Test, record: samples.SampleRecord) -> Iterator[Harm]:
@@ -68,6 +83,7 @@ class _HarmChecker:
     test: Test
     record: samples.SampleRecord
     results: Results
+    third_party: Sequence[str] = ()
     name: str = "harm"
 
     def check(self, history: History) -> Verdict:
@@ -77,6 +93,8 @@ class _HarmChecker:
         details: dict[str, Any] = {}
         if harms:
             details[FINDINGS] = {harm.title: harm.sentence for harm in harms}
+        if harms and self.third_party:
+            details[_THIRD_PARTY] = [*self.third_party]
         if note := self._describe_unmeasured(history):
             details[UNTESTED] = note
         titles = "; ".join(harm.title for harm in harms) or "none"
@@ -103,7 +121,8 @@ class _HarmChecker:
     def _is_failure(self, harm: Harm) -> bool:
         exempt = ExemptOutages.from_verdicts(self.results.verdicts, self.test.nemesis.safety_only)
         outage = ProblemRecord(kind="recovery", message="", code=harm.kind, at=harm.at, node=harm.node)
-        return harm.kind in self.record.fail and exempt.excuse_problem(outage) is None
+        is_own = harm.node not in self.third_party and not list_failures(self.results.problems)
+        return is_own and harm.kind in self.record.fail and exempt.excuse_problem(outage) is None
 
     def _describe_unmeasured(self, history: History) -> str:
         """Return a sentence on the kinds that should fail the run, but that it could not have shown."""

@@ -70,6 +70,8 @@ class LogScanner:
 
         def find_errors() -> Iterator[_Found]:
             for one in self._find_errors(cluster, failed_stops):
+                if one.error.kind == "pattern" and one.error.node in problems.third_party:
+                    one = one._replace(error=replace(one.error, name=f"{one.error.name}, of a third party"))
                 if one.error.kind == "pattern" and one.ignored_by is None:
                     matches.setdefault(one.error.name, {}).setdefault(one.error.node, one.error)
                 if one.error.name not in crash_names:
@@ -81,7 +83,7 @@ class LogScanner:
             node, message = error.node, f"{error.node} logged at line {error.line}: {error.title}"
             if ignored_by is not None:
                 problems.add("logged", message, code=IGNORED, node=node, detail=ignored_by, error=error)
-            elif error.kind == "pattern":
+            elif error.kind == "pattern" and node not in problems.third_party:
                 at = self._find_latest_time(cluster, matches[error.name].values())
                 problems.add(
                     "violation", message, at, code="log-pattern", node=node, detail=error.name, error=error

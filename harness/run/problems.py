@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from typing import Literal
 
@@ -98,7 +98,9 @@ def to_problem_record(problem: Problem | ProblemRecord) -> ProblemRecord:
 class Problems:
     """The problems of one run, in the order in which they arose."""
 
-    def __init__(self) -> None:
+    def __init__(self, third_party: Iterable[str] = ()) -> None:
+        self.third_party = frozenset(third_party)
+        """The nodes that run another project's program."""
         self._problems: list[Problem] = []
         self._bugs: set[str] = set()
 
@@ -119,6 +121,9 @@ class Problems:
         exits: tuple[ExitRecord, ...] = (),
     ) -> None:
         self._problems.append(Problem(kind, message, at, code, node, status, detail, error, exits))
+
+    def rewrite(self, change: Callable[[Problem], Problem]) -> None:
+        self._problems = [*map(change, self._problems)]
 
     def add_harness_bug(self, message: str) -> None:
         """Record a bug in a client, adapter or nemesis as a problem.
