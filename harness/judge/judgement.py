@@ -53,8 +53,6 @@ def judge_run(
     problems = [replace(one, excuse=restarts.excuse_problem(one)) for one in problems]
     tolerated = [one for one in problems if _is_tolerated(one)]
     problems = [one for one in problems if not _is_tolerated(one)]
-    if verdicts:
-        verdicts = [*verdicts, *restarts.report_early_starts(tolerated)]
     verdicts = [cutoff.doubt_if_cut_off(verdict, problems, history) for verdict in verdicts]
     verdicts, problems = refusals.doubt_failures(history, verdicts, problems)
     if crash := resumed.find_image_crash(history):
@@ -70,7 +68,10 @@ def judge_run(
     if was_saturated and doubts.can_saturation_explain(verdicts, problems, decision.outcome):
         verdicts = [doubts.downgrade_unreliable_verdict(one, [doubts.SATURATION]) for one in verdicts]
         decision = decide(verdicts, [*problems, doubts.SATURATION], safety_only)
-    decision.verdicts.extend(third_party.report_findings(problems))
+    # Findings come after the decision, because they are no evidence for a pass.
+    decision.verdicts.extend(
+        [*restarts.report_early_starts(tolerated), *third_party.report_findings(problems)]
+    )
     counts = _count_outcomes(history)
     advice = [] if crash else collect_sentences(verdicts, UNTESTED)  # no option makes an image's run longer
     if any(one.kind == "recovery" for one in problems) or decision.outcome == "no liveness":

@@ -52,10 +52,11 @@ def has_read_earlier_data(history: History, count: int) -> bool:
 
     An application's check reads all work, so it counts unless none of that was acknowledged before the crash.
     """
-    if any(op.f == "check" and op.type == "ok" for op in history.ops[count:]):
-        submits = (op for op in history.ops[:count] if op.f == "submit")
-        if "submit" not in history.fs or any(op.type == "ok" for op in submits):
-            return True
+    has_work = "submit" not in history.fs or any(
+        (op.f, op.type) == ("submit", "ok") for op in history.ops[:count]
+    )
+    if has_work and any((op.f, op.type) == ("check", "ok") for op in history.ops[count:]):
+        return True
     keys = {event.key for event in history.ops[:count] if event.type == "invoke"}
     sent = {}
     for op in history.ops[count:]:
@@ -74,8 +75,9 @@ def apply_image_rules(history: History, crash: FaultOperation, found: RunFacts) 
         problem for problem in problems if problem.kind == "crash" or problem.code == _PROTECTED_EXIT
     ]:
         violations = [verdict for verdict in verdicts if verdict.valid == "invalid"]
-        others = [problem for problem in problems if problem.kind in ("logged", "interrupted")]
-        others += (problem for problem in problems if problem.code == REFUSED_CALL)
+        others = [
+            one for one in problems if one.kind in ("logged", "interrupted") or one.code == REFUSED_CALL
+        ]
         return RunFacts(_doubt_all(violations, "a node had crashed"), _judge_exits(crash, exits) + others)
     limit = next((problem for problem in problems if problem.code in (UNJUDGED, UNJUDGED_OUTAGES)), None)
     if has_read_earlier_data(history, crash.begun.index):

@@ -14,7 +14,7 @@ from splitbrain.harness.crash_images.history import (
     consists_of_probes,
     list_reads_of_earlier_keys,
 )
-from splitbrain.harness.crash_images.jobs import QuickJob
+from splitbrain.harness.crash_images.jobs import ImageJob, QuickJob
 from splitbrain.harness.crash_images.points import Point, Points
 from splitbrain.harness.crash_images.recording import NoImages, Recording
 from splitbrain.harness.crash_images.search import ImageSearch
@@ -28,6 +28,7 @@ from splitbrain.harness.systems.options import Roles
 from splitbrain.harness.worlds.disk import journal
 from splitbrain.harness.worlds.disk.writeback import Keep
 from splitbrain.workloads.ids import UniqueIdsWorkload
+from tests.harness.crash_images.builders import build_results, record, write
 
 
 def test_each_last_change_gets_a_turn_before_any_gets_a_second(tmp_path, monkeypatch):
@@ -108,6 +109,40 @@ def test_quick_checks_use_the_wait_for_a_hunts_last_thorough_checks(tmp_path, mo
     else:
         del search._checks[thorough.directory]
     assert search._choose_job([]) is None
+
+
+@pytest.mark.parametrize("failing_from", range(0, 300, 20))
+def test_a_hunt_starts_no_check_whose_failure_it_could_not_confirm(tmp_path, monkeypatch, failing_from):
+    clock, failed = SimpleNamespace(now=0.0), []
+    monkeypatch.setattr("time.monotonic", lambda: clock.now)
+    monkeypatch.setattr(f"{ImageSearch.__module__}.expect", lambda *_, **__: None)
+    recording = record(tmp_path, [write(name) for name in "abcdefgh" * 20])
+    search = ImageSearch(recording, tmp_path, Tally(), failures_max=6)
+
+    class SlowGroup(dict):
+        running = property(lambda self: self)
+        close = dict.clear
+
+        def start(self, job, output):
+            updates = [(point, set()) for point in job.points] if isinstance(job, QuickJob) else []
+            self[job.directory] = SimpleNamespace(job=job, began=clock.now, updates=updates, death="")
+
+        def wait(self, seconds):
+            clock.now += 1
+            ended = [self.pop(name) for name, one in [*self.items()] if clock.now - one.began >= 40]
+            for one in (one for one in ended if not isinstance(one.job, QuickJob)):
+                role = search._checks[one.job.directory].role
+                has_failed = role == "repeat" or (role == "first" and one.began >= failing_from)
+                failed.extend([one] * has_failed)
+                one.updates = [build_results("lost" * has_failed), frozenset()]
+            return ended
+
+    monkeypatch.setattr(f"{ImageSearch.__module__}.JobGroup", {ImageJob: lambda pool: SlowGroup()})
+    search.triage.deadline = 300
+    pool = SimpleNamespace(least=2, get_concurrency_limit=lambda: 2)
+    search.run(pool, 290, lambda line: None, is_thrifty=True, may_prolong=lambda: True)
+    assert clock.now <= 300 and search.tally.outcomes.total() > 1
+    assert len(search.triage.confirmed) == bool(failed)
 
 
 def test_a_recording_with_only_unflushed_mapped_writes_says_so(tmp_path):

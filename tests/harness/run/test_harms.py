@@ -10,7 +10,7 @@ from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.judge.judgement import judge_run
 from splitbrain.harness.report.usage import read_usage
 from splitbrain.harness.run.harms import add_harms
-from splitbrain.harness.store import StoreError, samples
+from splitbrain.harness.store import StoreError, run_directory, samples
 from splitbrain.harness.store.coverage import collect_findings
 from splitbrain.harness.store.signatures import list_keys
 from splitbrain.harness.systems.finding_rules import get_finding_rules
@@ -72,7 +72,15 @@ def build_samples(**curves):
 @pytest.fixture
 def judge(tmp_path):
     def judge(
-        faults=DEFAULT, latency=None, kind="kill", status="", blocks=0, record=(), details=(), **curves
+        faults=DEFAULT,
+        latency=None,
+        kind="kill",
+        status="",
+        blocks=0,
+        record=(),
+        details=(),
+        system=None,
+        **curves,
     ):
         history = build_history(
             faults, latency or steps(0.005), kind, status, curves.pop("elements", steps(1))
@@ -80,6 +88,7 @@ def judge(tmp_path):
         fields = {"nodes": {"api": build_samples(**curves)}, **dict(record)}
         samples.write(tmp_path, samples.SampleRecord(**fields))
         test = SimpleNamespace(
+            system=system,
             options=SimpleNamespace(speed=1),
             nemesis=SimpleNamespace(safety_only=False),
             workload=SimpleNamespace(get_blocking_seconds=lambda operation: blocks),
@@ -89,6 +98,15 @@ def judge(tmp_path):
         return add_harms(judge_run(history, [verdict], []), history, test, tmp_path)
 
     return judge
+
+
+@pytest.mark.parametrize(("third_party", "outcome"), [("api", "valid"), ("db", "invalid")])
+def test_a_third_party_only_gets_the_finding_also_in_a_recheck(judge, tmp_path, third_party, outcome):
+    case = {"threads": steps(3, 4, 300, 11, 600), "record": {"fail": ("leak",)}}
+    results = judge(system=SimpleNamespace(list_third_party_nodes=lambda options: [third_party]), **case)
+    assert results.outcome == outcome and THREADS in collect_findings(results.verdicts)
+    run_directory.write(tmp_path / "verdicts.json", results)
+    assert judge(**case).outcome == outcome
 
 
 def slow_third(time):
