@@ -53,7 +53,7 @@ from splitbrain._compat.renamed import KeepsOldNames, accept_old_names
 from splitbrain.harness import store
 from splitbrain.harness.errors import ErrorCode, describe_exception
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.run import capacity
+from splitbrain.harness.run import capacity, dependencies
 from splitbrain.harness.run.absences import compute_longest_absence_seconds
 from splitbrain.harness.run.assertions import enable_assertions
 from splitbrain.harness.run.crowding import CpuLoadMonitor
@@ -84,7 +84,12 @@ from splitbrain.harness.store.records import CUT_OFF
 from splitbrain.harness.store.run_directory import UNFINISHED
 from splitbrain.harness.systems import LEADER_SECONDS
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.declared import get_command_words, get_log_patterns, get_packages
+from splitbrain.harness.systems.declared import (
+    get_command_words,
+    get_log_patterns,
+    get_packages,
+    list_third_party_nodes,
+)
 from splitbrain.harness.systems.described.system import DescribedSystem
 from splitbrain.harness.systems.finding_rules import FindingRules, get_finding_rules
 from splitbrain.harness.systems.options import map_services
@@ -243,7 +248,7 @@ class _TestRunner:
         self.followers = followers
         self.inspect = inspect
         self.inspection: asyncio.Task[None] | None = None
-        self.problems = Problems()
+        self.problems = Problems(list_third_party_nodes(test.system, test.options))
         self.collector = SecretCollector(test, directory)
         self.exits = CrashTracker(get_log_patterns(test.system), self.collector.secrets)
         self.exits.services = map_services(test.nodes, test.options.roles)
@@ -296,6 +301,7 @@ class _TestRunner:
     async def _run_on_cluster(self, recorder: Recorder) -> None:
         self._begin_phase("setup")
         cluster: Cluster | None = None
+        unready: list[str] = []
         if self.test.resumption is None and self.test.nemesis.startup is None:
             self._setup_status = BEFORE_WORKLOAD
         try:
@@ -323,6 +329,7 @@ class _TestRunner:
                 with closing(EarlyStarts(self.phases.environment, self.exits, recorder.now)):
                     await self.phases.run(lambda: self._begin_history(cluster, speed, recorder))
                     await watch.finish()
+                unready = await dependencies.find_unready_dependencies(self.test, cluster, self.problems)
                 self._measured_writes.report_missing_writes(self.test, self.problems)
             except StoppedAtViolation:
                 pass  # the violation is among the problems already
@@ -342,6 +349,7 @@ class _TestRunner:
             if cluster is not None:
                 self.exits.report_crashes(cluster, self.problems)
                 self._report_probe_restarts(cluster, recorder)
+                dependencies.mark_failures(self.test, cluster, self.problems, unready)
                 self._write_protocol_trace(cluster, recorder)
                 try:
                     await self._close_cluster(cluster, recorder)
