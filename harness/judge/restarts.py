@@ -13,6 +13,9 @@ Rules
 5. A service that a fault restarts while a dependency is away or still starting may exit without such a
    policy, but not by a fatal signal. That is a finding, if it comes back when it is started again
    (`harness.run.early_starts`).
+6. Exits with status 0 need no disturbance, as those of a worker that takes 200 jobs. But after a fault they
+   must not be `MARGIN` times as frequent as without faults, both in seconds and in writes. If that is not
+   known, they are a doubt (`harness.run.planned_exits`).
 """
 
 from __future__ import annotations
@@ -29,11 +32,18 @@ STABLE_SECONDS = 5.0
 MARGIN = 2
 """By what factor the time without exits must exceed the time with them."""
 MAY_GO_ON = "exits-may-go-on"
-"""The name of the doubt of rule 4."""
+"""The name of the doubts of rules 4 and 6."""
 EARLY_START = "early-start"
 """The name of the exemption of rule 5."""
 IGNORED = "ignored"
 """The code of a logged error that matches a pattern of `ignore`. The problem's detail is the pattern."""
+
+_ROUTINE = Excuse("exemption", "restart-policy", "It exits with status 0 no more often than without faults.")
+_UNCOMPARED = Excuse(
+    "doubt",
+    MAY_GO_ON,
+    "It may exit as often without faults. Start the first fault after it has exited twice.",
+)
 
 
 def is_explained(exit_: ExitRecord) -> bool:
@@ -42,21 +52,44 @@ def is_explained(exit_: ExitRecord) -> bool:
     return bool(exit_.disturbance) and is_in_time and exit_.served_seconds < STABLE_SECONDS
 
 
+def is_too_frequent(exit_: ExitRecord) -> bool:
+    """Return whether a fault has made the node's exits with status 0 more frequent."""
+    own, usual = exit_.period, exit_.usual_period
+    if own is None or usual is None:
+        return False
+    has_fewer_writes = own.writes is None or usual.writes is None or MARGIN * own.writes <= usual.writes
+    return has_fewer_writes and MARGIN * own.seconds < usual.seconds
+
+
+def lacks_comparison(exit_: ExitRecord) -> bool:
+    """Return whether only a longer time without faults can tell if the exit is routine."""
+    return bool(exit_.usual_period and exit_.usual_period.is_minimum) and not is_too_frequent(exit_)
+
+
+def is_routine(exit_: ExitRecord) -> bool:
+    """Return whether the node is known to exit as often without faults."""
+    return exit_.usual_period is not None and not (exit_.usual_period.is_minimum or is_too_frequent(exit_))
+
+
 def judge_exit(exit_: ExitRecord) -> Excuse | None:
     """Return why the exit does not make its run red, or None if it is a crash."""
-    if not exit_.has_come_back:
-        return None
-    if not (exit_.is_covered and exit_.is_orderly and is_explained(exit_)):
-        reason = f"It was started while {exit_.started_without} was down, and again afterwards."
-        return Excuse("exemption", EARLY_START, reason) if exit_.started_without else None
-    if exit_.writes_after is not None and exit_.writes_after < MARGIN * exit_.writes_before:
-        reason = (
-            f"It exited repeatedly {exit_.disturbance}, and the run ended too soon to show that this stops: "
-            f"{exit_.writes_before} writes lay between its last two exits, and {exit_.writes_after} "
-            "followed. Let the operations go on for longer after the last fault."
-        )
-        return Excuse("doubt", MAY_GO_ON, reason)
-    return Excuse("exemption", "restart-policy", f"It exited {exit_.disturbance}, and was restarted.")
+    is_tolerable = exit_.is_covered and exit_.is_orderly and is_explained(exit_)
+    may_go_on = exit_.writes_after is not None and exit_.writes_after < MARGIN * exit_.writes_before
+    too_soon = (
+        f"It exited repeatedly {exit_.disturbance}, and the run ended too soon to show that this stops: "
+        f"{exit_.writes_before} writes lay between its last two exits, and {exit_.writes_after} "
+        "followed. Let the operations go on for longer after the last fault."
+    )
+    restarted = f"It exited {exit_.disturbance}, and was restarted."
+    early = f"It was started while {exit_.started_without} was not ready, and again afterwards."
+    rules = (
+        (is_routine(exit_), _ROUTINE),
+        (is_tolerable and may_go_on, Excuse("doubt", MAY_GO_ON, too_soon)),
+        (is_tolerable, Excuse("exemption", "restart-policy", restarted)),
+        (bool(exit_.started_without), Excuse("exemption", EARLY_START, early)),
+        (lacks_comparison(exit_), _UNCOMPARED),
+    )
+    return next((excuse for applies, excuse in rules if applies and exit_.has_come_back), None)
 
 
 def excuse_problem(problem: ProblemRecord) -> Excuse | None:

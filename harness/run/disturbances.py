@@ -144,6 +144,9 @@ class DependencyTimeline:
     def count_writes(self, begin: float, end: float) -> int:
         return bisect_right(self._writes, end) - bisect_right(self._writes, begin)
 
+    def get_last_write_time(self) -> float:
+        return self._writes[-1] if self._writes else 0.0
+
     def find_first_success(self, node: str, begin: float) -> float:
         """Return when the node first served a client after `begin`, or infinity."""
         times = self._successes.get(node, [])

@@ -10,6 +10,7 @@ Rules
 2. Before the final reads, the workload goes on.
 3. A node may also exit during the final reads, and a replay has no operations left. An application then gets
    probes. They stay out of the history, because a checker would take them for lost.
+4. Exits that also happen without faults never stop. The run then only waits for a node that has clients.
 """
 
 from __future__ import annotations
@@ -23,7 +24,13 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import describe_exception
 from splitbrain.harness.generator import Generator
 from splitbrain.harness.history import Op
-from splitbrain.harness.judge.restarts import MARGIN, STABLE_SECONDS
+from splitbrain.harness.judge.restarts import (
+    MARGIN,
+    STABLE_SECONDS,
+    is_explained,
+    is_routine,
+    lacks_comparison,
+)
 from splitbrain.harness.run.driver import PhaseDriver
 from splitbrain.harness.run.exits import CrashTracker, will_restart
 from splitbrain.harness.store.exits import ExitRecord
@@ -105,6 +112,9 @@ class ExitWatch:
 
     def _may_exit_again(self, node: str, last: ExitRecord, *, has_load: bool) -> bool:
         timeline, now = self._tracker.timeline, self._driver.now() / 1e9
+        if is_routine(last) or (lacks_comparison(last) and not is_explained(last)):
+            is_server = node in self._test.options.client_nodes
+            return is_server and not self._cluster.is_process_running(node)
         if not self._cluster.is_process_running(node):
             self._seen_down[node] = now
             return will_restart(self._cluster, node) or bool(last.started_without)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -15,7 +15,13 @@ from msgspec.structs import replace
 from splitbrain.harness.faults.kinds import get_fault_kind
 from splitbrain.harness.faults.timeline import is_fault_start, parse_fault_name
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.judge.restarts import EARLY_START, STABLE_SECONDS, is_explained, judge_exit
+from splitbrain.harness.judge.restarts import (
+    EARLY_START,
+    STABLE_SECONDS,
+    is_explained,
+    is_routine,
+    judge_exit,
+)
 from splitbrain.harness.log_errors.causes import Cause, find_bugs, find_cause
 from splitbrain.harness.run.disturbances import (
     DependencyTimeline,
@@ -25,6 +31,7 @@ from splitbrain.harness.run.disturbances import (
 )
 from splitbrain.harness.run.failed_stops import FailedStops
 from splitbrain.harness.run.logged_errors import LogScanner, open_log
+from splitbrain.harness.run.planned_exits import add_periods
 from splitbrain.harness.run.problems import Problems
 from splitbrain.harness.secrecy import Secrets
 from splitbrain.harness.secrecy.process import keep_out_of_names
@@ -155,7 +162,7 @@ class CrashTracker:
         disturbances, crashes = self.timeline.list_disturbances(), list[_Crash]()
         starting: dict[str, float] = {}
         """The last exit of each node that has kept exiting since the set-up."""
-        for crash in self._crashes:
+        for crash in self._add_periods(disturbances):
             node, at = crash.exit.node, crash.facts.at
             supervision = get_supervision(cluster, node)
             if crash.facts.is_orderly and supervision is not None and (needed := supervision.dependencies):
@@ -172,6 +179,20 @@ class CrashTracker:
             crashes.append(crash)
         return crashes
 
+    def _add_periods(self, faults: Sequence[Disturbance]) -> list[_Crash]:
+        """Return the unexpected exits, with the periods of those that may be planned."""
+        crashes, first_fault = [*self._crashes], min((one.begin for one in faults), default=math.inf)
+        planned: dict[str, dict[int, ExitRecord]] = {}
+        for position, crash in enumerate(crashes):
+            if crash.exit.returncode == 0 and crash.facts.is_covered and crash.facts.is_orderly:
+                planned.setdefault(crash.exit.node, {})[position] = crash.facts
+        for exits in planned.values():
+            for position, facts in zip(
+                exits, add_periods([*exits.values()], first_fault, self.timeline), strict=True
+            ):
+                crashes[position] = crashes[position]._replace(facts=facts)
+        return crashes
+
     def _add_missing_dependencies(self, cluster: Cluster, crash: _Crash) -> _Crash:
         node, at, timeline = crash.exit.node, crash.facts.at, self.timeline
         restart, code = timeline.restarts.get(node), crash.exit.returncode
@@ -182,7 +203,10 @@ class CrashTracker:
         if previous and not previous.missing:
             return crash
         missing, since = timeline.find_missing_at_start(node, self.list_dependencies(cluster, node), at), at
-        if previous and not missing:  # only `ready` proves that a dependency's start is over
+        may_be_planned = code == 0 and crash.facts.is_covered
+        if previous and not (
+            missing or may_be_planned
+        ):  # only `ready` proves that a dependency's start is over
             since = previous.missing_at
             if at <= min(
                 since + _DEPENDENCY_START_SECONDS, timeline.find_first_success(node, restart.started)
@@ -215,20 +239,21 @@ class CrashTracker:
             if node in awaited:
                 facts = replace(
                     facts,
-                    has_come_back=self._has_come_back(cluster, node, facts.at, problems),
+                    has_come_back=self._has_come_back(cluster, node, facts, problems),
                     writes_after=self.timeline.count_writes(facts.at, math.inf),
                 )
                 crashes[position] = crashes[position]._replace(facts=facts)
         return crashes
 
-    def _has_come_back(self, cluster: Cluster, node: str, at: float, problems: Problems) -> bool:
-        """Return whether the node has recovered from its exit at `at`, or the run ended before it had to."""
+    def _has_come_back(self, cluster: Cluster, node: str, last: ExitRecord, problems: Problems) -> bool:
+        """Return whether the node has recovered from its last exit, or the run ended before it had to."""
         if problems.is_fatal() or problems.has_kind("interrupted"):
             return True
         is_failing = any(one.kind == "recovery" and one.node == node for one in problems)
-        if is_failing or not cluster.is_process_running(node):
+        is_between_processes = last.period is not None and will_restart(cluster, node)
+        if is_failing or not (cluster.is_process_running(node) or is_between_processes):
             # If a fault has ended a later process that served, this exit is not the cause.
-            return self.timeline.find_first_success(node, at) < self._exit_times[node]
+            return self.timeline.find_first_success(node, last.at) < self._exit_times[node]
         return node not in self.restless
 
     def report_crashes(self, cluster: Cluster, problems: Problems) -> None:
@@ -284,7 +309,9 @@ def _report_tolerated_exits(cluster: Cluster, crashes: list[_Crash], problems: P
     supervision = get_supervision(cluster, node)
     has_policy = supervision is not None and supervision.policy.condition != "no"
     what = f"Recovery of {node} without its restart policy" if has_policy else f"The first start of {node}"
-    why = first.facts.disturbance
+    why = (
+        "by itself, no more often than without faults" if is_routine(first.facts) else first.facts.disturbance
+    )
     message = f"{what}: it exited {times}{why} ({first.exit.status}{reason}), and was restarted."
     problems.add("untested", message, first.seconds, code="restarted-by-policy", node=node)
 
@@ -299,6 +326,10 @@ def _advise_on_crash(cluster: Cluster, crash: _Crash) -> str:
             return f". If it is meant to run only once, {supervision.job_remedy}"
         remedy = f"if it is meant to be restarted, {supervision.policy_remedy}"
         return f". It exited {facts.disturbance}; {remedy}" if is_explained(facts) else ""
+    if not facts.at:  # the set-up has its own message, and a mistake in it is the likelier cause
+        return ""
+    if is_routine(facts):
+        return ". It did not recover despite its restart policy"
     if is_explained(facts):
         if facts.is_covered:
             return f". It exited {facts.disturbance}, and did not recover despite its restart policy"
@@ -308,6 +339,8 @@ def _advise_on_crash(cluster: Cluster, crash: _Crash) -> str:
             f". It exited {crash.repeats + 1} times in the {facts.calm_seconds:.0f} s {facts.disturbance}, "
             "and did not recover despite its restart policy"
         )
+    if facts.period is not None:
+        return ". It exits more often than before the first fault, so its restart policy is no excuse"
     return ". No dependency was faulted or starting, so its restart policy is no excuse"
 
 
@@ -324,7 +357,8 @@ def _report_crash(cluster: Cluster, crashes: list[_Crash], problems: Problems) -
     times = f" {error.count} times" if error.count > 1 else ""
     words = f"{node}| {error.title}" if error.line else "and logged no reason"
     message = f"{node} ended on its own{times}: {status} (log: {cluster.get_log_path(node)}) {words}"
-    message += _advise_on_crash(cluster, crashes[0])
+    if advice := _advise_on_crash(cluster, crashes[0]):
+        message = message.removesuffix(".") + advice
     problems.add(
         "crash",
         message,

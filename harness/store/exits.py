@@ -5,6 +5,16 @@ from __future__ import annotations
 import msgspec
 
 
+class ExitPeriod(msgspec.Struct, frozen=True):
+    """The mean distance between a node's exits with status 0."""
+
+    seconds: float
+    writes: float | None
+    """The system's acknowledged writes in that time. None if they were not counted."""
+    is_minimum: bool = False
+    """Whether too few exits were seen, so that the true distance may be any greater one."""
+
+
 class ExitRecord(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
     """An exit that the harness did not cause, of a node that can have a restart policy."""
 
@@ -30,3 +40,7 @@ class ExitRecord(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
     """The system's acknowledged writes since the node's previous exit, if that followed the disturbance."""
     writes_after: int | None = None
     """Those from the node's last exit to the end of the run. None for its other exits."""
+    period: ExitPeriod | None = None
+    """For an orderly exit with status 0 that the policy covers, the period of such exits at that time."""
+    usual_period: ExitPeriod | None = None
+    """The same without faults."""

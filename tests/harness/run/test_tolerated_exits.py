@@ -129,6 +129,13 @@ def test_any_other_exit_is_a_crash(judge, fault, times, more, why):
     assert why in problem.message
 
 
+@pytest.mark.parametrize(
+    ("more", "outcome"), [({}, "valid"), ({"log": TRACE.format("KeyError: 3")}, "crashed")]
+)
+def test_an_orderly_exit_with_status_0_needs_no_fault(judge, more, outcome):
+    assert judge(None, [6, 12, 18], code=0, **more).outcome == outcome
+
+
 def test_a_later_exit_does_not_make_a_covered_one_a_crash(judge):
     results = judge(KILL_DB, [11, 13], policy="on-failure", last_code=0, is_up=False)
     assert [(one.at, one.status) for one in results.problems] == [(13, "exit status 0")]
