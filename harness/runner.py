@@ -30,6 +30,7 @@ from splitbrain.harness.run.control import append_control, find_control_seconds,
 from splitbrain.harness.run.crowding import CpuLoadMonitor
 from splitbrain.harness.run.harms import add_harms
 from splitbrain.harness.run.loop import Inspect, Observer, run_synchronously
+from splitbrain.harness.run.planned_exits import compare_exits
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.run.recorder import UnwritableHistory
@@ -135,9 +136,10 @@ def run_and_check(run: Run, directory: Path | None, supervisor: Supervisor | Non
         if (seconds := find_control_seconds(checked.results)) and _can_have_control(run):
             if isinstance(run.world, ConfigurableWorld):
                 run.world.tell(f"Running {seconds} s without faults, to see whether the errors need a fault.")
-            control, stops = run_control(build_test(remove_faults(run.record, seconds)), run.world, seconds)
+            control, seen = run_control(build_test(remove_faults(run.record, seconds)), run.world, seconds)
             append_control(file, checked.history, control)
-            problems = [*problems, *stops]
+            stops = [one for one in seen if one.kind == "interrupted"]
+            problems = [*compare_exits(problems, seen, seconds), *stops]
             checked = check()
     return checked
 

@@ -19,6 +19,7 @@ from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.run.loop import run_synchronously
 from splitbrain.harness.run.phases import pace_clients
+from splitbrain.harness.run.planned_exits import find_comparison_seconds
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import PhaseRecorder
 from splitbrain.harness.store import Results
@@ -35,11 +36,12 @@ def find_control_seconds(results: Results) -> int:
     if any(problem.kind in _DECISIVE for problem in results.problems):
         return 0
     open_verdicts = (one for one in results.verdicts if one.valid != "allowed")
-    return max((one.details.get(CONTROL_SECONDS, 0) for one in open_verdicts), default=0)
+    asked = (one.details.get(CONTROL_SECONDS, 0) for one in open_verdicts)
+    return max([find_comparison_seconds(results), *asked])
 
 
 def run_control(test: Test, world: World, seconds: int) -> tuple[Control, list[Problem]]:
-    """Send a test's load to a fresh cluster, and keep no files. Also return any interruption."""
+    """Send a test's load to a fresh cluster, and keep no files. Also return its problems."""
     load = Script(pace_clients(test, test.workload.generator(test)), None, final=False)
     with TemporaryDirectory(prefix="splitbrain-") as place:
         try:
@@ -48,7 +50,7 @@ def run_control(test: Test, world: World, seconds: int) -> tuple[Control, list[P
             problems = [Problem("interrupted", "stopped by Ctrl-C before its time was over", code="stopped")]
         history = History(decode_lines(Path(place, "history.jsonl").read_bytes()))
     control = Control.from_history(history, seconds) if len(history) else Control(0, [])
-    return control, [one for one in problems if one.kind == "interrupted"]
+    return control, [*problems]
 
 
 def append_control(file: Path, history: History, control: Control) -> None:
